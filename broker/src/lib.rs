@@ -1,7 +1,7 @@
 //! The broker as a library: requests, connections, partitions, and the tokio glue around them.
 //!
 //! The core (`broker.rs`, `connection.rs`, `partition.rs`, the handlers) is synchronous and takes
-//! time as an argument; only `net/`, `http/`, `start.rs` and the clock touch the outside world. The
+//! time as an argument; only `net/`, `start.rs` and the clock touch the outside world. The
 //! simulator runs the same core in one thread.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
@@ -16,7 +16,6 @@ pub mod couriers;
 pub mod errors;
 pub mod fetch_session;
 pub mod handlers;
-pub mod http;
 pub mod known_clients;
 pub mod leading;
 pub mod logging;

@@ -5,37 +5,19 @@ pub mod groups;
 pub mod report;
 pub mod unread;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use ottla_controller::MetadataImage;
 use ottla_controller::image::{BrokerImage, PartitionImage, TopicImage};
 use ottla_coordinator::transactions::State;
 use ottla_metrics::{
-    BrokerSample, GroupBounds, GroupsSample, LogDirSample, LogSample, Observation, PartitionSample,
+    BrokerSample, GroupsSample, LogDirSample, LogSample, Observation, PartitionSample,
 };
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::partition::Partition;
 use ottla_replica::partition::map::HostedTopic;
 
 use crate::broker::Broker;
-use crate::http::GroupsView;
-use report::GroupReport;
-
-/// The groups of a broker that may be gone already.
-pub struct GroupsOf(pub Weak<Broker>);
-
-impl GroupsView for GroupsOf {
-    fn sample(&self, bounds: GroupBounds) -> GroupsSample {
-        let broker = self.0.upgrade();
-        broker.map_or_else(GroupsSample::default, |broker| {
-            groups::sample(&broker, bounds)
-        })
-    }
-
-    fn report(&self, group: &str) -> Option<GroupReport> {
-        report::report(&*self.0.upgrade()?, group).ok()?
-    }
-}
 
 /// Looks at everything once. Each partition's lock is taken for a moment, one after another.
 pub fn observe(broker: &Broker) -> Observation {

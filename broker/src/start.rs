@@ -6,8 +6,8 @@
 //! broker registers (which bumps the leader epochs of its partitions), connections are accepted,
 //! and logs are opened in parallel: each partition is served when its log is open, and until then
 //! its requests get NOT_LEADER_OR_FOLLOWER, which clients repeat. Changes of topics and
-//! configurations wait until all are open, and so does everything that looks after logs. HTTP
-//! answers from the beginning. Stopping goes the other way round and ends with the clean-shutdown
+//! configurations wait until all are open, and so does everything that looks after logs. A start
+//! can be watched from outside. Stopping goes the other way round and ends with the clean-shutdown
 //! marker. Dropping a [`Running`] without `stop` leaves the directory as a crash would.
 
 mod company;
@@ -17,7 +17,6 @@ mod descriptors;
 mod directories;
 mod ending;
 mod followers;
-mod http;
 mod threads;
 
 use std::io;
@@ -29,9 +28,9 @@ use std::time::Duration;
 use ottla_config::{Config, Listener, ListenerName, SecurityProtocol};
 use ottla_controller::ControllerError;
 use ottla_metrics::Metrics;
-use ottla_replica::cleaner::CompactRefused;
 use ottla_replica::clock::{Clock, RealClock};
 use ottla_replica::housekeeper::{self, StopError};
+use ottla_replica::readiness::{Phase, Readiness};
 use ottla_replica::recovery::{Recovery, RecoveryError};
 use ottla_storage::image::ImageHome;
 use ottla_storage::layout::{self, DirectoryId, LayoutError, OpenError};
@@ -44,14 +43,11 @@ use tokio::task::JoinHandle;
 use crate::boot::{self, BootError};
 use crate::broker::Broker;
 use crate::controller_driver::Mailbox;
-use crate::http::{HttpBindError, HttpState, Limits, Phase, Readiness};
 use crate::net::{self, Admission, BindError, Bound};
-use crate::observe::{GroupsOf, observe};
 use company::Neighbours;
 use crews::{Crews, io_share};
 use descriptors::Descriptors;
 use directories::Directories;
-use http::HttpThread;
 
 /// Maps of sealed segments.
 const MAPS_MAX: usize = 32_000;
@@ -125,8 +121,6 @@ pub enum StartError {
     Boot(#[from] BootError),
     #[error("the logs cannot be opened: {0}")]
     Recovery(#[from] RecoveryError),
-    #[error(transparent)]
-    Http(HttpBindError),
     #[error("the broker's threads cannot be started: {0}")]
     Threads(#[source] io::Error),
 }
@@ -151,7 +145,6 @@ pub struct Running {
     crews: Crews,
     runtime: Option<Runtime>,
     readiness: Arc<Readiness>,
-    http: HttpThread,
     mailbox: Arc<Mailbox>,
     /// The way to other nodes ends after the controller.
     _company: Option<Neighbours>,
@@ -159,19 +152,45 @@ pub struct Running {
     _directories: Vec<layout::LogDir>,
 }
 
-impl Broker {
-    /// Starts a broker; returns when it is ready. `images` is where the images of internal topics
-    /// are kept; without one every start replays their logs.
-    pub fn start(config: Config, storage: Storage, images: Images) -> Result<Running, StartError> {
+/// A broker that has its ports and has touched nothing else. Whoever wants to tell of its start,
+/// as HTTP does, begins to watch now.
+pub struct Starting {
+    pub config: Arc<Config>,
+    pub readiness: Arc<Readiness>,
+    pub metrics: Arc<Metrics>,
+    bound: Vec<Bound>,
+}
+
+impl Starting {
+    pub fn bind(config: Config) -> Result<Starting, StartError> {
         check(&config)?;
         descriptors::raise_limit();
-        let config = Arc::new(config);
         let bound = config.listeners.iter();
         let bound = bound.map(|listener| net::bind(listener, &config));
-        let bound = bound.collect::<Result<Vec<_>, _>>()?;
-        let (readiness, metrics) = (Arc::new(Readiness::default()), Arc::new(Metrics::new()));
-        let shown = http_state(&config, &readiness, &metrics);
-        let http = HttpThread::start(&config, Arc::clone(&shown))?;
+        Ok(Starting {
+            bound: bound.collect::<Result<_, _>>()?,
+            config: Arc::new(config),
+            readiness: Arc::default(),
+            metrics: Arc::new(Metrics::new()),
+        })
+    }
+
+    /// The address each listener is bound to, with the port that the system chose for 0.
+    pub fn kafka_addresses(&self) -> Vec<(ListenerName, SocketAddr)> {
+        let bound = self.bound.iter();
+        bound.map(|one| (one.name.clone(), one.address)).collect()
+    }
+
+    /// Returns when the broker is ready; `booted` gets it before its logs are opened. `images` is
+    /// where the images of internal topics are kept; without one every start replays their logs.
+    pub fn start(
+        self,
+        storage: Storage,
+        images: Images,
+        booted: impl FnOnce(&Arc<Broker>),
+    ) -> Result<Running, StartError> {
+        let kafka = self.kafka_addresses();
+        let (config, readiness, bound) = (self.config, self.readiness, self.bound);
         let mut chance = StdRng::from_os_rng();
         let clock: Arc<dyn Clock> = Arc::new(RealClock);
         readiness.enter(Phase::LoadingMetadata);
@@ -180,12 +199,12 @@ impl Broker {
         let (broker, driver) = boot::boot(
             &config,
             &directories.home,
-            (clock, metrics),
+            (clock, self.metrics),
             &mut chance,
             port_of,
             company.as_ref().map(Neighbours::joining),
         )?;
-        show(&shown, &broker);
+        booted(&broker);
         let failed = watch::channel(None);
         tell_end(&broker, failed.0.clone());
         let mailbox = Arc::clone(driver.mailbox());
@@ -196,9 +215,6 @@ impl Broker {
         let recovery = Recovery::begin(&broker.replicas, &image, Arc::clone(&readiness))?;
         housekeeper::look_first(&broker.replicas);
         crews.groups(&broker)?;
-        let kafka = bound.iter();
-        let kafka = kafka.map(|bound| (bound.name.clone(), bound.address));
-        let kafka = kafka.collect();
         let runtime = network(&broker, &mut crews)?;
         let shutdown = watch::Sender::new(false);
         let descriptors = Descriptors::of_process(&config, directories.budget.as_ref());
@@ -216,7 +232,6 @@ impl Broker {
             crews,
             runtime: Some(runtime),
             readiness,
-            http,
             mailbox,
             _company: company,
             _directories: directories.locked,
@@ -232,11 +247,6 @@ impl Running {
     /// The address each listener is bound to, with the port that the system chose for 0.
     pub fn kafka_addresses(&self) -> &[(ListenerName, SocketAddr)] {
         &self.kafka
-    }
-
-    /// The addresses of the HTTP listeners, in the order of the configuration.
-    pub fn http_addresses(&self) -> &[SocketAddr] {
-        self.http.addresses()
     }
 
     /// Resolves if the broker cannot go on: its metadata could not be written, or no log directory
@@ -376,37 +386,6 @@ fn port_of(listener: &Listener, bound: &[Bound]) -> u16 {
         .iter()
         .find(|bound| bound.name == listener.name)
         .map_or(0, |bound| bound.address.port())
-}
-
-fn http_state(
-    config: &Config,
-    readiness: &Arc<Readiness>,
-    metrics: &Arc<Metrics>,
-) -> Arc<HttpState> {
-    let limits = Limits {
-        partitions: config.metrics_partition_limit,
-        groups: config.metrics_group_limit,
-    };
-    Arc::new(HttpState::new(
-        Arc::clone(readiness),
-        Arc::clone(metrics),
-        limits,
-    ))
-}
-
-/// From now on HTTP tells about this broker and passes wishes on, for as long as it is there.
-fn show(shown: &HttpState, broker: &Arc<Broker>) {
-    let observed = Arc::downgrade(broker);
-    shown.observe_with(move || observed.upgrade().map(|b| observe(&b)).unwrap_or_default());
-    shown.show_groups_of(GroupsOf(Arc::downgrade(broker)));
-    let asked = Arc::downgrade(broker);
-    shown.compact_with(move |topic| {
-        let broker = asked.upgrade().ok_or(CompactRefused::UnknownTopic)?;
-        broker
-            .replicas
-            .cleaner
-            .compact_topic(&broker.replicas, topic)
-    });
 }
 
 /// Opens all logs, in as many threads as configured when there is enough to share, and has each

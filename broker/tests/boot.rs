@@ -7,11 +7,9 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ottla_broker::broker::Broker;
 use ottla_broker::net::BindError;
 use ottla_broker::start::{Running, StartError, Storage};
 use ottla_config::Config;
-use ottla_config::load::Sources;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::{
     ApiVersionsRequest, BrokerId, FetchRequest, MetadataRequest, encode_request,
@@ -37,11 +35,11 @@ fn config_of(dir: &Path, pairs: &[(&str, &str)]) -> Config {
     Config::from_pairs(all).unwrap()
 }
 fn start(dir: &Path) -> Running {
-    Broker::start(config(dir, "PLAINTEXT://127.0.0.1:0"), Storage::Disk, None).unwrap()
+    client::start(config(dir, "PLAINTEXT://127.0.0.1:0"), Storage::Disk).unwrap()
 }
 
 fn refused(config: Config) -> StartError {
-    match Broker::start(config, Storage::Disk, None) {
+    match client::start(config, Storage::Disk) {
         Ok(_) => panic!("the broker started"),
         Err(error) => error,
     }
@@ -96,7 +94,7 @@ fn a_clean_stop_leaves_nothing_to_check_and_a_new_leader_epoch_begins() {
 fn a_broker_in_memory_serves_and_forgets() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(&dir.path().join("unused"), "PLAINTEXT://127.0.0.1:0");
-    let running = Broker::start(config, Storage::Memory, None).unwrap();
+    let running = client::start(config, Storage::Memory).unwrap();
     let mut client = Client::connect(&running);
     client.create_topic("t", 1);
     client.produce("t", 0, &values(0, 7));
@@ -208,67 +206,6 @@ fn a_directory_in_use_or_of_another_node_is_refused() {
         matches!(error.source, LayoutError::OtherNode { .. }),
         "{error}"
     );
-}
-
-#[test]
-fn http_tells_of_readiness_and_counts_what_was_produced() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = config_of(
-        dir.path(),
-        &[
-            ("node.id", "1"),
-            ("listeners", "PLAINTEXT://127.0.0.1:0"),
-            ("ottla.http.listeners", "http://127.0.0.1:0"),
-        ],
-    );
-    let running = Broker::start(config, Storage::Disk, None).unwrap();
-    let mut client = Client::connect(&running);
-    client.create_topic("t", 1);
-    client.produce("t", 0, &values(0, 42));
-    let address = running.http_addresses()[0];
-    assert!(http_get(address, "/ready").starts_with("HTTP/1.1 200"));
-    let metrics = http_get(address, "/metrics");
-    let offset = metrics.lines().find(|line| {
-        line.starts_with("kafka_topic_partition_current_offset")
-            && line.contains("topic=\"t\"")
-            && line.ends_with(" 42.0")
-    });
-    assert!(offset.is_some(), "{metrics}");
-    running.stop().unwrap();
-}
-
-#[test]
-fn http_that_nobody_asked_for_gives_way_where_its_port_is_taken() {
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let http = format!("http://{}", taken.local_addr().unwrap());
-    let http = ("ottla.http.listeners".to_owned(), http);
-    let started = |defaults, overrides| {
-        let dir = tempfile::tempdir().unwrap();
-        let data = format!("log.dirs={}", dir.path().display());
-        let listener = "listeners=PLAINTEXT://127.0.0.1:0".to_owned();
-        let sources = Sources {
-            defaults,
-            overrides: [vec![data, listener], overrides].concat(),
-            ..Sources::default()
-        };
-        let running = Broker::start(sources.load().unwrap().config, Storage::Disk, None)?;
-        let addresses = running.http_addresses().to_owned();
-        running.stop().unwrap();
-        Ok(addresses)
-    };
-    assert_eq!(started(vec![http.clone()], Vec::new()).unwrap(), []);
-    let asked_for = vec![format!("{}={}", http.0, http.1)];
-    let refused = started(Vec::new(), asked_for);
-    assert!(matches!(refused, Err(StartError::Http(_))), "{refused:?}");
-}
-
-fn http_get(address: SocketAddr, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
 }
 
 #[test]

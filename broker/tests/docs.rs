@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::Path;
 
-use ottla_broker::{api, http};
+use ottla_broker::api;
 
 /// Compares a page with what its table generates, or rewrites it.
 fn check(page: &str, generated: &str) {
@@ -37,11 +37,6 @@ fn the_page_of_the_configuration_equals_its_tables() {
 #[test]
 fn the_page_of_the_metrics_equals_its_table() {
     check("metrics.md", &ottla_metrics::document::page());
-}
-
-#[test]
-fn the_page_of_http_equals_its_table() {
-    check("http.md", &http::document::page());
 }
 
 #[test]

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ottla_broker::broker::Broker;
 use ottla_broker::start::{Running, StartError, Storage};
 use ottla_config::Config;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
@@ -63,11 +62,11 @@ impl World {
     }
 
     fn start(&self) -> Running {
-        Broker::start(self.config(), Storage::Disk, None).unwrap()
+        client::start(self.config(), Storage::Disk).unwrap()
     }
 
     fn refused(&self) -> StartError {
-        match Broker::start(self.config(), Storage::Disk, None) {
+        match client::start(self.config(), Storage::Disk) {
             Ok(_) => panic!("the broker started"),
             Err(error) => error,
         }

@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use ottla_cluster_client::cluster::{ClientOptions, Cluster};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::values::{duration, key_value};
 use ottla_config::load::{Entry, read_properties};
 
-use crate::client::{ClientOptions, Cluster};
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, OutputParser, say};
 use crate::tips;
-use crate::values::{duration, key_value};
 
 /// The client properties that mean something here.
 const USED: [&str; 3] = ["bootstrap.servers", "client.id", "security.protocol"];
@@ -113,6 +113,7 @@ impl ClientArgs {
                 .cloned()
                 .unwrap_or_else(|| "ottla-cli".into()),
             timeout: self.timeout,
+            say,
         })
     }
 }

@@ -15,22 +15,8 @@ pub(crate) mod topic;
 pub(crate) mod transact;
 pub(crate) mod transaction;
 
-use ottla_protocol::messages::{self as api, StrBytes};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use regex::Regex;
-
-use crate::fault::{Exit, Fault, Outcome};
-
-/// Error text of a reply, where the broker sent one.
-pub(crate) fn said(message: Option<&StrBytes>) -> Option<&str> {
-    message
-        .map(|text| text.as_str())
-        .filter(|text| !text.is_empty())
-}
-
-/// The name of a topic in a metadata reply.
-pub(crate) fn name_of(topic: &api::metadata_response::MetadataResponseTopic) -> &str {
-    topic.name.as_ref().map_or("", |name| name.0.as_str())
-}
 
 /// What was typed in any case, as it is written in `known`.
 pub(crate) fn spelled(typed: &[String], known: &[&str]) -> Vec<String> {

@@ -1,20 +1,19 @@
 //! The one binary: `ottla server` and `ottla dev` run the broker, everything else is a client of
 //! any Kafka cluster.
 //!
-//! Standard output carries data, standard error talk; exit codes are in `fault.rs`.
+//! Standard output carries data, standard error talk; exit codes are those of [`Fault`].
 
 mod arguments;
-mod client;
 mod commands;
-mod fault;
+mod http;
 mod output;
 mod record_format;
 mod tips;
-mod values;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use ottla_cluster_client::fault::Fault;
 
 use arguments::ClientArgs;
 use commands::{
@@ -93,7 +92,7 @@ fn main() -> ExitCode {
             for fault in all.filter(|fault| !fault.is_told) {
                 match cli.client.output {
                     OutputFormat::Json | OutputFormat::Ndjson => {
-                        say_as_it_is(&fault.json().to_string());
+                        say_as_it_is(&as_json(fault).to_string());
                     }
                     OutputFormat::Table | OutputFormat::Csv => say(&fault.to_string()),
                 }
@@ -101,4 +100,13 @@ fn main() -> ExitCode {
             ExitCode::from(fault.exit as u8)
         }
     }
+}
+
+/// The machine-readable form, for `-o json`.
+fn as_json(fault: &Fault) -> serde_json::Value {
+    serde_json::json!({
+        "error": { "id": fault.id, "what": fault.what, "why": fault.why,
+                   "hint": fault.hint.as_deref().map(tips::runnable),
+                   "exit_code": fault.exit as i32 }
+    })
 }

@@ -10,9 +10,9 @@ use std::sync::OnceLock;
 use clap::ValueEnum;
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use serde_json::{Map, Value};
 
-use crate::fault::{Exit, Fault, Outcome};
 use crate::tips::runnable;
 
 /// What `-o` takes.

@@ -7,10 +7,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde::ser::{Serialize, SerializeMap, Serializer};
-
-use crate::fault::{Fault, Outcome};
-use crate::values::show_time;
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::record::{Record, Text};
+use ottla_cluster_client::values::show_time;
+use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Field {
@@ -43,18 +43,6 @@ enum Part {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RecordFormat {
     parts: Vec<Part>,
-}
-
-/// One record as the formats see it.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct Record {
-    pub(crate) topic: String,
-    pub(crate) partition: i32,
-    pub(crate) offset: i64,
-    pub(crate) timestamp_ms: i64,
-    pub(crate) key: Option<Vec<u8>>,
-    pub(crate) value: Option<Vec<u8>>,
-    pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
 impl RecordFormat {
@@ -327,64 +315,7 @@ fn from_json(written: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-struct Text<'a>(Option<&'a [u8]>);
-
-impl Serialize for Text<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Some(bytes) = self.0 else {
-            return serializer.serialize_none();
-        };
-        if let Ok(text) = std::str::from_utf8(bytes) {
-            return serializer.serialize_str(text);
-        }
-        let mut object = serializer.serialize_map(Some(1))?;
-        object.serialize_entry("base64", &BASE64.encode(bytes))?;
-        object.end()
-    }
-}
-
-/// In the order in which people look for them.
-#[derive(serde::Serialize)]
-struct JsonRecord<'a> {
-    topic: &'a str,
-    partition: i32,
-    offset: i64,
-    timestamp: i64,
-    key: Text<'a>,
-    value: Text<'a>,
-    headers: Vec<JsonHeader<'a>>,
-}
-
-#[derive(serde::Serialize)]
-struct JsonHeader<'a> {
-    key: Text<'a>,
-    value: Text<'a>,
-}
-
-impl Record {
-    /// Appends the record as one JSON object, the shape of `-o json`.
-    pub(crate) fn write_json(&self, into: &mut Vec<u8>) {
-        let record = JsonRecord {
-            topic: &self.topic,
-            partition: self.partition,
-            offset: self.offset,
-            timestamp: self.timestamp_ms,
-            key: Text(self.key.as_deref()),
-            value: Text(self.value.as_deref()),
-            headers: self.headers.iter().map(json_header).collect(),
-        };
-        put_json(&record, into);
-    }
-}
-
-fn json_header((key, value): &(Vec<u8>, Option<Vec<u8>>)) -> JsonHeader<'_> {
-    JsonHeader {
-        key: Text(Some(key)),
-        value: Text(value.as_deref()),
-    }
-}
-
-fn put_json(value: &impl Serialize, into: &mut Vec<u8>) {
+pub(crate) fn put_json(value: &impl Serialize, into: &mut Vec<u8>) {
     let written = serde_json::to_writer(into, value);
     assert!(
         written.is_ok(),
@@ -433,7 +364,7 @@ mod tests {
             ..Record::default()
         };
         let mut json = Vec::new();
-        record.write_json(&mut json);
+        put_json(&record, &mut json);
         let expected =
             r#"{"topic":"t","partition":0,"offset":7,"timestamp":0,"key":{"base64":"/w=="},"#;
         let rest = r#""value":null,"headers":[{"key":"a","value":null}]}"#;

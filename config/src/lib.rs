@@ -143,6 +143,8 @@ pub struct Config {
     pub controller_listeners: Vec<Listener>,
     pub replication: Replication,
     pub http_listeners: Vec<HttpListener>,
+    pub http_hosts: Vec<String>,
+    pub topics_file: Option<PathBuf>,
     pub log_dirs: Vec<PathBuf>,
     /// Those of `log_dirs` that get no new partitions; `*`: all.
     pub cordoned_log_dirs: Vec<String>,
@@ -303,6 +305,8 @@ impl Config {
             controller_listeners: Vec::new(),
             replication: Replication::default(),
             http_listeners: Vec::new(),
+            http_hosts: Vec::new(),
+            topics_file: None,
             log_dirs: Vec::new(),
             cordoned_log_dirs: Vec::new(),
             alter_log_dirs_bytes_per_second: u64::MAX,

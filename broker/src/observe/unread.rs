@@ -3,6 +3,7 @@
 //! without.
 
 use ottla_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordBatchView};
+use ottla_protocol::lag::lag;
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::disk::{RecordData, read_exact_at};
@@ -11,17 +12,6 @@ use ottla_replica::partition::{Isolation, Partition, PartitionRead, ReadFrom};
 
 /// Batches without records (markers, or compacted away) that are passed over.
 const EMPTY_BATCHES_MAX: usize = 16;
-
-/// The lag of a group that has committed `committed`: what lies between there, or where the log
-/// begins now, and its end. Where no record is left (`has_record` looks from an offset on) it is
-/// 0: nobody could ever bring it down by reading.
-pub fn lag(committed: i64, start: i64, end: i64, has_record: impl FnOnce(i64) -> bool) -> i64 {
-    let from = committed.max(start);
-    match from < end && has_record(from) {
-        true => end - from,
-        false => 0,
-    }
-}
 
 /// The lag in a partition, which ends at its high watermark.
 pub(super) fn lag_in(partition: &Partition, committed: i64) -> Option<i64> {

@@ -6,7 +6,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::start::Running;
+use ottla_broker::start::{Running, StartError, Starting, Storage};
+use ottla_config::Config;
 use ottla_protocol::BatchBuilder;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -176,4 +177,9 @@ pub(crate) fn now_ms() -> i64 {
         .elapsed()
         .unwrap()
         .as_millis() as i64
+}
+
+/// A broker that nobody watches while it starts.
+pub(crate) fn start(config: Config, storage: Storage) -> Result<Running, StartError> {
+    Starting::bind(config)?.start(storage, None, |_| {})
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("client", &["ottla-protocol"]),
+    ("cluster-client", &["ottla-protocol", "ottla-client"]),
     ("storage", &["ottla-protocol"]),
     ("coordinator", &["ottla-protocol"]),
     ("controller", &["ottla-protocol", "ottla-storage"]),
@@ -40,8 +41,22 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "http",
+        &[
+            "ottla-protocol",
+            "ottla-cluster-client",
+            "ottla-controller",
+            "ottla-config",
+            "ottla-metrics",
+            "ottla-replica",
+            "ottla-broker",
+        ],
+    ),
+    (
         "cli",
         &[
+            "ottla-cluster-client",
+            "ottla-http",
             "ottla-protocol",
             "ottla-client",
             "ottla-storage",
@@ -168,7 +183,6 @@ const EDGES: &[&str] = &[
     "broker/src/net",
     "broker/src/peers.rs",
     "broker/src/peers/link.rs",
-    "broker/src/http",
     "broker/src/start",
     "replica/src/clock.rs",
     "broker/src/logging",
@@ -216,12 +230,7 @@ pub(crate) const NAMES: &[NameRule] = &[
     NameRule {
         word: "ottla_broker",
         below: &["cli/src"],
-        home: &[
-            "cli/src/commands/server.rs",
-            "cli/src/commands/dev.rs",
-            // What is unread means the same on both sides.
-            "cli/src/commands/group/lag.rs",
-        ],
+        home: &["cli/src/commands/server.rs", "cli/src/commands/dev.rs"],
         reason: "online commands speak the protocol, offline ones open the storage",
     },
     NameRule {

@@ -6,9 +6,9 @@ mod health;
 mod log_dirs;
 
 use clap::Subcommand;
+use ottla_cluster_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
-use crate::fault::Outcome;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {

@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use ottla_cluster_client::cluster::{Cluster, said, str_bytes};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::values::{config_value, key_value};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use serde_json::json;
 
-use crate::client::{Cluster, str_bytes};
-use crate::commands::said;
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
-use crate::values::{config_value, key_value};
 
 const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;

@@ -1,10 +1,6 @@
 //! `ottla consume`: records of topics to standard output, alone or as a member of a group.
 
-mod assignor;
-mod member;
-pub(super) mod place;
 mod printer;
-pub(super) mod reader;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,18 +8,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::{Args, ValueEnum};
+use ottla_cluster_client::cluster::name_of;
+use ottla_cluster_client::cluster::offsets::At;
+use ottla_cluster_client::consumer::member::Member;
+use ottla_cluster_client::consumer::place::Place;
+use ottla_cluster_client::consumer::reader::{Reader, Reading, spans};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
 use crate::arguments::ClientArgs;
-use crate::client::offsets::At;
-use crate::commands::name_of;
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
-use member::Member;
-use place::Place;
 use printer::Printer;
-use reader::{Reader, Reading, spans};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const LEAVING_TOLD_AFTER: Duration = Duration::from_secs(1);
@@ -126,7 +122,7 @@ fn choose(
         partitions.extend(wanted.map(|index| (name.clone(), index)));
     }
     let topics = args.topics.iter().cloned().collect();
-    let timeout = Duration::from_millis(cluster.timeout_ms().unsigned_abs().into());
+    let timeout = cluster.timeout();
     let give_up_at = Instant::now() + timeout;
     let (spans, leaders) = loop {
         let leaders = cluster.leaders(&topics)?;

@@ -8,11 +8,11 @@ use std::time::Instant;
 
 use clap::Args;
 use ottla_broker::logging::Output;
-use ottla_broker::start::{Running, Storage};
+use ottla_broker::start::Storage;
+use ottla_cluster_client::fault::Outcome;
 use ottla_config::load::Sources;
 
-use super::server::{PortFlags, Stop, data_of, refused, start};
-use crate::fault::Outcome;
+use super::server::{Node, PortFlags, Stop, data_of, refused, start};
 use crate::output::say;
 use crate::tips::program;
 
@@ -96,17 +96,17 @@ pub(crate) fn run(args: &DevArgs) -> Outcome {
         false => Storage::Disk,
     };
     let loaded = sources.load().map_err(|error| refused(&error))?;
-    let running = start(loaded, storage, Output::Stderr, &FLAGS)?;
+    let node = start(loaded, storage, Output::Stderr, &FLAGS)?;
     let stop = Stop::listen()?;
     match args.member {
         true => cluster::tell_ready(),
-        false => greet(&running, storage, began.elapsed().as_millis()),
+        false => greet(&node, storage, began.elapsed().as_millis()),
     }
-    stop.wait(running)
+    stop.wait(node)
 }
 
 /// Where the broker is, and what to type next.
-fn greet(running: &Running, storage: Storage, ready_ms: u128) {
+fn greet(Node { running, http }: &Node, storage: Storage, ready_ms: u128) {
     let kept = match storage {
         Storage::Disk => format!("data in {} (kept)", data_of(&running.broker().config)),
         Storage::Memory => "data in memory (gone at the end)".to_owned(),
@@ -121,7 +121,7 @@ fn greet(running: &Running, storage: Storage, ready_ms: u128) {
         .map(|(_, address)| address.to_string())
         .collect();
     say(&format!("  Kafka    {}", addresses.join(", ")));
-    for address in running.http_addresses() {
+    for address in http.addresses() {
         say(&format!("  HTTP     http://{address}  /ready  /metrics"));
     }
     let client = client_command(&addresses);

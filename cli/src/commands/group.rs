@@ -6,20 +6,18 @@
 
 mod delete;
 mod describe;
-mod lag;
 mod list;
-mod plan;
 mod rebalance;
 mod remove_member;
 mod seek;
-mod view;
 
 use clap::Subcommand;
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::group::refused;
 
 use crate::arguments::ClientArgs;
-use crate::client::Cluster;
 use crate::commands::whole_names;
-use crate::fault::{Exit, Fault, Outcome};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
@@ -81,33 +79,4 @@ fn resolve(cluster: &mut Cluster, names: &[String], regex: bool) -> Outcome<Vec<
         return Err(Fault::new("E1209", Exit::NotFound, "no group matches"));
     }
     Ok(found)
-}
-
-/// What a coordinator's refusal means to somebody who changes a group.
-fn refused(cluster: &mut Cluster, group: &str, doing: &str, code: i16) -> Fault {
-    match code {
-        // A commit from outside is an unknown member's when the group has members.
-        25 | 68 | 113 => Fault::new(
-            "E1210",
-            Exit::Conflict,
-            format!("group \"{group}\" has members; {doing} is possible only while it is empty"),
-        )
-        .why(format!("the broker answered {}", error_name(code)))
-        .hint(format!(
-            "stop the consumers, or `ottla group remove-member {group} --all` if they are gone"
-        )),
-        69 => cluster.unknown_group(group),
-        86 => Fault::new(
-            "E1211",
-            Exit::Conflict,
-            format!("group \"{group}\" reads that topic"),
-        )
-        .why(format!("the broker answered {}", error_name(code)))
-        .hint("stop the consumers that are subscribed to it first"),
-        code => Fault::broker(&format!("{doing} of group \"{group}\""), code, None),
-    }
-}
-
-fn error_name(code: i16) -> &'static str {
-    ottla_protocol::error::ErrorCode(code).name()
 }

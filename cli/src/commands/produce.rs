@@ -5,7 +5,6 @@
 //! not write a record twice. A line that cannot be produced is named and holds up no other.
 
 mod input;
-mod partitioner;
 pub(super) mod sender;
 pub(super) mod tally;
 
@@ -14,13 +13,14 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::record::Record;
+use ottla_cluster_client::values::key_value;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
-use crate::record_format::{Record, RecordFormat};
-use crate::values::key_value;
+use crate::record_format::RecordFormat;
 use input::Line;
 use sender::{Sender, SenderOptions};
 use tally::Tally;

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::client::Cluster;
-use crate::client::offsets::At;
-use crate::commands::name_of;
-use crate::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::cluster::offsets::At;
+use ottla_cluster_client::cluster::{Cluster, name_of};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 
 /// Topics, and their partitions where only some are meant.
 pub(crate) type Scope = BTreeMap<String, Option<BTreeSet<i32>>>;

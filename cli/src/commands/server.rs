@@ -8,20 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use ottla_broker::broker::Broker;
-use ottla_broker::http::HttpBindError;
 use ottla_broker::logging::{self, Output};
 use ottla_broker::net::BindError;
-use ottla_broker::start::{EndError, Running, StartError, Storage};
+use ottla_broker::start::{EndError, Running, StartError, Starting, Storage};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_config::load::{LoadError, Loaded, Sources};
 use ottla_config::{Config, LogFormat, Origin};
+use ottla_http::{Http, HttpBindError, HttpError};
 use ottla_storage::disk::LockError;
 use ottla_storage::image::{ImageHome, RocksHome};
 use ottla_storage::layout::{self, LayoutError, OpenError};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-
-use crate::fault::{Exit, Fault, Outcome};
 
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs {
@@ -36,6 +34,12 @@ pub(crate) struct ServerArgs {
     /// Listen without authentication on addresses that other machines reach
     #[arg(long)]
     insecure: bool,
+}
+
+/// A broker, and the HTTP listeners that tell of it until it has stopped.
+pub(super) struct Node {
+    pub(super) running: Running,
+    pub(super) http: Http,
 }
 
 /// What chooses other ports.
@@ -77,27 +81,27 @@ fn in_log(format: LogFormat, fault: Fault) -> Fault {
 }
 
 fn serve(sources: Sources) -> Outcome {
-    let running = start(
+    let node = start(
         sources.load().map_err(|error| refused(&error))?,
         Storage::Disk,
         Output::Stdout,
         &FLAGS,
     )?;
     let stop = Stop::listen()?;
-    let listeners = running.kafka_addresses().iter();
+    let listeners = node.running.kafka_addresses().iter();
     let listeners = listeners.map(|(name, address)| format!("{name}://{address}"));
-    let http = running.http_addresses().iter();
+    let http = node.http.addresses().iter();
     // What container tooling waits for, in Kafka's words.
     tracing::info!(
         target: logging::ALWAYS,
         version = %env!("CARGO_PKG_VERSION"),
         listeners = %listed(listeners),
         http = %listed(http.map(|address| format!("http://{address}"))),
-        log_dirs = %data_of(&running.broker().config),
+        log_dirs = %data_of(&node.running.broker().config),
         "Transitioning from RECOVERY to RUNNING (Kafka Server started)"
     );
     notify::ready();
-    stop.wait(running)
+    stop.wait(node)
 }
 
 fn listed(items: impl Iterator<Item = String>) -> String {
@@ -115,7 +119,7 @@ pub(super) fn start(
     storage: Storage,
     output: Output,
     flags: &PortFlags,
-) -> Outcome<Running> {
+) -> Outcome<Node> {
     let Loaded { config, notices } = loaded;
     logging::init(
         config.log_format,
@@ -146,7 +150,12 @@ pub(super) fn start(
     }
     let hints = Hints::new(&config, flags);
     let images = images(&config, storage);
-    Broker::start(config, storage, images).map_err(|error| not_started(&error, hints))
+    let not_started = |error| not_started(&error, &hints);
+    let starting = Starting::bind(config).map_err(not_started)?;
+    let http = Http::start(&starting).map_err(|error| no_http(&error, &hints))?;
+    let running = starting.start(storage, images, |broker| http.show(broker));
+    let running = running.map_err(not_started)?;
+    Ok(Node { running, http })
 }
 
 /// Kafka reads a path as Latin-1, however its file is saved: with letters beyond ASCII its data is
@@ -207,22 +216,23 @@ impl Stop {
     }
 
     /// Waits for one of them or the end of the broker, and stops it cleanly.
-    pub(super) fn wait(self, running: Running) -> Outcome {
+    pub(super) fn wait(self, node: Node) -> Outcome {
         let [mut interrupt, mut terminate] = self.signals;
         let failure = self.runtime.block_on(async {
             tokio::select! {
                 _ = interrupt.recv() => None,
                 _ = terminate.recv() => None,
-                error = running.failure() => Some(error),
+                error = node.running.failure() => Some(error),
             }
         });
-        end(running, failure)
+        end(node, failure)
     }
 }
 
-fn end(running: Running, failure: Option<Arc<EndError>>) -> Outcome {
+fn end(node: Node, failure: Option<Arc<EndError>>) -> Outcome {
     tracing::info!("the broker stops");
-    let stopped = running.stop();
+    let stopped = node.running.stop();
+    drop(node.http);
     if let Some(error) = failure {
         return Err(
             Fault::new("E1405", Exit::Failed, "the broker ended by itself")
@@ -269,17 +279,25 @@ impl Hints {
     }
 }
 
-fn not_started(error: &StartError, hints: Hints) -> Fault {
+fn no_http(error: &HttpError, hints: &Hints) -> Fault {
+    let exit = match error {
+        HttpError::Bind(HttpBindError { error, .. }) if error.kind() == ErrorKind::AddrInUse => {
+            Exit::Conflict
+        }
+        _ => Exit::Failed,
+    };
+    Fault::new("E1407", exit, "the broker did not start")
+        .why(error.to_string())
+        .hint(&hints.http)
+}
+
+fn not_started(error: &StartError, hints: &Hints) -> Fault {
     let (exit, hint) = match error {
         StartError::Bind(BindError::InUse { .. }) => (
             Exit::Conflict,
             format!("is another broker running? {}", hints.kafka),
         ),
-        StartError::Bind(_) => (Exit::Failed, hints.kafka),
-        StartError::Http(HttpBindError { error, .. }) if error.kind() == ErrorKind::AddrInUse => {
-            (Exit::Conflict, hints.http)
-        }
-        StartError::Http(_) => (Exit::Failed, hints.http),
+        StartError::Bind(_) => (Exit::Failed, hints.kafka.clone()),
         StartError::LogDir(OpenError { path, source }) => {
             let exit = match source {
                 LayoutError::Locked(LockError::Held { .. }) => Exit::Conflict,

@@ -10,8 +10,8 @@ mod dump;
 mod repair;
 
 use clap::Subcommand;
+use ottla_cluster_client::fault::Outcome;
 
-use crate::fault::Outcome;
 use crate::output::OutputFormat;
 
 #[derive(Debug, Subcommand)]

@@ -11,11 +11,11 @@ mod replicas;
 mod trim;
 
 use clap::Subcommand;
+use ottla_cluster_client::cluster::{Cluster, name_of};
+use ottla_cluster_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
-use crate::client::Cluster;
-use crate::commands::{name_of, whole_names};
-use crate::fault::Outcome;
+use crate::commands::whole_names;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {

@@ -8,17 +8,18 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use ottla_cluster_client::cluster::name_of;
+use ottla_cluster_client::cluster::offsets::{At, EARLIEST, LATEST};
+use ottla_cluster_client::consumer::reader::{Reader, Reading, spans};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::record::Record;
 
 use crate::arguments::ClientArgs;
-use crate::client::offsets::{At, EARLIEST, LATEST};
-use crate::commands::consume::reader::{Reader, Reading, spans};
-use crate::commands::name_of;
 use crate::commands::produce::sender::{Sender, SenderOptions};
 use crate::commands::produce::tally::Tally;
 use crate::commands::produce::{Acks, Codec};
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
-use crate::record_format::{Record, RecordFormat};
+use crate::record_format::RecordFormat;
 
 /// Waited for more records of a batch.
 const LINGER: Duration = Duration::from_millis(500);

@@ -1,15 +1,15 @@
 //! `ottla transaction`: what transactional producers have open, and an end for what hangs.
 
 use clap::{Args, Subcommand};
+use ottla_cluster_client::cluster::offsets::At;
+use ottla_cluster_client::cluster::transactions::Transactions;
+use ottla_cluster_client::cluster::{Cluster, str_bytes, topic_name};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::messages as api;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
-use crate::client::offsets::At;
-use crate::client::transactions::Transactions;
-use crate::client::{Cluster, str_bytes, topic_name};
 use crate::commands::{scope, spelled};
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, confirmed, say};
 
 /// As the brokers write them; they compare letter by letter.

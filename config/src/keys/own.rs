@@ -90,9 +90,16 @@ pub(super) const KEYS: &[Key] = &[
     .cluster_wide()
     .sets(|c, v| c.durability_interval_ms = v.integer().unsigned_abs()),
     list(
+        "ottla.http.hosts",
+        "",
+        "Names by which browsers may reach HTTP, beside addresses, localhost and the hosts of the \
+         listeners: that of a proxy in front, for example; * for any.",
+    )
+    .sets(|c, v| c.http_hosts = v.list().to_vec()),
+    list(
         "ottla.http.listeners",
         "http://127.0.0.1:8080",
-        "Addresses of health, readiness, metrics and administration over HTTP; empty for none.",
+        "Addresses of HTTP: console, records, administration, health and metrics; empty for none.",
     )
     .combined(),
     int(
@@ -193,6 +200,14 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .sets(|c, v| c.tail_memory_bytes = v.integer().unsigned_abs()),
+    unset(
+        "ottla.topics.file",
+        KeyType::String,
+        "A YAML file of topics and their settings, which is made true at each start as by `ottla \
+         apply`.",
+    )
+    .not_empty()
+    .sets(|c, v| c.topics_file = v.text_or_none().map(Into::into)),
     text(
         "ottla.unauthenticated.listeners",
         "warn",

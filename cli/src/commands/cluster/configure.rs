@@ -2,10 +2,10 @@
 //! share.
 
 use clap::Args;
+use ottla_cluster_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
 use crate::commands::configure::{self, Changes, Resource};
-use crate::fault::Outcome;
 
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {

@@ -4,19 +4,16 @@
 //! asked where that is answered.
 
 use clap::Args;
+use ottla_cluster_client::cluster::{Cluster, said};
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::health::quorum;
 use ottla_protocol::messages as api;
-use ottla_protocol::messages::describe_quorum_response::PartitionData;
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
-use crate::client::{Cluster, topic_name};
-use crate::commands::said;
-use crate::fault::{Fault, Outcome};
 use crate::output::{OutputFormat, Table, put};
 
-const DESCRIBE_QUORUM: i16 = 55;
 const DESCRIBE_CLUSTER: i16 = 60;
-const METADATA_TOPIC: &str = "__cluster_metadata";
 
 #[derive(Debug, Args)]
 pub(crate) struct DescribeArgs {}
@@ -142,26 +139,4 @@ fn by_metadata(cluster: &mut Cluster) -> Outcome<Description> {
 
 fn quorum_leader(cluster: &mut Cluster) -> Option<i32> {
     quorum(cluster).map(|quorum| quorum.leader_id.0)
-}
-
-/// `None` where the cluster has no quorum, no leader, or does not tell this client.
-pub(super) fn quorum(cluster: &mut Cluster) -> Option<PartitionData> {
-    if !cluster.serves(DESCRIBE_QUORUM) {
-        return None;
-    }
-    let response = cluster.any(|_version| {
-        let mut topic = api::describe_quorum_request::TopicData::default();
-        topic.topic_name = topic_name(METADATA_TOPIC);
-        topic.partitions = vec![api::describe_quorum_request::PartitionData::default()];
-        api::DescribeQuorumRequest::default().with_topics(vec![topic])
-    });
-    let response = response.ok()?;
-    let partition = response
-        .topics
-        .into_iter()
-        .next()?
-        .partitions
-        .into_iter()
-        .next()?;
-    (partition.error_code == 0 && partition.leader_id.0 >= 0).then_some(partition)
 }

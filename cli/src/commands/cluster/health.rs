@@ -1,28 +1,16 @@
 //! `ottla cluster health` and `ottla cluster can-stop`: what a person would look up in several
 //! lists before going back to bed, or before restarting a broker. On any Kafka cluster.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
-use ottla_protocol::messages as api;
-use ottla_protocol::messages::metadata_response::MetadataResponsePartition;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::health::{self, Findings};
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
-use crate::client::Cluster;
-use crate::commands::name_of;
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
-const DESCRIBE_CLUSTER: i16 = 60;
-const DESCRIBE_QUORUM: i16 = 55;
 /// As many partitions are named of each kind of trouble.
 const NAMED_MAX: usize = 5;
-/// A voter that is further behind does not count.
-const VOTER_LAG_MAX: i64 = 1_000;
-/// Nor does one that was not heard for longer.
-const VOTER_SILENCE_MAX_MS: i64 = 5_000;
-
 #[derive(Debug, Args)]
 pub(crate) struct HealthArgs {}
 
@@ -32,121 +20,9 @@ pub(crate) struct CanStopArgs {
     broker: i32,
 }
 
-/// What is wrong, with those that are concerned.
-#[derive(Default)]
-struct Findings(Vec<(&'static str, Vec<String>)>);
-
-impl Findings {
-    fn add(&mut self, what: &'static str, of: Vec<String>) {
-        if !of.is_empty() {
-            self.0.push((what, of));
-        }
-    }
-
-    fn print(&self, client: &ClientArgs) {
-        let mut table = Table::new(&["problem", "count", "of"]);
-        for (what, of) in &self.0 {
-            let mut named = of
-                .iter()
-                .take(NAMED_MAX)
-                .cloned()
-                .collect::<Vec<_>>()
-                .join(", ");
-            if of.len() > NAMED_MAX {
-                named.push_str(", ...");
-            }
-            table.row(vec![json!(what), json!(of.len()), json!(named)]);
-        }
-        if !self.0.is_empty() || client.output != OutputFormat::Table {
-            table.print(client.output);
-        }
-    }
-}
-
-struct Partition {
-    topic: String,
-    told: MetadataResponsePartition,
-    min_isr: usize,
-}
-
-impl Partition {
-    fn name(&self) -> String {
-        format!("{}-{}", self.topic, self.told.partition_index)
-    }
-
-    /// How many have to be in sync for a write that wants all.
-    fn needed(&self) -> usize {
-        self.min_isr.min(self.told.replica_nodes.len())
-    }
-}
-
-/// Partitions that `concerned` accepts, with what their topics ask for.
-fn partitions(
-    cluster: &mut Cluster,
-    concerned: impl Fn(&MetadataResponsePartition) -> bool,
-) -> Outcome<Vec<Partition>> {
-    let all = cluster.metadata(None, false)?;
-    let mut found = Vec::new();
-    for topic in &all.topics {
-        for told in topic.partitions.iter().filter(|one| concerned(one)) {
-            found.push(Partition {
-                topic: name_of(topic).to_owned(),
-                told: told.clone(),
-                min_isr: 1,
-            });
-        }
-    }
-    let mut topics: Vec<String> = found.iter().map(|one| one.topic.clone()).collect();
-    topics.dedup();
-    let wanted: BTreeMap<String, String> = match topics.is_empty() {
-        true => BTreeMap::new(),
-        false => cluster.topics_config(&topics, "min.insync.replicas"),
-    };
-    for partition in &mut found {
-        let min_isr = wanted
-            .get(&partition.topic)
-            .and_then(|text| text.parse().ok());
-        partition.min_isr = min_isr.unwrap_or(1);
-    }
-    Ok(found)
-}
-
-fn names<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Vec<String> {
-    partitions.map(Partition::name).collect()
-}
-
 pub(super) fn run(_args: &HealthArgs, client: &ClientArgs) -> Outcome {
-    let mut cluster = client.connect()?;
-    let incomplete = partitions(&mut cluster, |one| {
-        one.leader_id.0 < 0 || one.isr_nodes.len() < one.replica_nodes.len()
-    })?;
-    let is_led = |one: &&Partition| one.told.leader_id.0 >= 0;
-    let is_enough = |one: &&Partition| one.told.isr_nodes.len() >= one.needed();
-    let mut findings = Findings::default();
-    findings.add(
-        "brokers that are registered and not there",
-        fenced(&mut cluster)?,
-    );
-    let voters = voters(&mut cluster);
-    let silent = voters.iter().filter(|voter| !voter.is_up_to_date);
-    findings.add(
-        "controllers that do not keep up",
-        silent.map(|voter| voter.id.to_string()).collect(),
-    );
-    findings.add(
-        "partitions without a leader: nothing is read or written",
-        names(incomplete.iter().filter(|one| !is_led(one))),
-    );
-    let led = || incomplete.iter().filter(is_led);
-    findings.add(
-        "partitions with too few replicas in sync: acks=all is refused",
-        names(led().filter(|one| !is_enough(one))),
-    );
-    findings.add(
-        "partitions with a replica that is not in sync",
-        names(led().filter(is_enough)),
-    );
-    findings.print(client);
+    let findings = health::troubles(&mut client.connect()?)?;
+    print(&findings, client);
     if findings.0.is_empty() {
         say("healthy: every partition has a leader and all replicas in sync");
         return Ok(());
@@ -158,42 +34,9 @@ pub(super) fn run(_args: &HealthArgs, client: &ClientArgs) -> Outcome {
 }
 
 pub(super) fn can_stop(args: &CanStopArgs, client: &ClientArgs) -> Outcome {
-    let mut cluster = client.connect()?;
     let id = args.broker;
-    let voters = voters(&mut cluster);
-    if !voters.iter().any(|voter| voter.id == id) {
-        cluster.metadata(Some(&[]), false)?;
-        cluster.existing_broker(id)?;
-    }
-    let shared = partitions(&mut cluster, |one| {
-        one.replica_nodes.iter().any(|node| node.0 == id)
-    })?;
-    let others = |one: &Partition| {
-        one.told
-            .isr_nodes
-            .iter()
-            .filter(|node| node.0 != id)
-            .count()
-    };
-    let mut findings = Findings::default();
-    findings.add(
-        "partitions that nobody else could lead",
-        names(shared.iter().filter(|one| others(one) == 0)),
-    );
-    let refused = |one: &&Partition| others(one) > 0 && others(one) < one.needed();
-    findings.add(
-        "partitions that would refuse acks=all",
-        names(shared.iter().filter(refused)),
-    );
-    let left = voters
-        .iter()
-        .filter(|voter| voter.id != id && voter.is_up_to_date);
-    let is_majority = left.count() > voters.len() / 2;
-    if voters.iter().any(|voter| voter.id == id) && !is_majority {
-        let of = vec![format!("{} voters", voters.len())];
-        findings.add("the metadata would have no majority", of);
-    }
-    findings.print(client);
+    let findings = health::harm_of_stopping(&mut client.connect()?, id)?;
+    print(&findings, client);
     if findings.0.is_empty() {
         say(&format!("broker {id} can be stopped"));
         return Ok(());
@@ -202,44 +45,21 @@ pub(super) fn can_stop(args: &CanStopArgs, client: &ClientArgs) -> Outcome {
     Err(Fault::new("E1218", Exit::Unhealthy, what))
 }
 
-fn fenced(cluster: &mut Cluster) -> Outcome<Vec<String>> {
-    if !cluster.serves(DESCRIBE_CLUSTER) {
-        return Ok(Vec::new());
+fn print(findings: &Findings, client: &ClientArgs) {
+    let mut table = Table::new(&["problem", "count", "of"]);
+    for (what, of) in &findings.0 {
+        let mut named = of
+            .iter()
+            .take(NAMED_MAX)
+            .cloned()
+            .collect::<Vec<_>>()
+            .join(", ");
+        if of.len() > NAMED_MAX {
+            named.push_str(", ...");
+        }
+        table.row(vec![json!(what), json!(of.len()), json!(named)]);
     }
-    let response = cluster.any(|version| {
-        let mut request = api::DescribeClusterRequest::default();
-        request.include_fenced_brokers = version >= 2;
-        request
-    })?;
-    let fenced = response.brokers.iter().filter(|broker| broker.is_fenced);
-    Ok(fenced
-        .map(|broker| broker.broker_id.0.to_string())
-        .collect())
-}
-
-struct Voter {
-    id: i32,
-    is_up_to_date: bool,
-}
-
-/// None where the cluster has no quorum, or does not tell.
-fn voters(cluster: &mut Cluster) -> Vec<Voter> {
-    if !cluster.serves(DESCRIBE_QUORUM) {
-        return Vec::new();
+    if !findings.0.is_empty() || client.output != OutputFormat::Table {
+        table.print(client.output);
     }
-    let Some(partition) = super::describe::quorum(cluster) else {
-        return Vec::new();
-    };
-    let end = partition.high_watermark;
-    let heard = partition.current_voters.iter();
-    let now_ms = heard
-        .map(|voter| voter.last_fetch_timestamp)
-        .max()
-        .unwrap_or(0);
-    let voter = |voter: &api::describe_quorum_response::ReplicaState| Voter {
-        id: voter.replica_id.0,
-        is_up_to_date: voter.log_end_offset + VOTER_LAG_MAX >= end
-            && voter.last_fetch_timestamp + VOTER_SILENCE_MAX_MS >= now_ms,
-    };
-    partition.current_voters.iter().map(voter).collect()
 }

@@ -3,15 +3,15 @@
 //! Room and cordons are told since DescribeLogDirs 4 and 5; older brokers leave the cells empty.
 
 use clap::Args;
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::{Fault, Outcome};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
-use crate::client::Cluster;
 use crate::commands::first_of;
-use crate::fault::{Fault, Outcome};
 use crate::output::Table;
 
 #[derive(Debug, Args)]

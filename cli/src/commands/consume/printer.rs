@@ -2,11 +2,12 @@
 
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::record::Record;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, csv_field, not_written, say};
-use crate::record_format::{Record, RecordFormat};
+use crate::record_format::{RecordFormat, put_json};
 
 enum Form {
     Pattern(RecordFormat),
@@ -48,7 +49,7 @@ impl Printer {
         match &self.form {
             Form::Pattern(format) => format.write(record, &mut self.text),
             Form::Json => {
-                record.write_json(&mut self.text);
+                put_json(record, &mut self.text);
                 self.text.push(b'\n');
             }
             Form::Csv => csv_line(record, &mut self.text),

@@ -7,11 +7,11 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
 use super::DevArgs;
 use crate::commands::server::Stop;
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 use crate::tips::program;
 

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use ottla_cluster_client::cluster::offsets::At;
+use ottla_cluster_client::cluster::{Cluster, str_bytes, topic_name};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::group::view::GroupView;
 use ottla_protocol::messages as api;
 use serde_json::json;
 
-use super::view::GroupView;
 use super::{refused, resolve};
 use crate::arguments::ClientArgs;
-use crate::client::offsets::At;
-use crate::client::{Cluster, str_bytes, topic_name};
 use crate::commands::{first_of, scope};
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{Table, confirmed};
 
 const NON_EMPTY_GROUP: i16 = 68;

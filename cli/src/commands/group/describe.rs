@@ -4,19 +4,19 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::group::lag::{self, LagRow};
+use ottla_cluster_client::group::view::{GroupView, MemberView};
+use ottla_cluster_client::values::duration;
 use ottla_protocol::consumer_protocol::Assignment;
 use serde_json::{Value, json};
 
-use super::lag::{self, LagRow};
 use super::rebalance::{self, LastRebalance};
 use super::resolve;
-use super::view::{GroupView, MemberView};
 use crate::arguments::ClientArgs;
-use crate::client::Cluster;
 use crate::commands::first_of;
-use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, put};
-use crate::values::duration;
 
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 

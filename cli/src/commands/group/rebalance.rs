@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::group::view::GroupView;
+use ottla_cluster_client::values::show_time;
 use serde_json::{Value, json};
 
-use super::view::GroupView;
-use crate::client::Cluster;
-use crate::client::http::{get_json, listener, path_segment};
-use crate::fault::{Exit, Fault, Outcome};
-use crate::values::show_time;
+use crate::http::{get_json, listener, path_segment};
 
 /// HTTP is an extra that is not waited for, unless `--http` asks for it.
 const PATIENCE: Duration = Duration::from_millis(500);

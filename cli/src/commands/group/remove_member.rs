@@ -2,14 +2,14 @@
 //! all. Members of KIP-848's protocol leave by themselves when their session ends.
 
 use clap::{ArgGroup, Args};
+use ottla_cluster_client::cluster::str_bytes;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::group::view::{GroupView, MemberView};
 use ottla_protocol::messages as api;
 use serde_json::json;
 
-use super::view::{GroupView, MemberView};
 use crate::arguments::ClientArgs;
-use crate::client::str_bytes;
 use crate::commands::first_of;
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::Table;
 
 const UNKNOWN_MEMBER_ID: i16 = 25;

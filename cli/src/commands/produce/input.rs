@@ -7,9 +7,8 @@
 use std::io::{self, BufRead, BufReader, Read};
 use std::sync::mpsc::{Receiver, sync_channel};
 
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_config::text::{Encoding, Unreadable};
-
-use crate::fault::{Exit, Fault, Outcome};
 
 /// A line longer than this is refused: it could not be produced with default limits anyway.
 const LINE_SIZE_BYTES_MAX: usize = 64 * 1024 * 1024;

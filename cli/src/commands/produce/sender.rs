@@ -8,6 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use ottla_cluster_client::cluster::offsets::At;
+use ottla_cluster_client::cluster::transactions::Transactions;
+use ottla_cluster_client::cluster::{Cluster, name_of, said, topic_name};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::partitioner::partition_of_key;
+use ottla_cluster_client::record::Record;
 use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
@@ -15,16 +21,9 @@ use ottla_protocol::types::ProducerId;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::partitioner::partition_of_key;
 use super::tally::Tally;
 use super::{Acks, Codec};
-use crate::client::offsets::At;
-use crate::client::transactions::Transactions;
-use crate::client::{Cluster, topic_name};
-use crate::commands::{name_of, said};
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
-use crate::record_format::Record;
 
 /// A batch is sent when it holds this much, or what the topic takes.
 const BATCH_SIZE_BYTES: usize = 512 * 1024;
@@ -426,7 +425,7 @@ impl Sender {
 
     /// Sends one batch until it is answered for good or hopeless.
     fn deliver(&mut self, partition: i32, batch: &Bytes) -> Outcome<Answer> {
-        let patience = Duration::from_millis(self.cluster.timeout_ms().unsigned_abs().into()) * 3;
+        let patience = self.cluster.timeout() * 3;
         let give_up_at = Instant::now() + patience;
         let (mut is_told, mut may_be_written) = (false, false);
         loop {
@@ -542,7 +541,7 @@ impl Sender {
     /// some of them will do if that takes too long.
     fn find_leaders(&mut self) -> Outcome {
         let names = [self.options.topic.clone()];
-        let patience = Duration::from_millis(self.cluster.timeout_ms().unsigned_abs().into());
+        let patience = self.cluster.timeout();
         let give_up_at = Instant::now() + patience;
         loop {
             let response = self
@@ -589,7 +588,7 @@ impl Sender {
 
     /// A broker that has just started may have none to give yet.
     fn new_producer_id(&mut self) -> Outcome<(ProducerId, i16)> {
-        let patience = Duration::from_millis(self.cluster.timeout_ms().unsigned_abs().into());
+        let patience = self.cluster.timeout();
         let give_up_at = Instant::now() + patience;
         loop {
             let response = self.cluster.any(|_version| {

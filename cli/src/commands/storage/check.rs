@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_controller::raft::examine;
 use ottla_storage::disk::Disk;
 use ottla_storage::layout::{self, LayoutError, Owner};
@@ -11,7 +12,6 @@ use ottla_storage::log::inspect::{self, Checkpoints, Finding, PartitionCheck, Se
 use serde_json::{Value, json};
 
 use super::directory::{Directory, Progress, disk_fault};
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::batch::{BatchHeader, TimestampType};
 use ottla_protocol::types::Offset;
 use ottla_storage::checkpoint::{LEADER_EPOCHS, parse_leader_epochs, parse_offsets};
@@ -13,7 +14,6 @@ use ottla_storage::log::inspect::dump::{self, Item};
 use serde_json::{Value, json};
 
 use super::directory::{disk_fault, open};
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, put};
 use crate::record_format::json_text;
 

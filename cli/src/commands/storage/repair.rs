@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_storage::checkpoint::CheckpointError;
 use ottla_storage::disk::Disk;
 use ottla_storage::layout;
@@ -14,7 +15,6 @@ use ottla_storage::log::repair::{
 use serde_json::{Value, json};
 
 use super::directory::{Directory, Progress, disk_fault};
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]

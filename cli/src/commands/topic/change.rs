@@ -1,14 +1,14 @@
 //! `ottla topic delete` and `ottla topic alter`.
 
 use clap::Args;
+use ottla_cluster_client::cluster::{said, topic_name};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::messages as api;
 use serde_json::json;
 
 use super::matching;
 use crate::arguments::ClientArgs;
-use crate::client::topic_name;
-use crate::commands::{first_of, said};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::commands::first_of;
 use crate::output::{Table, confirmed, say};
 
 #[derive(Debug, Args)]

@@ -2,11 +2,11 @@
 //! request, so this one goes over HTTP.
 
 use clap::Args;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
-use crate::client::http::{listener, path_segment, post_json};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::http::{listener, path_segment, post_json};
 use crate::output::Table;
 
 const HTTP_HINT: &str = "--http names the address that the broker prints at start";

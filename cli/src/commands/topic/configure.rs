@@ -1,10 +1,10 @@
 //! `ottla topic config`: show, set and reset the configuration of one topic.
 
 use clap::Args;
+use ottla_cluster_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
 use crate::commands::configure::{self, Changes, Resource};
-use crate::fault::Outcome;
 
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {

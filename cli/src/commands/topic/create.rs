@@ -1,15 +1,15 @@
 //! `ottla topic create`.
 
 use clap::Args;
+use ottla_cluster_client::cluster::{said, str_bytes, topic_name};
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::values::{config_value, key_value};
 use ottla_protocol::messages as api;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
-use crate::client::{str_bytes, topic_name};
-use crate::commands::{first_of, said};
-use crate::fault::{Fault, Outcome};
+use crate::commands::first_of;
 use crate::output::{OutputFormat, Table, say};
-use crate::values::{config_value, key_value};
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 

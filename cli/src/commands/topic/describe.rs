@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use ottla_cluster_client::cluster::offsets::{At, EARLIEST, LATEST};
+use ottla_cluster_client::cluster::{Cluster, name_of, topic_name};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
@@ -11,10 +14,6 @@ use serde_json::{Value, json};
 
 use super::resolve;
 use crate::arguments::ClientArgs;
-use crate::client::offsets::{At, EARLIEST, LATEST};
-use crate::client::{Cluster, topic_name};
-use crate::commands::name_of;
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]

@@ -6,6 +6,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use clap::Args;
+use ottla_cluster_client::cluster::offsets::EARLIEST;
+use ottla_cluster_client::cluster::{Cluster, name_of, topic_name};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::fetch_response::PartitionData;
@@ -13,10 +16,6 @@ use serde_json::json;
 use twox_hash::XxHash3_128;
 
 use crate::arguments::ClientArgs;
-use crate::client::offsets::EARLIEST;
-use crate::client::{Cluster, topic_name};
-use crate::commands::name_of;
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::Table;
 
 /// The last version that names topics.

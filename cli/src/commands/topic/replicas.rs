@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_cluster_client::cluster::{said, topic_name};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -11,9 +13,6 @@ use ottla_protocol::messages::metadata_response::MetadataResponsePartition;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
-use crate::client::topic_name;
-use crate::commands::said;
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{Table, say};
 
 pub(super) fn change(topic: &str, count: usize, dry_run: bool, client: &ClientArgs) -> Outcome {
@@ -93,7 +92,7 @@ fn place(
 }
 
 fn reassign(
-    cluster: &mut crate::client::Cluster,
+    cluster: &mut ottla_cluster_client::cluster::Cluster,
     topic: &str,
     places: &[(i32, Vec<i32>)],
 ) -> Outcome {

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use clap::Args;
+use ottla_cluster_client::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
+use ottla_cluster_client::cluster::{Cluster, topic_name};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::values::time_ms;
 use ottla_protocol::messages as api;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
-use crate::client::offsets::{At, EARLIEST, LATEST, Leaders};
-use crate::client::{Cluster, topic_name};
 use crate::commands::{first_of, scope};
-use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{Table, confirmed};
-use crate::values::time_ms;
 
 const POLICY_VIOLATION: i16 = 44;
 const OFFSET_OUT_OF_RANGE: i16 = 1;

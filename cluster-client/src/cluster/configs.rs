@@ -1,0 +1,71 @@
+//! Single keys of the configuration of a topic or of a broker, as the cluster tells them.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::messages as api;
+
+use super::{Cluster, str_bytes};
+use crate::fault::Outcome;
+
+const RESOURCE_TOPIC: i8 = 2;
+const RESOURCE_BROKER: i8 = 4;
+
+impl Cluster {
+    /// `None` when the cluster does not tell.
+    pub fn topic_config(&mut self, topic: &str, key: &str) -> Option<String> {
+        let response = self.any(|_version| request(RESOURCE_TOPIC, topic, key));
+        value(&response.ok()?, key)
+    }
+
+    /// The same for many topics at once; those of which the cluster does not tell are left out.
+    pub fn topics_config(&mut self, topics: &[String], key: &str) -> BTreeMap<String, String> {
+        let mut request = request(RESOURCE_TOPIC, "", key);
+        let template = request.resources.remove(0);
+        let resources = topics.iter().map(|topic| {
+            let mut resource = template.clone();
+            resource.resource_name = str_bytes(topic);
+            resource
+        });
+        request.resources = resources.collect();
+        let response = self.any(|_version| request);
+        let results = response
+            .map(|response| response.results)
+            .unwrap_or_default();
+        let told = results.into_iter().filter_map(|result| {
+            let value = result.configs.into_iter().next()?.value?;
+            Some((result.resource_name.to_string(), value.to_string()))
+        });
+        told.collect()
+    }
+
+    /// `None` when the broker does not know or tell that key.
+    pub fn broker_config(&mut self, node_id: i32, key: &str) -> Outcome<Option<String>> {
+        let name = node_id.to_string();
+        let response = self.on_broker(node_id, i16::MAX, |_version| {
+            request(RESOURCE_BROKER, &name, key)
+        })?;
+        Ok(value(&response, key))
+    }
+
+    /// Whether a topic may come to be by asking for it, as far as the cluster tells.
+    pub fn makes_missing_topics(&mut self) -> bool {
+        let told = self.broker_config(self.controller_id, "auto.create.topics.enable");
+        !matches!(told, Ok(Some(value)) if value == "false")
+    }
+}
+
+fn request(kind: i8, name: &str, key: &str) -> api::DescribeConfigsRequest {
+    let mut resource = api::describe_configs_request::DescribeConfigsResource::default();
+    resource.resource_type = kind;
+    resource.resource_name = str_bytes(name);
+    resource.configuration_keys = Some(vec![str_bytes(key)]);
+    let mut request = api::DescribeConfigsRequest::default();
+    request.resources = vec![resource];
+    request
+}
+
+fn value(response: &api::DescribeConfigsResponse, key: &str) -> Option<String> {
+    let mut configs = response.results.iter().flat_map(|result| &result.configs);
+    let found = configs.find(|config| config.name.as_str() == key)?;
+    found.value.as_ref().map(ToString::to_string)
+}

@@ -1,0 +1,136 @@
+//! A connection to one broker whose errors say what to do about them.
+//!
+//! Absent on purpose: pipelining, retries and metadata (see `cluster.rs`).
+
+use std::io;
+use std::time::Duration;
+
+use ottla_client::blocking::{CallError, Client};
+use ottla_client::{ClientError, Software};
+use ottla_protocol::messages::{Request, Response};
+
+use crate::fault::{Exit, Fault, Outcome};
+
+const SOFTWARE: Software = Software {
+    name: "ottla-cli",
+    version: env!("CARGO_PKG_VERSION"),
+};
+
+pub struct Connection {
+    client: Client,
+    address: String,
+    timeout: Duration,
+}
+
+impl Connection {
+    /// Connects to `host:port` and asks which versions it speaks. `timeout` bounds each step.
+    pub fn open(address: &str, client_id: &str, timeout: Duration) -> Outcome<Self> {
+        let client = Client::connect(address, client_id, timeout).map_err(|error| {
+            let what = format!("cannot connect to {address}");
+            Fault::new("E1101", Exit::Unreachable, what)
+                .why(error.to_string())
+                .hint(how_to_start(address))
+        })?;
+        let mut connection = Self {
+            client,
+            address: address.to_owned(),
+            timeout,
+        };
+        let learnt = connection.client.learn_versions(SOFTWARE);
+        learnt.map_err(|error| connection.fault("ApiVersions", error))?;
+        Ok(connection)
+    }
+
+    /// The highest version of `R` that this client, the broker and `highest` allow.
+    pub fn version_of<R: Request>(&self, highest: i16) -> Outcome<i16> {
+        let version = self.client.connection().version_of::<R>(highest);
+        version.map_err(|error| self.fault(name_of::<R>(), error.into()))
+    }
+
+    /// How long an answer may take.
+    pub fn set_patience(&mut self, timeout: Duration) -> Outcome {
+        let set = self.client.set_patience(timeout);
+        set.map_err(|error| self.lost(&error))?;
+        self.timeout = timeout;
+        Ok(())
+    }
+
+    pub fn serves(&self, api_key: i16) -> bool {
+        self.client.connection().serves(api_key)
+    }
+
+    /// Sends `request` at `version` and waits for the reply.
+    pub fn call<R>(&mut self, version: i16, request: &R) -> Outcome<R::Response>
+    where
+        R: Request,
+        R::Response: Response,
+    {
+        let answer = self.client.call(version, request);
+        answer.map_err(|error| self.fault(name_of::<R>(), error))
+    }
+
+    /// Sends a request that has no reply (Produce with acks=0).
+    pub fn tell<R: Request>(&mut self, version: i16, request: &R) -> Outcome {
+        let told = self.client.tell(version, request);
+        told.map_err(|error| self.fault(name_of::<R>(), error))
+    }
+
+    fn fault(&self, api: &str, error: CallError) -> Fault {
+        let error = match error {
+            CallError::Io(error) => return self.lost(&error),
+            CallError::Client(error) => error,
+        };
+        let why = error.to_string();
+        match error {
+            ClientError::Encode(_) => {
+                Fault::new("E1102", Exit::Failed, "this request cannot be encoded").why(why)
+            }
+            ClientError::NotServed | ClientError::TooDifferent { .. } => {
+                let what = format!("{} cannot be asked for {api}", self.address);
+                Fault::new("E1103", Exit::Failed, what).why(why)
+            }
+            ClientError::Garbled(_) => {
+                let what = format!("{} sent an unreadable reply", self.address);
+                Fault::new("E1104", Exit::Failed, what)
+                    .why(why)
+                    .hint("is this a Kafka listener without TLS? HTTP and TLS ports look like this")
+            }
+            ClientError::Refused(code) => Fault::broker("asking for API versions", code, None),
+        }
+    }
+
+    fn lost(&self, error: &io::Error) -> Fault {
+        let waited = matches!(
+            error.kind(),
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
+        );
+        let why = if waited {
+            format!("no answer within {} ms", self.timeout.as_millis())
+        } else {
+            error.to_string()
+        };
+        Fault::new(
+            "E1105",
+            Exit::Unreachable,
+            format!("lost the connection to {}", self.address),
+        )
+        .why(why)
+        .hint("the broker may have stopped, or speaks TLS or SASL on this port")
+    }
+}
+
+fn name_of<R: Request>() -> &'static str {
+    ottla_protocol::api::facts(R::KEY).map_or("?", |facts| facts.name)
+}
+
+/// What to do when nobody answers there.
+fn how_to_start(address: &str) -> String {
+    let start = match address.rsplit_once(':') {
+        Some(("localhost" | "127.0.0.1", "9092")) => "`ottla dev` starts one".to_owned(),
+        Some(("localhost" | "127.0.0.1", port)) => {
+            format!("`ottla dev --port {port}` starts one")
+        }
+        _ => "it may have another address".to_owned(),
+    };
+    format!("is a broker running there? {start}")
+}

@@ -1,0 +1,234 @@
+//! Groups as a client sees them: who coordinates one, what groups there are, and requests to the
+//! coordinator that wait while it is loading or moves.
+
+use std::time::{Duration, Instant};
+
+use ottla_protocol::messages as api;
+use ottla_protocol::messages::{Request, Response};
+
+use super::{Cluster, str_bytes};
+use crate::fault::{Exit, Fault, Outcome};
+
+const GROUP_KEY: i8 = 0;
+/// Loading, not available yet, moved; the last transaction is still ending.
+const TRANSIENT: [i16; 4] = [14, 15, 16, 51];
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// ListGroups tells states from here on, and types from the other.
+const STATES_FROM: i16 = 4;
+const TYPES_FROM: i16 = 5;
+
+/// One row of ListGroups; `None`: the broker is too old to tell.
+pub struct ListedGroup {
+    pub group: String,
+    pub protocol_type: String,
+    pub state: Option<String>,
+    pub kind: Option<String>,
+    /// The broker that listed it, which is its coordinator.
+    pub coordinator: i32,
+}
+
+impl Cluster {
+    /// The broker that coordinates `group`.
+    pub fn coordinator(&mut self, group: &str) -> Outcome<i32> {
+        self.coordinator_of((GROUP_KEY, group))
+    }
+
+    /// The broker that looks after a key of this type.
+    pub fn coordinator_of(&mut self, (key_type, key): (i8, &str)) -> Outcome<i32> {
+        let known = (key_type, key.to_owned());
+        if let Some(id) = self.coordinators.get(&known) {
+            return Ok(*id);
+        }
+        let give_up_at = self.give_up_at();
+        loop {
+            let response = self.any(|version| {
+                let mut request = api::FindCoordinatorRequest::default();
+                request.key_type = key_type;
+                if version >= 4 {
+                    request.coordinator_keys = vec![str_bytes(key)];
+                } else {
+                    request.key = str_bytes(key);
+                }
+                request
+            })?;
+            let (code, id, host, port) = match response.coordinators.first() {
+                Some(c) => (c.error_code, c.node_id.0, &c.host, c.port),
+                None => {
+                    let node_id = response.node_id.0;
+                    (response.error_code, node_id, &response.host, response.port)
+                }
+            };
+            if code == 0 {
+                self.addresses.insert(id, format!("{host}:{port}"));
+                self.coordinators.insert(known, id);
+                return Ok(id);
+            }
+            if !TRANSIENT.contains(&code) || Instant::now() >= give_up_at {
+                let whose = if key_type == GROUP_KEY { "group" } else { "id" };
+                let doing = format!("finding the coordinator of {whose} \"{key}\"");
+                return Err(Fault::broker(&doing, code, None));
+            }
+            std::thread::sleep(RETRY_BACKOFF);
+        }
+    }
+
+    /// Asks the coordinator of `group`, at most at version `highest`; again while `error` of its
+    /// answer says that it is loading or has moved.
+    pub fn on_coordinator<R>(
+        &mut self,
+        group: &str,
+        highest: i16,
+        build: impl Fn(i16) -> R,
+        error: impl Fn(&R::Response) -> i16,
+    ) -> Outcome<R::Response>
+    where
+        R: Request,
+        R::Response: Response,
+    {
+        self.on_coordinator_of((GROUP_KEY, group), highest, build, error)
+    }
+
+    /// The same for any type of key.
+    pub fn on_coordinator_of<R>(
+        &mut self,
+        key: (i8, &str),
+        highest: i16,
+        build: impl Fn(i16) -> R,
+        error: impl Fn(&R::Response) -> i16,
+    ) -> Outcome<R::Response>
+    where
+        R: Request,
+        R::Response: Response,
+    {
+        let give_up_at = self.give_up_at();
+        let known = (key.0, key.1.to_owned());
+        loop {
+            let id = self.coordinator_of(key)?;
+            let response = self.on_broker(id, highest, &build).inspect_err(|_| {
+                // Another broker may have taken over.
+                self.coordinators.remove(&known);
+            })?;
+            if !TRANSIENT.contains(&error(&response)) || Instant::now() >= give_up_at {
+                return Ok(response);
+            }
+            self.coordinators.remove(&known);
+            std::thread::sleep(RETRY_BACKOFF);
+        }
+    }
+
+    /// How long an answer of the coordinator of `group` may take from now on; `None`: as long as
+    /// any other.
+    pub fn wait_for_coordinator(&mut self, group: &str, patience: Option<Duration>) -> Outcome {
+        let id = self.coordinator(group)?;
+        let timeout = patience.unwrap_or(self.options.timeout);
+        self.connection(id)?.set_patience(timeout)
+    }
+
+    /// Whether the coordinator of `group` serves `api_key`.
+    pub fn coordinator_serves(&mut self, group: &str, api_key: i16) -> Outcome<bool> {
+        let id = self.coordinator(group)?;
+        Ok(self.connection(id)?.serves(api_key))
+    }
+
+    /// The address of a broker; empty when it is not known.
+    pub fn address(&self, node_id: i32) -> &str {
+        self.addresses.get(&node_id).map_or("", String::as_str)
+    }
+
+    pub fn broker_ids(&mut self) -> Outcome<Vec<i32>> {
+        self.metadata(Some(&[]), false)?;
+        Ok(self.addresses.keys().copied().collect())
+    }
+
+    /// The groups of all brokers in these states and of these types (empty: all), by name.
+    pub fn list_groups(
+        &mut self,
+        states: &[String],
+        types: &[String],
+    ) -> Outcome<Vec<ListedGroup>> {
+        let brokers = self.broker_ids()?;
+        let mut groups = Vec::new();
+        for id in brokers {
+            let (version, response) = self.groups_of(id, states, types)?;
+            groups.extend(response.groups.iter().map(|group| ListedGroup {
+                group: group.group_id.0.to_string(),
+                protocol_type: group.protocol_type.to_string(),
+                state: (version >= STATES_FROM).then(|| group.group_state.to_string()),
+                kind: (version >= TYPES_FROM).then(|| group.group_type.to_string()),
+                coordinator: id,
+            }));
+        }
+        groups.sort_by(|a, b| a.group.cmp(&b.group));
+        Ok(groups)
+    }
+
+    fn groups_of(
+        &mut self,
+        id: i32,
+        states: &[String],
+        types: &[String],
+    ) -> Outcome<(i16, api::ListGroupsResponse)> {
+        let give_up_at = self.give_up_at();
+        let texts = |texts: &[String]| texts.iter().map(|text| str_bytes(text)).collect();
+        loop {
+            let version = self
+                .connection(id)?
+                .version_of::<api::ListGroupsRequest>(i16::MAX)?;
+            let too_old = |what: &str| {
+                Fault::new(
+                    "E1103",
+                    Exit::Failed,
+                    format!("broker {id} cannot filter by {what}"),
+                )
+                .hint(format!("leave --{what} out"))
+            };
+            if version < STATES_FROM && !states.is_empty() {
+                return Err(too_old("state"));
+            }
+            if version < TYPES_FROM && !types.is_empty() {
+                return Err(too_old("type"));
+            }
+            let response = self.on_broker(id, version, |_version| {
+                let mut request = api::ListGroupsRequest::default();
+                request.states_filter = texts(states);
+                request.types_filter = texts(types);
+                request
+            })?;
+            match response.error_code {
+                0 => return Ok((version, response)),
+                code if TRANSIENT.contains(&code) && Instant::now() < give_up_at => {
+                    std::thread::sleep(RETRY_BACKOFF);
+                }
+                code => {
+                    let doing = format!("listing the groups of broker {id}");
+                    return Err(Fault::broker(&doing, code, None));
+                }
+            }
+        }
+    }
+
+    fn give_up_at(&self) -> Instant {
+        Instant::now() + self.options.timeout
+    }
+
+    /// "There is no such group", with the name that was perhaps meant.
+    pub fn unknown_group(&mut self, name: &str) -> Fault {
+        let all = self.list_groups(&[], &[]).unwrap_or_default();
+        let closest = all
+            .iter()
+            .map(|known| {
+                (
+                    strsim::damerau_levenshtein(&known.group, name),
+                    &known.group,
+                )
+            })
+            .min()
+            .filter(|(distance, _)| *distance <= name.len().max(3) / 3 + 1);
+        let what = format!("group \"{name}\" does not exist");
+        let fault = Fault::new("E1209", Exit::NotFound, what);
+        match closest {
+            Some((_, known)) => fault.hint(format!("did you mean \"{known}\"?")),
+            None => fault.hint("`ottla group list` shows what exists"),
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! One transaction after the other under a transactional id, as clients of every Kafka since 0.11
+//! do it: partitions and groups are named to the coordinator before anything is written to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_protocol::messages as api;
+use ottla_protocol::messages::{Request, Response};
+use ottla_protocol::types::ProducerId;
+
+use super::offsets::At;
+use super::{Cluster, str_bytes, topic_name};
+use crate::fault::{Exit, Fault, Outcome};
+
+const TRANSACTION_KEY: i8 = 1;
+/// Above these each transaction has its own epoch, and partitions are not named.
+const INIT_VERSION_MAX: i16 = 4;
+const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
+const END_VERSION_MAX: i16 = 4;
+const COMMIT_OFFSETS_VERSION_MAX: i16 = 4;
+/// Another producer has the id now.
+const LOCKED_OUT: [i16; 2] = [47, 90];
+
+/// A producer with a transactional id.
+pub struct Transactions {
+    id: String,
+    pub producer_id: ProducerId,
+    pub epoch: i16,
+    /// Named in the transaction that is open.
+    partitions: BTreeSet<At>,
+    has_offsets: bool,
+}
+
+fn check(id: &str, doing: &str, code: i16) -> Outcome {
+    match code {
+        0 => Ok(()),
+        code if LOCKED_OUT.contains(&code) => {
+            let what = format!("another producer has taken over the transactional id \"{id}\"");
+            Err(Fault::new("E1308", Exit::Conflict, what)
+                .why("the transaction was aborted: it was open for too long, or the id is in use")
+                .hint("choose another --transactional-id, or end the other producer"))
+        }
+        code => Err(Fault::broker(doing, code, None)),
+    }
+}
+
+impl Transactions {
+    /// Locks out whoever had the id before, and aborts what it left open. A transaction of ours is
+    /// aborted when it is open for longer than `timeout_ms`.
+    pub fn start(cluster: &mut Cluster, id: &str, timeout_ms: i32) -> Outcome<Self> {
+        let transactional_id = || api::TransactionalId(str_bytes(id));
+        let response = cluster.on_coordinator_of(
+            (TRANSACTION_KEY, id),
+            INIT_VERSION_MAX,
+            |_version| {
+                api::InitProducerIdRequest::default()
+                    .with_transactional_id(Some(transactional_id()))
+                    .with_transaction_timeout_ms(timeout_ms)
+            },
+            |response: &api::InitProducerIdResponse| response.error_code,
+        )?;
+        check(id, "starting a transactional producer", response.error_code)?;
+        Ok(Self {
+            id: id.to_owned(),
+            producer_id: ProducerId(response.producer_id.0),
+            epoch: response.producer_epoch,
+            partitions: BTreeSet::new(),
+            has_offsets: false,
+        })
+    }
+
+    pub fn wire_id(&self) -> api::TransactionalId {
+        api::TransactionalId(str_bytes(&self.id))
+    }
+
+    fn ask<R>(
+        &self,
+        cluster: &mut Cluster,
+        highest: i16,
+        build: impl Fn() -> R,
+        error: impl Fn(&R::Response) -> i16,
+    ) -> Outcome
+    where
+        R: Request,
+        R::Response: Response,
+    {
+        let key = (TRANSACTION_KEY, self.id.as_str());
+        let response = cluster.on_coordinator_of(key, highest, |_version| build(), &error)?;
+        check(&self.id, "a transaction", error(&response))
+    }
+
+    /// Before the first record of the transaction goes to a partition.
+    pub fn add(&mut self, cluster: &mut Cluster, at: &At) -> Outcome {
+        if self.partitions.contains(at) {
+            return Ok(());
+        }
+        let build = || {
+            let mut topic = api::add_partitions_to_txn_request::AddPartitionsToTxnTopic::default();
+            topic.name = topic_name(&at.0);
+            topic.partitions = vec![at.1];
+            api::AddPartitionsToTxnRequest::default()
+                .with_v3_and_below_transactional_id(self.wire_id())
+                .with_v3_and_below_producer_id(api::ProducerId(self.producer_id.0))
+                .with_v3_and_below_producer_epoch(self.epoch)
+                .with_v3_and_below_topics(vec![topic])
+        };
+        let error = |response: &api::AddPartitionsToTxnResponse| {
+            let topics = response.results_by_topic_v3_and_below.iter();
+            let mut partitions = topics.flat_map(|topic| &topic.results_by_partition);
+            partitions
+                .next()
+                .map_or(-1, |partition| partition.partition_error_code)
+        };
+        self.ask(cluster, ADD_PARTITIONS_VERSION_MAX, build, error)?;
+        self.partitions.insert(at.clone());
+        Ok(())
+    }
+
+    /// Commits the offsets of a group with the transaction.
+    pub fn commit_offsets(
+        &mut self,
+        cluster: &mut Cluster,
+        group: &str,
+        offsets: &BTreeMap<At, i64>,
+    ) -> Outcome {
+        let group_id = || api::GroupId(str_bytes(group));
+        let build = || {
+            api::AddOffsetsToTxnRequest::default()
+                .with_transactional_id(self.wire_id())
+                .with_producer_id(api::ProducerId(self.producer_id.0))
+                .with_producer_epoch(self.epoch)
+                .with_group_id(group_id())
+        };
+        let error = |response: &api::AddOffsetsToTxnResponse| response.error_code;
+        self.ask(cluster, ADD_PARTITIONS_VERSION_MAX, build, error)?;
+        self.has_offsets = true;
+        let topics = offsets.iter().map(|((topic, index), offset)| {
+            let mut partition =
+                api::txn_offset_commit_request::TxnOffsetCommitRequestPartition::default();
+            partition.partition_index = *index;
+            partition.committed_offset = *offset;
+            partition.committed_metadata = Some(str_bytes(""));
+            let mut wire = api::txn_offset_commit_request::TxnOffsetCommitRequestTopic::default();
+            wire.name = topic_name(topic);
+            wire.partitions = vec![partition];
+            wire
+        });
+        let topics: Vec<_> = topics.collect();
+        let error = |response: &api::TxnOffsetCommitResponse| {
+            let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+            let mut codes = partitions.map(|partition| partition.error_code);
+            codes.find(|code| *code != 0).unwrap_or(0)
+        };
+        let response = cluster.on_coordinator(
+            group,
+            COMMIT_OFFSETS_VERSION_MAX,
+            |_version| {
+                api::TxnOffsetCommitRequest::default()
+                    .with_transactional_id(self.wire_id())
+                    .with_producer_id(api::ProducerId(self.producer_id.0))
+                    .with_producer_epoch(self.epoch)
+                    .with_group_id(group_id())
+                    .with_topics(topics.clone())
+            },
+            error,
+        )?;
+        check(&self.id, "committing offsets", error(&response))
+    }
+
+    /// Ends the transaction, if anything has happened in it.
+    pub fn end(&mut self, cluster: &mut Cluster, commit: bool) -> Outcome {
+        if self.partitions.is_empty() && !self.has_offsets {
+            return Ok(());
+        }
+        let build = || {
+            api::EndTxnRequest::default()
+                .with_transactional_id(self.wire_id())
+                .with_producer_id(api::ProducerId(self.producer_id.0))
+                .with_producer_epoch(self.epoch)
+                .with_committed(commit)
+        };
+        let error = |response: &api::EndTxnResponse| response.error_code;
+        self.ask(cluster, END_VERSION_MAX, build, error)?;
+        self.partitions.clear();
+        self.has_offsets = false;
+        Ok(())
+    }
+}
+
+impl Cluster {
+    /// Asks the coordinator of a transactional id.
+    pub fn on_transaction_coordinator<R>(
+        &mut self,
+        id: &str,
+        build: impl Fn(i16) -> R,
+        error: impl Fn(&R::Response) -> i16,
+    ) -> Outcome<R::Response>
+    where
+        R: Request,
+        R::Response: Response,
+    {
+        self.on_coordinator_of((TRANSACTION_KEY, id), i16::MAX, build, error)
+    }
+}

@@ -1,0 +1,413 @@
+//! One member of a group of the classic protocol, which every Kafka cluster speaks and Java's, C's
+//! and Go's consumers use by default, so all of them can share the partitions.
+//!
+//! Offsets are committed when the records before them have left: what a crash or a lost membership
+//! leaves uncommitted comes again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use ottla_protocol::consumer_protocol::{self, Assignment};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages as api;
+
+use super::assignor::{self, COOPERATIVE, NAMES};
+use super::place::Place;
+use super::reader::{Reader, spans};
+use crate::cluster::committed::Committer;
+use crate::cluster::name_of;
+use crate::cluster::offsets::At;
+use crate::cluster::{Cluster, str_bytes};
+use crate::fault::{Exit, Fault, Outcome};
+
+const CONSUMER: &str = "consumer";
+/// Kafka's defaults for both.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+/// How long the others wait for this member when the partitions are shared out again.
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
+/// And this one for them: consumers may take five minutes between two polls by default.
+const JOIN_PATIENCE: Duration = Duration::from_secs(310);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const VERSION_MAX: i16 = 5;
+
+pub struct Member {
+    group: String,
+    topics: BTreeSet<String>,
+    /// Where a partition is begun that has no committed offset.
+    start: Place,
+    until: Option<Place>,
+    member_id: String,
+    /// `None`: not in the group, or about to join again.
+    generation: Option<i32>,
+    beat: Instant,
+    committed: BTreeMap<At, i64>,
+    /// What has left and is not committed yet.
+    due: BTreeMap<At, i64>,
+    /// What was assigned, while some of it cannot be read.
+    incomplete: Option<Assignment>,
+    /// As the leader of the group: how many partitions each topic had when they were shared out.
+    shared: BTreeMap<String, usize>,
+}
+
+impl Member {
+    pub fn new(group: &str, topics: &[String], start: Place, until: Option<Place>) -> Self {
+        Member {
+            group: group.to_owned(),
+            topics: topics.iter().cloned().collect(),
+            start,
+            until,
+            member_id: String::new(),
+            generation: None,
+            beat: Instant::now(),
+            committed: BTreeMap::new(),
+            due: BTreeMap::new(),
+            incomplete: None,
+            shared: BTreeMap::new(),
+        }
+    }
+
+    /// Keeps the membership alive; joins, and tells `reader` what to read, when that is needed.
+    /// False: it is not in the group, and another attempt is due.
+    pub fn attend(&mut self, reader: &mut Reader) -> Outcome<bool> {
+        let attended = match self.generation {
+            Some(_) if self.beat.elapsed() < HEARTBEAT_INTERVAL => return Ok(true),
+            Some(generation) => self
+                .heartbeat(&mut reader.cluster, generation)
+                .and_then(|()| self.complete(reader)),
+            None => self.join(reader),
+        };
+        match attended {
+            Ok(()) => Ok(self.generation.is_some()),
+            Err(fault) if fault.exit == Exit::Unreachable => {
+                reader.wait_out(fault)?;
+                Ok(false)
+            }
+            Err(fault) => Err(fault),
+        }
+    }
+
+    /// Commits where the partitions go on. While the broker is away it is left for the next time.
+    pub fn commit(&mut self, cluster: &mut Cluster, next: BTreeMap<At, i64>) -> Outcome {
+        self.due = next;
+        let committed = &self.committed;
+        self.due
+            .retain(|at, offset| committed.get(at) != Some(offset));
+        match self.commit_due(cluster) {
+            Err(fault) if fault.exit == Exit::Unreachable => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// The last commit, which has no next time.
+    pub fn settle(&mut self, cluster: &mut Cluster) -> Outcome {
+        let timeout = cluster.timeout();
+        let give_up_at = Instant::now() + timeout;
+        loop {
+            match self.commit_due(cluster) {
+                Err(fault) if fault.exit == Exit::Unreachable => {
+                    if Instant::now() >= give_up_at {
+                        return Err(
+                            fault.hint("the last records are not committed: they come again")
+                        );
+                    }
+                    std::thread::sleep(RETRY_BACKOFF);
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn commit_due(&mut self, cluster: &mut Cluster) -> Outcome {
+        let Some(generation) = self.generation else {
+            self.give_up_due(cluster);
+            return Ok(());
+        };
+        if self.due.is_empty() {
+            return Ok(());
+        }
+        let by = Committer {
+            member_id: &self.member_id,
+            generation,
+        };
+        let code = cluster.commit(&self.group, by, &self.due)?;
+        if code == 0 {
+            self.committed.append(&mut self.due);
+            return Ok(());
+        }
+        self.give_up_due(cluster);
+        self.answered("committing", code)
+    }
+
+    /// Only a member of the group as it was could commit this.
+    fn give_up_due(&mut self, cluster: &Cluster) {
+        if !std::mem::take(&mut self.due).is_empty() {
+            cluster.say(
+                "the group moved on before the last records were committed; they may come again",
+            );
+        }
+    }
+
+    /// Others take the partitions over at once, not when the session has timed out.
+    pub fn leave(&self, cluster: &mut Cluster) {
+        if self.member_id.is_empty() {
+            return;
+        }
+        let left = cluster.on_coordinator(
+            &self.group,
+            VERSION_MAX,
+            |version| {
+                let mut request = api::LeaveGroupRequest::default();
+                request.group_id = api::GroupId(str_bytes(&self.group));
+                if version >= 3 {
+                    let mut leaving = api::leave_group_request::MemberIdentity::default();
+                    leaving.member_id = str_bytes(&self.member_id);
+                    request.members = vec![leaving];
+                } else {
+                    request.member_id = str_bytes(&self.member_id);
+                }
+                request
+            },
+            |_response| 0,
+        );
+        if left.is_err() {
+            cluster.say("the group was not told; it notices when the session times out");
+        }
+    }
+
+    fn heartbeat(&mut self, cluster: &mut Cluster, generation: i32) -> Outcome {
+        let response = cluster.on_coordinator(
+            &self.group,
+            VERSION_MAX,
+            |_version| {
+                let mut request = api::HeartbeatRequest::default();
+                request.group_id = api::GroupId(str_bytes(&self.group));
+                request.generation_id = generation;
+                request.member_id = str_bytes(&self.member_id);
+                request
+            },
+            |response: &api::HeartbeatResponse| response.error_code,
+        )?;
+        self.beat = Instant::now();
+        self.answered("keeping the membership", response.error_code)?;
+        // Only the leader can give new partitions to somebody, by joining again.
+        if !self.shared.is_empty() && partition_counts(cluster, &self.shared)? != self.shared {
+            self.generation = None;
+        }
+        Ok(())
+    }
+
+    /// What an answer means to the membership; an error when it cannot go on.
+    fn answered(&mut self, doing: &str, code: i16) -> Outcome {
+        match ErrorCode(code) {
+            ErrorCode::NONE => {}
+            ErrorCode::UNKNOWN_MEMBER_ID => {
+                self.member_id.clear();
+                self.generation = None;
+            }
+            ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION => {
+                self.generation = None;
+            }
+            ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {
+                let what = format!("group \"{}\" shares its partitions differently", self.group);
+                return Err(Fault::new("E1212", Exit::Conflict, what)
+                    .why(format!("this member knows {}", NAMES.join(", ")))
+                    .hint("use another group, or add that assignor to the other consumers"));
+            }
+            _ => {
+                let doing = format!("{doing} in group \"{}\"", self.group);
+                return Err(Fault::broker(&doing, code, None));
+            }
+        }
+        Ok(())
+    }
+
+    /// One attempt; without a generation afterwards, another one is due.
+    fn join(&mut self, reader: &mut Reader) -> Outcome {
+        let cluster = &mut reader.cluster;
+        cluster.wait_for_coordinator(&self.group, Some(JOIN_PATIENCE))?;
+        let joined = self.ask_to_join(cluster)?;
+        cluster.wait_for_coordinator(&self.group, None)?;
+        if joined.error_code == ErrorCode::MEMBER_ID_REQUIRED.0 {
+            self.member_id = joined.member_id.to_string();
+            return Ok(());
+        }
+        self.answered("joining", joined.error_code)?;
+        if joined.error_code != 0 {
+            return Ok(());
+        }
+        self.member_id = joined.member_id.to_string();
+        let assignments = match joined.leader == joined.member_id && !joined.skip_assignment {
+            true => self.assign(cluster, &joined)?,
+            false => {
+                self.shared.clear();
+                BTreeMap::new()
+            }
+        };
+        self.incomplete = None;
+        let synced = self.sync(cluster, &joined, &assignments)?;
+        self.answered("sharing the partitions", synced.error_code)?;
+        if synced.error_code != 0 {
+            return Ok(());
+        }
+        let assigned = consumer_protocol::assignment(&synced.assignment).unwrap_or_default();
+        // A broker that has just started may not lead all of its partitions yet.
+        let timeout = reader.cluster.timeout();
+        let give_up_at = Instant::now() + timeout.min(SESSION_TIMEOUT / 2);
+        while !self.read(reader, &assigned, false)? {
+            if Instant::now() >= give_up_at {
+                self.read(reader, &assigned, true)?;
+                reader
+                    .cluster
+                    .say("some partitions cannot be read now; the others are");
+                self.incomplete = Some(assigned);
+                break;
+            }
+            std::thread::sleep(HEARTBEAT_INTERVAL / 10);
+        }
+        self.give_up_due(&reader.cluster);
+        self.generation = Some(joined.generation_id);
+        self.beat = Instant::now();
+        Ok(())
+    }
+
+    /// The leader of a group shares out the partitions of all topics that its members read.
+    fn assign(
+        &mut self,
+        cluster: &mut Cluster,
+        joined: &api::JoinGroupResponse,
+    ) -> Outcome<BTreeMap<String, Assignment>> {
+        let members = &joined.members;
+        let readers = members.iter().map(|member| {
+            let topics = consumer_protocol::subscription(&member.metadata).unwrap_or_default();
+            (member.member_id.to_string(), topics.into_iter().collect())
+        });
+        let readers: BTreeMap<String, BTreeSet<String>> = readers.collect();
+        let topics = readers.values().flatten();
+        let unknown = topics.map(|topic| (topic.clone(), 0)).collect();
+        self.shared = partition_counts(cluster, &unknown)?;
+        let mut assigned = assignor::range(&readers, &self.shared);
+        let settled_on = joined.protocol_name.as_ref();
+        if settled_on.is_some_and(|name| name.as_str() == COOPERATIVE) {
+            let owned = members.iter().map(|member| {
+                let owned = consumer_protocol::owned(&member.metadata);
+                (member.member_id.to_string(), owned.unwrap_or_default())
+            });
+            assignor::withhold(&mut assigned, &owned.collect());
+        }
+        Ok(assigned)
+    }
+
+    fn ask_to_join(&self, cluster: &mut Cluster) -> Outcome<api::JoinGroupResponse> {
+        let subscription = consumer_protocol::put_subscription(&self.topics);
+        cluster.on_coordinator(
+            &self.group,
+            i16::MAX,
+            |_version| {
+                let protocols = NAMES.iter().map(|name| {
+                    let mut one = api::join_group_request::JoinGroupRequestProtocol::default();
+                    one.name = str_bytes(name);
+                    one.metadata = Bytes::from(subscription.clone());
+                    one
+                });
+                let mut request = api::JoinGroupRequest::default();
+                request.group_id = api::GroupId(str_bytes(&self.group));
+                request.session_timeout_ms = SESSION_TIMEOUT.as_millis() as i32;
+                request.rebalance_timeout_ms = REBALANCE_TIMEOUT.as_millis() as i32;
+                request.member_id = str_bytes(&self.member_id);
+                request.protocol_type = str_bytes(CONSUMER);
+                request.protocols = protocols.collect();
+                request
+            },
+            |response: &api::JoinGroupResponse| response.error_code,
+        )
+    }
+
+    fn sync(
+        &self,
+        cluster: &mut Cluster,
+        joined: &api::JoinGroupResponse,
+        assignments: &BTreeMap<String, Assignment>,
+    ) -> Outcome<api::SyncGroupResponse> {
+        cluster.on_coordinator(
+            &self.group,
+            VERSION_MAX,
+            |version| {
+                let assignments = assignments.iter().map(|(member_id, assigned)| {
+                    let mut one = api::sync_group_request::SyncGroupRequestAssignment::default();
+                    one.member_id = str_bytes(member_id);
+                    one.assignment = Bytes::from(consumer_protocol::put_assignment(assigned));
+                    one
+                });
+                let mut request = api::SyncGroupRequest::default();
+                request.group_id = api::GroupId(str_bytes(&self.group));
+                request.generation_id = joined.generation_id;
+                request.member_id = str_bytes(&self.member_id);
+                request.assignments = assignments.collect();
+                if version >= 5 {
+                    request.protocol_type = Some(str_bytes(CONSUMER));
+                    request.protocol_name.clone_from(&joined.protocol_name);
+                }
+                request
+            },
+            |response: &api::SyncGroupResponse| response.error_code,
+        )
+    }
+
+    /// Another look at what could not be read; not while a commit is due, which it would forget.
+    fn complete(&mut self, reader: &mut Reader) -> Outcome {
+        if self.generation.is_some()
+            && self.due.is_empty()
+            && let Some(assigned) = self.incomplete.clone()
+            && self.read(reader, &assigned, false)?
+        {
+            self.incomplete = None;
+        }
+        Ok(())
+    }
+
+    /// Has `reader` read what was assigned, each partition from its committed offset; false while
+    /// one cannot be read, unless `some` will do.
+    fn read(&mut self, reader: &mut Reader, assigned: &Assignment, some: bool) -> Outcome<bool> {
+        let of_topic = |(topic, partitions): (&String, &BTreeSet<i32>)| {
+            let at = |index: &i32| (topic.clone(), *index);
+            partitions.iter().map(at).collect::<Vec<_>>()
+        };
+        let partitions: BTreeSet<At> = assigned.iter().flat_map(of_topic).collect();
+        let cluster = &mut reader.cluster;
+        let leaders = cluster.leaders(&assigned.keys().cloned().collect())?;
+        let mut committed = cluster.committed(&self.group)?;
+        committed.retain(|at, _| partitions.contains(at));
+        let uncommitted: BTreeSet<At> = partitions
+            .iter()
+            .filter(|at| !committed.contains_key(*at))
+            .cloned()
+            .collect();
+        let mut next = self.start.offsets(cluster, &leaders, &uncommitted)?;
+        next.extend(committed.clone());
+        let stop = match self.until {
+            Some(until) => until.offsets(cluster, &leaders, &partitions)?,
+            None => partitions.iter().map(|at| (at.clone(), i64::MAX)).collect(),
+        };
+        let spans = spans(&partitions, &leaders, &next, &stop);
+        if spans.len() < partitions.len() && !some {
+            return Ok(false);
+        }
+        self.committed = committed;
+        reader.assign(spans, leaders);
+        Ok(true)
+    }
+}
+
+/// How many partitions the topics of `known` have now; 0 where there is no such topic.
+fn partition_counts(
+    cluster: &mut Cluster,
+    known: &BTreeMap<String, usize>,
+) -> Outcome<BTreeMap<String, usize>> {
+    let names: Vec<String> = known.keys().cloned().collect();
+    let metadata = cluster.metadata(Some(&names), false)?;
+    let counts = metadata.topics.iter();
+    let counts = counts.map(|topic| (name_of(topic).to_owned(), topic.partitions.len()));
+    Ok(counts.collect())
+}

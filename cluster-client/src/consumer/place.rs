@@ -1,0 +1,104 @@
+//! A place in a topic as people name it, for where reading begins and where it stops.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use crate::cluster::Cluster;
+use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
+use crate::fault::{Fault, Outcome};
+use crate::values::{epoch_ms, time_ms};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Place {
+    Start,
+    End,
+    Offset(i64),
+    /// Before the last so many of each partition.
+    Last(i64),
+    TimeMs(i64),
+}
+
+impl Place {
+    pub fn parse(text: &str, now: SystemTime) -> Outcome<Self> {
+        match text {
+            "start" | "beginning" | "earliest" => return Ok(Self::Start),
+            "end" | "latest" => return Ok(Self::End),
+            _ => {}
+        }
+        if let Some(time) = text.strip_prefix('@') {
+            return time_ms(time, now).map(Self::TimeMs);
+        }
+        match text.parse::<i64>() {
+            Ok(offset) if offset >= 0 => Ok(Self::Offset(offset)),
+            Ok(back) => Ok(Self::Last(back.saturating_neg())),
+            Err(_) => Err(Fault::usage(format!("\"{text}\" is no place in a topic"))
+                .hint("write start, end, an offset, -10 for the last ten, or @2026-11-24T09:00")),
+        }
+    }
+
+    /// A place to stop at, which a time can only be when it has passed.
+    pub fn parse_until(text: &str, now: SystemTime) -> Outcome<Self> {
+        match Self::parse(text, now)? {
+            Self::TimeMs(time) if time > epoch_ms(now) => {
+                Err(Fault::usage(format!("\"{text}\" lies ahead"))
+                    .why("records that are still to come have no place yet")
+                    .hint("read on without --until, and end with Ctrl-C"))
+            }
+            place => Ok(place),
+        }
+    }
+
+    /// The offset of this place in each partition that has a leader.
+    pub fn offsets(
+        self,
+        cluster: &mut Cluster,
+        leaders: &Leaders,
+        partitions: &BTreeSet<At>,
+    ) -> Outcome<BTreeMap<At, i64>> {
+        let mut at = |timestamp| cluster.list_offsets_at(leaders, partitions, timestamp);
+        Ok(match self {
+            Self::Start => at(EARLIEST)?,
+            Self::End => at(LATEST)?,
+            Self::Offset(offset) => partitions.iter().map(|at| (at.clone(), offset)).collect(),
+            Self::Last(count) => {
+                let (starts, mut ends) = (at(EARLIEST)?, at(LATEST)?);
+                for (at, offset) in &mut ends {
+                    let start = starts.get(at).copied().unwrap_or(0);
+                    *offset = offset.saturating_sub(count).max(start);
+                }
+                ends
+            }
+            Self::TimeMs(time) => {
+                let (mut found, ends) = (at(time)?, at(LATEST)?);
+                // -1: nothing that late yet, so it is what comes next.
+                for (at, offset) in found.iter_mut().filter(|(_, offset)| **offset < 0) {
+                    *offset = ends.get(at).copied().unwrap_or(0);
+                }
+                found
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_place_is_a_word_an_offset_a_distance_or_a_time() {
+        let parse = |text| Place::parse(text, SystemTime::UNIX_EPOCH).unwrap();
+        assert_eq!(parse("start"), Place::Start);
+        assert_eq!(parse("end"), Place::End);
+        assert_eq!(parse("42"), Place::Offset(42));
+        assert_eq!(parse("-5"), Place::Last(5));
+        assert_eq!(parse("@1700000000"), Place::TimeMs(1_700_000_000_000));
+        assert!(Place::parse("middle", SystemTime::UNIX_EPOCH).is_err());
+    }
+
+    #[test]
+    fn reading_stops_at_a_time_that_has_passed() {
+        let now = SystemTime::now();
+        assert!(Place::parse_until("@-1h", now).is_ok());
+        assert!(Place::parse_until("@2999-01-01", now).is_err());
+    }
+}

@@ -1,0 +1,399 @@
+//! Fetches from the leaders of the chosen partitions, one request at a time, follows leaders that
+//! move and waits for brokers that restart. Each partition goes on where it was.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use ottla_protocol::batch::RecordBatchView;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages as api;
+use ottla_protocol::record::{RecordLimits, Records};
+
+use super::place::Place;
+use crate::cluster::offsets::{At, EARLIEST, Leaders};
+use crate::cluster::{Cluster, topic_name};
+use crate::fault::{Exit, Fault, Outcome};
+use crate::record::Record;
+
+/// Topic-name based versions only: this client does not track topic ids.
+const FETCH_VERSION_MAX: i16 = 12;
+const FETCH_SIZE_BYTES: i32 = 8 * 1024 * 1024;
+const PARTITION_SIZE_BYTES: i32 = 1024 * 1024;
+const WAIT: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// Of one step of the client: so long one failure after the other is waited out.
+const PATIENCE_TIMEOUTS: u32 = 3;
+
+/// What is read of one partition: from here, and up to the first offset that is not wanted.
+#[derive(Debug, Clone, Copy)]
+pub struct Span {
+    pub next_offset: i64,
+    pub stop_offset: i64,
+}
+
+impl Span {
+    fn is_read(&self) -> bool {
+        self.next_offset >= self.stop_offset
+    }
+}
+
+/// The spans from `next` to `stop` of those `partitions` that can be read now.
+pub fn spans(
+    partitions: &BTreeSet<At>,
+    leaders: &Leaders,
+    next: &BTreeMap<At, i64>,
+    stop: &BTreeMap<At, i64>,
+) -> BTreeMap<At, Span> {
+    let span = |at: &At| {
+        leaders.get(at)?;
+        let (next_offset, stop_offset) = (*next.get(at)?, *stop.get(at)?);
+        let span = Span {
+            next_offset,
+            stop_offset,
+        };
+        Some((at.clone(), span))
+    };
+    partitions.iter().filter_map(span).collect()
+}
+
+/// How the partitions are read, whichever they are.
+pub struct Reading {
+    pub read_committed: bool,
+    /// Each partition is read up to an offset.
+    pub has_end: bool,
+    /// Nothing ends by itself: a broker that is away is waited for until it is back.
+    pub endless: bool,
+    /// Where a partition goes on that ends before the offset it was to be read from, as when its
+    /// topic was deleted and made again; `None`: that is an error.
+    pub lost: Option<Place>,
+}
+
+pub struct Reader {
+    pub cluster: Cluster,
+    spans: BTreeMap<At, Span>,
+    leaders: Leaders,
+    reading: Reading,
+    trouble_since: Option<Instant>,
+    /// Told when the records before it are out.
+    failure: Option<Fault>,
+}
+
+impl Reader {
+    pub fn new(cluster: Cluster, reading: Reading) -> Self {
+        Self {
+            cluster,
+            spans: BTreeMap::new(),
+            leaders: Leaders::new(),
+            reading,
+            trouble_since: None,
+            failure: None,
+        }
+    }
+
+    /// Reads these partitions from now on, and no others.
+    pub fn assign(&mut self, spans: BTreeMap<At, Span>, leaders: Leaders) {
+        self.spans = spans;
+        self.leaders = leaders;
+    }
+
+    /// Whether every partition was read as far as it is wanted; a member may have none.
+    pub fn reached_end(&self) -> bool {
+        self.reading.has_end && self.spans.values().all(Span::is_read)
+    }
+
+    /// Where each partition goes on.
+    pub fn next_offsets(&self) -> BTreeMap<At, i64> {
+        let next = |(at, span): (&At, &Span)| (at.clone(), span.next_offset);
+        self.spans.iter().map(next).collect()
+    }
+
+    /// The next records, in offset order within each partition; none when nothing came within half
+    /// a second.
+    pub fn poll(&mut self) -> Outcome<Vec<Record>> {
+        if let Some(failure) = self.failure.take() {
+            return Err(failure);
+        }
+        let unread = self.spans.iter().filter(|(_, span)| !span.is_read());
+        let brokers = unread.map(|(at, _)| self.leaders.get(at).copied().unwrap_or(-1));
+        let brokers: BTreeSet<i32> = brokers.collect();
+        if brokers.is_empty() {
+            std::thread::sleep(WAIT);
+            return Ok(Vec::new());
+        }
+        let (mut records, mut trouble) = (Vec::new(), None);
+        for broker in brokers {
+            let answered = self.fetch(broker);
+            match answered.and_then(|response| self.take(&response, &mut records)) {
+                Ok(None) => {}
+                Ok(Some(fault)) => trouble = Some(fault),
+                Err(fault) if fault.exit == Exit::Unreachable => trouble = Some(fault),
+                Err(fault) if records.is_empty() => return Err(fault),
+                Err(fault) => self.failure = Some(fault),
+            }
+        }
+        match trouble {
+            None => self.trouble_since = None,
+            Some(fault) if records.is_empty() => self.wait_out(fault)?,
+            // However busy the others are.
+            Some(_) => self.find_leaders(),
+        }
+        Ok(records)
+    }
+
+    /// A moment of patience with a failure that may pass; the failure itself when it does not.
+    pub fn wait_out(&mut self, fault: Fault) -> Outcome {
+        let unreachable = fault.exit == Exit::Unreachable;
+        let since = *self.trouble_since.get_or_insert_with(|| {
+            if unreachable {
+                self.cluster.say(&format!("{}; trying again", fault.what));
+            }
+            Instant::now()
+        });
+        std::thread::sleep(RETRY_BACKOFF);
+        self.find_leaders();
+        let timeout = self.cluster.timeout();
+        if since.elapsed() <= timeout * PATIENCE_TIMEOUTS {
+            return Ok(());
+        }
+        if !(self.reading.endless && unreachable) {
+            return Err(fault);
+        }
+        // The broker may be back without the topic.
+        match self.cluster.existing_topics(&Vec::from_iter(self.topics())) {
+            Err(gone) if gone.exit == Exit::NotFound => Err(gone),
+            _ => Ok(()),
+        }
+    }
+
+    fn topics(&self) -> BTreeSet<String> {
+        self.spans.keys().map(|at| at.0.clone()).collect()
+    }
+
+    /// As far as somebody tells them now.
+    fn find_leaders(&mut self) {
+        if let Ok(leaders) = self.cluster.leaders(&self.topics()) {
+            self.leaders = leaders;
+        }
+    }
+
+    fn fetch(&mut self, leader: i32) -> Outcome<api::FetchResponse> {
+        if leader < 0 {
+            return Err(Fault::broker(
+                "fetching",
+                ErrorCode::LEADER_NOT_AVAILABLE.0,
+                None,
+            ));
+        }
+        let mut topics: BTreeMap<&str, Vec<api::fetch_request::FetchPartition>> = BTreeMap::new();
+        for (at, span) in &self.spans {
+            if self.leaders.get(at) == Some(&leader) && !span.is_read() {
+                let mut partition = api::fetch_request::FetchPartition::default();
+                partition.partition = at.1;
+                partition.fetch_offset = span.next_offset;
+                partition.partition_max_bytes = PARTITION_SIZE_BYTES;
+                topics.entry(&at.0).or_default().push(partition);
+            }
+        }
+        let mut request = api::FetchRequest::default();
+        request.replica_id = api::BrokerId(-1);
+        request.max_wait_ms = WAIT.as_millis() as i32;
+        request.min_bytes = 1;
+        request.max_bytes = FETCH_SIZE_BYTES;
+        request.isolation_level = i8::from(self.reading.read_committed);
+        request.session_epoch = -1;
+        request.topics = topics
+            .into_iter()
+            .map(|(name, partitions)| {
+                let mut topic = api::fetch_request::FetchTopic::default();
+                topic.topic = topic_name(name);
+                topic.partitions = partitions;
+                topic
+            })
+            .collect();
+        self.cluster
+            .on_broker(leader, FETCH_VERSION_MAX, |_version| request)
+    }
+
+    /// Moves records out of a reply; also what may pass, such as a leader that has moved.
+    fn take(
+        &mut self,
+        response: &api::FetchResponse,
+        into: &mut Vec<Record>,
+    ) -> Outcome<Option<Fault>> {
+        if response.error_code != 0 {
+            return Err(Fault::broker("fetching", response.error_code, None));
+        }
+        let mut trouble = None;
+        for topic in &response.responses {
+            let name = topic.topic.0.as_str();
+            for partition in &topic.partitions {
+                let index = partition.partition_index;
+                let at = (name.to_owned(), index);
+                let Some(span) = self.spans.get_mut(&at) else {
+                    continue;
+                };
+                match ErrorCode(partition.error_code) {
+                    ErrorCode::NONE => {}
+                    ErrorCode::OFFSET_OUT_OF_RANGE => {
+                        self.go_on(&at)?;
+                        continue;
+                    }
+                    error => {
+                        let doing = format!("fetching \"{name}\" partition {index}");
+                        let fault = Fault::broker(&doing, error.0, None);
+                        if !error.retriable() {
+                            return Err(fault);
+                        }
+                        trouble = Some(fault);
+                        continue;
+                    }
+                }
+                let aborted = Aborted::of(partition, self.reading.read_committed);
+                if let Some(data) = &partition.records {
+                    unpack(name, index, data, span, aborted, into)?;
+                }
+            }
+        }
+        Ok(trouble)
+    }
+
+    /// Past an offset that a partition does not have.
+    fn go_on(&mut self, at: &At) -> Outcome {
+        let this = BTreeSet::from([at.clone()]);
+        // The answer that refuses an offset does not say where the partition begins.
+        let starts = self
+            .cluster
+            .list_offsets_at(&self.leaders, &this, EARLIEST)?;
+        let (Some(span), Some(&start)) = (self.spans.get_mut(at), starts.get(at)) else {
+            return Ok(());
+        };
+        let (asked, (topic, index)) = (span.next_offset, at);
+        if start > asked {
+            let last = start - 1;
+            self.cluster.say(&format!(
+                "records {asked} to {last} of \"{topic}\" partition {index} are gone (retention); \
+                 going on at {start}"
+            ));
+            span.next_offset = start;
+            return Ok(());
+        }
+        let place = self.reading.lost;
+        let place = place.ok_or_else(|| out_of_range(topic, *index, asked))?;
+        let found = place.offsets(&mut self.cluster, &self.leaders, &this)?;
+        let next = found.get(at).copied().filter(|next| *next != asked);
+        let next = next.ok_or_else(|| out_of_range(topic, *index, asked))?;
+        self.cluster.say(&format!(
+            "\"{topic}\" partition {index} ends before offset {asked}; going on at {next}"
+        ));
+        span.next_offset = next;
+        Ok(())
+    }
+}
+
+/// The aborted transactions of one reply: a producer's records are hidden from its first offset to
+/// its marker.
+struct Aborted(Vec<(i64, i64)>);
+
+impl Aborted {
+    fn of(partition: &api::fetch_response::PartitionData, read_committed: bool) -> Self {
+        let listed = partition
+            .aborted_transactions
+            .as_deref()
+            .unwrap_or_default();
+        let mut ranges: Vec<(i64, i64)> = listed
+            .iter()
+            .map(|a| (a.producer_id.0, a.first_offset))
+            .collect();
+        ranges.sort_by_key(|(_, first_offset)| *first_offset);
+        Self(if read_committed { ranges } else { Vec::new() })
+    }
+
+    fn hides(&self, producer_id: i64, offset: i64) -> bool {
+        self.0
+            .iter()
+            .any(|(id, first)| *id == producer_id && offset >= *first)
+    }
+
+    /// A marker ends the oldest aborted transaction of its producer.
+    fn marker(&mut self, producer_id: i64, offset: i64) {
+        if let Some(at) = self
+            .0
+            .iter()
+            .position(|(id, first)| *id == producer_id && *first <= offset)
+        {
+            self.0.remove(at);
+        }
+    }
+}
+
+fn unpack(
+    topic: &str,
+    partition: i32,
+    mut data: &[u8],
+    span: &mut Span,
+    mut aborted: Aborted,
+    into: &mut Vec<Record>,
+) -> Outcome {
+    while !data.is_empty() {
+        // Kafka may cut the last batch short; it comes whole with the next fetch.
+        let Ok(batch) = RecordBatchView::parse(data) else {
+            break;
+        };
+        let corrupt = |why: String| {
+            Fault::new(
+                "E1305",
+                Exit::Failed,
+                format!("a batch of \"{topic}\" partition {partition} is unreadable"),
+            )
+            .why(why)
+            .hint(format!(
+                "go on behind it with --offset {}",
+                batch.last_offset().0 + 1
+            ))
+        };
+        if !batch.crc_is_valid() {
+            return Err(corrupt("its checksum does not match its bytes".to_owned()));
+        }
+        let producer_id = batch.header().producer_id.0;
+        let base_offset = batch.header().base_offset.0;
+        if batch.is_control() {
+            aborted.marker(producer_id, base_offset);
+        } else if !(batch.is_transactional() && aborted.hides(producer_id, base_offset)) {
+            let records = Records::open(batch, RecordLimits::default())
+                .map_err(|error| corrupt(error.to_string()))?;
+            for record in records {
+                let record = record.map_err(|error| corrupt(error.to_string()))?;
+                if !(span.next_offset..span.stop_offset).contains(&record.offset.0) {
+                    continue;
+                }
+                into.push(Record {
+                    topic: topic.to_owned(),
+                    partition,
+                    offset: record.offset.0,
+                    timestamp_ms: record.timestamp,
+                    key: record.key.map(|bytes| bytes.to_vec()),
+                    value: record.value.map(|bytes| bytes.to_vec()),
+                    headers: record
+                        .headers
+                        .into_iter()
+                        .map(|(key, value)| (key.to_vec(), value.map(|bytes| bytes.to_vec())))
+                        .collect(),
+                });
+            }
+        }
+        span.next_offset = span.next_offset.max(batch.last_offset().0 + 1);
+        data = &data[batch.size_bytes()..];
+    }
+    Ok(())
+}
+
+fn out_of_range(topic: &str, partition: i32, offset: i64) -> Fault {
+    Fault::broker(
+        &format!("reading \"{topic}\" partition {partition} at offset {offset}"),
+        ErrorCode::OFFSET_OUT_OF_RANGE.0,
+        Some("the partition ends before that offset"),
+    )
+    .hint(format!(
+        "`ottla topic describe {topic}` shows the first and last offsets"
+    ))
+}

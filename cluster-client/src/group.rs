@@ -1,0 +1,38 @@
+//! A group seen from outside: its members, how far it is behind, and where it is moved to.
+
+pub mod lag;
+pub mod plan;
+pub mod seek;
+pub mod view;
+
+use crate::cluster::Cluster;
+use crate::fault::{Exit, Fault};
+
+/// What a coordinator's refusal means to somebody who changes a group.
+pub fn refused(cluster: &mut Cluster, group: &str, doing: &str, code: i16) -> Fault {
+    match code {
+        // A commit from outside is an unknown member's when the group has members.
+        25 | 68 | 113 => Fault::new(
+            "E1210",
+            Exit::Conflict,
+            format!("group \"{group}\" has members; {doing} is possible only while it is empty"),
+        )
+        .why(format!("the broker answered {}", error_name(code)))
+        .hint(format!(
+            "stop the consumers, or `ottla group remove-member {group} --all` if they are gone"
+        )),
+        69 => cluster.unknown_group(group),
+        86 => Fault::new(
+            "E1211",
+            Exit::Conflict,
+            format!("group \"{group}\" reads that topic"),
+        )
+        .why(format!("the broker answered {}", error_name(code)))
+        .hint("stop the consumers that are subscribed to it first"),
+        code => Fault::broker(&format!("{doing} of group \"{group}\""), code, None),
+    }
+}
+
+fn error_name(code: i16) -> &'static str {
+    ottla_protocol::error::ErrorCode(code).name()
+}

@@ -1,0 +1,98 @@
+//! Moving the offsets of a group: the plan is made from what the cluster says, and committed from
+//! outside of the group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use super::plan::{Marks, Move, Target};
+use super::refused;
+use crate::cluster::Cluster;
+use crate::cluster::committed::OUTSIDER;
+use crate::cluster::offsets::{At, EARLIEST, LATEST};
+use crate::fault::{Exit, Fault, Outcome};
+use crate::values::time_ms;
+
+pub fn parse_to(text: &str, now: SystemTime) -> Outcome<Target> {
+    match text {
+        "start" | "beginning" | "earliest" => return Ok(Target::Start),
+        "end" | "latest" => return Ok(Target::End),
+        "current" => return Ok(Target::Current),
+        _ => {}
+    }
+    if let Some(time) = text.strip_prefix('@') {
+        return time_ms(time, now).map(Target::TimeMs);
+    }
+    if let Ok(offset) = text.parse::<i64>() {
+        return Ok(Target::Offset(offset));
+    }
+    time_ms(text, now).map(Target::TimeMs).map_err(|_| {
+        Fault::usage(format!("\"{text}\" is no place to go to"))
+            .hint("write start, end, current, an offset, 2026-11-24T09:00 or @1700000000")
+    })
+}
+
+pub fn plan(
+    cluster: &mut Cluster,
+    target: &Target,
+    partitions: &BTreeSet<At>,
+    current: &BTreeMap<At, i64>,
+) -> Outcome<BTreeMap<At, Move>> {
+    let topics: BTreeSet<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
+    let leaders = cluster.leaders(&topics)?;
+    let starts = cluster.list_offsets_at(&leaders, partitions, EARLIEST)?;
+    let ends = cluster.list_offsets_at(&leaders, partitions, LATEST)?;
+    let times = match target {
+        Target::TimeMs(time) => cluster.list_offsets_at(&leaders, partitions, *time)?,
+        _ => BTreeMap::new(),
+    };
+    let mut moves = BTreeMap::new();
+    for at in partitions {
+        let (Some(start), Some(end)) = (starts.get(at), ends.get(at)) else {
+            let (topic, partition) = at;
+            let what = format!("{topic} partition {partition} has no leader or does not exist");
+            return Err(Fault::new("E1204", Exit::NotFound, what)
+                .why("nothing was moved")
+                .hint("leave it out with --topic"));
+        };
+        let marks = Marks {
+            committed: current.get(at).copied(),
+            start: *start,
+            end: *end,
+            at_time: times.get(at).copied().filter(|offset| *offset >= 0),
+        };
+        let planned = target.of(at, &marks)?;
+        if planned.to != planned.wanted {
+            cluster.say(&format!(
+                "{} partition {}: {} is outside of {start} to {end}, so {} is taken",
+                at.0, at.1, planned.wanted, planned.to
+            ));
+        }
+        moves.insert(at.clone(), planned);
+    }
+    Ok(moves)
+}
+
+pub fn commit(cluster: &mut Cluster, group: &str, moves: &BTreeMap<At, Move>) -> Outcome {
+    let offsets = moves.iter().map(|(at, planned)| (at.clone(), planned.to));
+    match cluster.commit(group, OUTSIDER, &offsets.collect())? {
+        0 => Ok(()),
+        code => Err(refused(cluster, group, "moving offsets", code)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_is_a_word_an_offset_or_a_time() {
+        let parse = |text| parse_to(text, SystemTime::UNIX_EPOCH).unwrap();
+        assert_eq!(parse("earliest"), Target::Start);
+        assert_eq!(parse("end"), Target::End);
+        assert_eq!(parse("current"), Target::Current);
+        assert_eq!(parse("42"), Target::Offset(42));
+        assert_eq!(parse("@1700000000"), Target::TimeMs(1_700_000_000_000));
+        assert_eq!(parse("1970-01-02"), Target::TimeMs(86_400_000));
+        assert!(parse_to("soon", SystemTime::UNIX_EPOCH).is_err());
+    }
+}

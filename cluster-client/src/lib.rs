@@ -1,0 +1,13 @@
+//! A blocking client of a whole Kafka cluster, Ottla's or another: what the command line and the
+//! HTTP routes do to topics, records and groups, they do through this crate.
+//!
+//! Its failures are told for people ([`fault::Fault`]). It prints nothing and starts no thread.
+
+pub mod cluster;
+pub mod consumer;
+pub mod fault;
+pub mod group;
+pub mod health;
+pub mod partitioner;
+pub mod record;
+pub mod values;

@@ -1,0 +1,74 @@
+//! One record with its place, and its form in JSON, which is the same wherever it is shown.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde::ser::{Serialize, SerializeMap, Serializer};
+
+/// On its way to a topic, a partition or a timestamp below 0 is left to the producer.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Record {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
+    pub timestamp_ms: i64,
+    pub key: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+    pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+/// Bytes in JSON: text where they are UTF-8, otherwise `{"base64": "..."}`.
+pub struct Text<'a>(pub Option<&'a [u8]>);
+
+impl Serialize for Text<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Some(bytes) = self.0 else {
+            return serializer.serialize_none();
+        };
+        if let Ok(text) = std::str::from_utf8(bytes) {
+            return serializer.serialize_str(text);
+        }
+        let mut object = serializer.serialize_map(Some(1))?;
+        object.serialize_entry("base64", &BASE64.encode(bytes))?;
+        object.end()
+    }
+}
+
+/// In the order in which people look for them.
+#[derive(serde::Serialize)]
+struct JsonRecord<'a> {
+    topic: &'a str,
+    partition: i32,
+    offset: i64,
+    timestamp: i64,
+    key: Text<'a>,
+    value: Text<'a>,
+    headers: Vec<JsonHeader<'a>>,
+}
+
+#[derive(serde::Serialize)]
+struct JsonHeader<'a> {
+    key: Text<'a>,
+    value: Text<'a>,
+}
+
+impl Serialize for Record {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let record = JsonRecord {
+            topic: &self.topic,
+            partition: self.partition,
+            offset: self.offset,
+            timestamp: self.timestamp_ms,
+            key: Text(self.key.as_deref()),
+            value: Text(self.value.as_deref()),
+            headers: self.headers.iter().map(json_header).collect(),
+        };
+        record.serialize(serializer)
+    }
+}
+
+fn json_header((key, value): &(Vec<u8>, Option<Vec<u8>>)) -> JsonHeader<'_> {
+    JsonHeader {
+        key: Text(Some(key)),
+        value: Text(value.as_deref()),
+    }
+}
