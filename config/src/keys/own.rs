@@ -92,7 +92,7 @@ pub(super) const KEYS: &[Key] = &[
     list(
         "ottla.http.hosts",
         "",
-        "Names by which browsers may reach HTTP, beside addresses, localhost and the hosts of the \
+        "Names by which HTTP may be reached, beside addresses, local names and the hosts of the \
          listeners: that of a proxy in front, for example; * for any.",
     )
     .sets(|c, v| c.http_hosts = v.list().to_vec()),
