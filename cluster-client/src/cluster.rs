@@ -14,6 +14,7 @@ pub mod transactions;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{self as api, Request, Response, StrBytes};
 
 pub use connection::Connection;
@@ -40,6 +41,10 @@ pub struct Cluster {
     /// By the type of their key: of groups, and of transactional ids.
     coordinators: BTreeMap<(i8, String), i32>,
     controller_id: i32,
+    /// The broker that is reached at the first bootstrap address, whatever it advertises.
+    own: Option<i32>,
+    /// Of ListOffsets.
+    isolation_level: i8,
 }
 
 impl Cluster {
@@ -52,8 +57,18 @@ impl Cluster {
             connections: BTreeMap::new(),
             coordinators: BTreeMap::new(),
             controller_id: -1,
+            own: None,
+            isolation_level: 0,
         };
         cluster.seed()?;
+        Ok(cluster)
+    }
+
+    /// For a client inside broker `node_id`: behind a mapped port a broker cannot reach the address
+    /// that it advertises.
+    pub fn connect_inside(node_id: i32, options: ClientOptions) -> Outcome<Self> {
+        let mut cluster = Self::connect(options)?;
+        cluster.own = Some(node_id);
         Ok(cluster)
     }
 
@@ -149,7 +164,11 @@ impl Cluster {
     /// The connection to broker `node_id`, opened when needed.
     pub fn connection(&mut self, node_id: i32) -> Outcome<&mut Connection> {
         if !self.connections.contains_key(&node_id) {
-            let address = self.addresses.get(&node_id).ok_or_else(|| {
+            let address = match self.own == Some(node_id) {
+                true => self.options.bootstrap.first(),
+                false => self.addresses.get(&node_id),
+            };
+            let address = address.ok_or_else(|| {
                 Fault::new(
                     "E1106",
                     Exit::Unreachable,
@@ -218,7 +237,8 @@ impl Cluster {
             .iter()
             .map(|broker| (broker.node_id.0, format!("{}:{}", broker.host, broker.port)))
             .collect();
-        self.controller_id = response.controller_id.0;
+        // A broker answers a change when it knows it, so its next answer shows the change.
+        self.controller_id = self.own.unwrap_or(response.controller_id.0);
         if !self.addresses.contains_key(&self.controller_id)
             && let Some(first) = self.addresses.keys().next()
         {
@@ -259,7 +279,8 @@ impl Cluster {
             "E1204",
             Exit::NotFound,
             format!("topic \"{name}\" does not exist"),
-        );
+        )
+        .code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         match closest {
             Some((_, known)) => fault.hint(format!("did you mean \"{known}\"?")),
             None => fault.hint("`ottla topic list` shows what exists"),

@@ -21,7 +21,7 @@ pub enum Exit {
 }
 
 /// A failure, told in up to three sentences.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Fault {
     /// Stable id, `E1101` and so on.
     pub id: &'static str,
@@ -29,6 +29,8 @@ pub struct Fault {
     pub what: String,
     pub why: Option<String>,
     pub hint: Option<String>,
+    /// What a broker answered, where that is the cause.
+    pub code: Option<ErrorCode>,
     /// It is said already.
     pub is_told: bool,
     /// What else failed in the same command.
@@ -43,6 +45,7 @@ impl Fault {
             what: what.into(),
             why: None,
             hint: None,
+            code: None,
             is_told: false,
             others: Box::default(),
         }
@@ -50,6 +53,14 @@ impl Fault {
 
     pub fn usage(what: impl Into<String>) -> Self {
         Self::new("E1001", Exit::Usage, what)
+    }
+
+    /// The topic has only `count` partitions.
+    pub fn no_partition(topic: &str, partition: i32, count: usize) -> Self {
+        let what = format!("topic \"{topic}\" has no partition {partition}");
+        Self::new("E1204", Exit::NotFound, what)
+            .why(format!("it has {count}, numbered from 0"))
+            .code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     }
 
     #[must_use]
@@ -61,6 +72,12 @@ impl Fault {
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
+        self
+    }
+
+    #[must_use]
+    pub fn code(mut self, code: ErrorCode) -> Self {
+        self.code = Some(code);
         self
     }
 
@@ -123,6 +140,7 @@ impl Fault {
         fault.why = message
             .map(str::to_owned)
             .or_else(|| Some(format!("Kafka error code {code}")));
+        fault.code = Some(error);
         fault.hint = hint.map(str::to_owned);
         fault
     }

@@ -5,12 +5,14 @@ pub mod plan;
 pub mod seek;
 pub mod view;
 
+use ottla_protocol::error::ErrorCode;
+
 use crate::cluster::Cluster;
 use crate::fault::{Exit, Fault};
 
 /// What a coordinator's refusal means to somebody who changes a group.
 pub fn refused(cluster: &mut Cluster, group: &str, doing: &str, code: i16) -> Fault {
-    match code {
+    let fault = match code {
         // A commit from outside is an unknown member's when the group has members.
         25 | 68 | 113 => Fault::new(
             "E1210",
@@ -30,9 +32,10 @@ pub fn refused(cluster: &mut Cluster, group: &str, doing: &str, code: i16) -> Fa
         .why(format!("the broker answered {}", error_name(code)))
         .hint("stop the consumers that are subscribed to it first"),
         code => Fault::broker(&format!("{doing} of group \"{group}\""), code, None),
-    }
+    };
+    fault.code(ErrorCode(code))
 }
 
 fn error_name(code: i16) -> &'static str {
-    ottla_protocol::error::ErrorCode(code).name()
+    ErrorCode(code).name()
 }

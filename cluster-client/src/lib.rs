@@ -4,10 +4,12 @@
 //! Its failures are told for people ([`fault::Fault`]). It prints nothing and starts no thread.
 
 pub mod cluster;
+pub mod configuration;
 pub mod consumer;
 pub mod fault;
 pub mod group;
 pub mod health;
 pub mod partitioner;
+pub mod producer;
 pub mod record;
 pub mod values;

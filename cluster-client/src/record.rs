@@ -2,7 +2,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use ottla_protocol::batch::BatchBuilder;
 use serde::ser::{Serialize, SerializeMap, Serializer};
+
+/// At most what a record takes beside its key, value and headers.
+pub const OVERHEAD_BYTES: usize = 36;
 
 /// On its way to a topic, a partition or a timestamp below 0 is left to the producer.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -14,6 +18,45 @@ pub struct Record {
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
     pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+impl Record {
+    /// At most what it takes in a batch.
+    pub fn size_bytes(&self) -> usize {
+        let size = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+        let headers = self.headers.iter();
+        let headers: usize = headers
+            .map(|(key, value)| key.len() + size(value) + 10)
+            .sum();
+        size(&self.key) + size(&self.value) + headers + OVERHEAD_BYTES
+    }
+
+    /// Whether its key, its value or a header has these bytes in it.
+    pub fn contains(&self, text: &[u8]) -> bool {
+        let headers = self.headers.iter();
+        let headers = headers.flat_map(|(key, value)| std::iter::once(key).chain(value));
+        let mut parts = self.key.iter().chain(&self.value).chain(headers);
+        parts.any(|part| memchr::memmem::find(part, text).is_some())
+    }
+
+    /// `now_ms` is for a record without a timestamp.
+    pub fn append_to(&self, batch: &mut BatchBuilder, now_ms: i64) {
+        let timestamp = if self.timestamp_ms >= 0 {
+            self.timestamp_ms
+        } else {
+            now_ms
+        };
+        let headers = self.headers.iter();
+        let headers: Vec<_> = headers
+            .map(|(key, value)| (&key[..], value.as_deref()))
+            .collect();
+        batch.append(
+            timestamp,
+            self.key.as_deref(),
+            self.value.as_deref(),
+            &headers,
+        );
+    }
 }
 
 /// Bytes in JSON: text where they are UTF-8, otherwise `{"base64": "..."}`.

@@ -83,7 +83,7 @@ pub(crate) fn run(command: &TransactionCommand, client: &ClientArgs) -> Outcome 
 
 fn list(args: &ListArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
-    let mut listed = cluster.list_transactions(&spelled(&args.state, &STATES))?;
+    let mut listed = list_transactions(&mut cluster, &spelled(&args.state, &STATES))?;
     listed.sort();
     let mut table = Table::new(&["transactional_id", "producer_id", "state", "coordinator"]);
     for (id, producer_id, state, coordinator) in &listed {
@@ -114,7 +114,7 @@ fn describe(args: &DescribeArgs, client: &ClientArgs) -> Outcome {
     ];
     let mut table = Table::new(&columns);
     for id in &args.ids {
-        let state = cluster.describe_transaction(id)?;
+        let state = describe_transaction(&mut cluster, id)?;
         let started = state.transaction_start_time_ms;
         let partitions = state.topics.iter().flat_map(|topic| {
             let named = move |index: &i32| format!("{}:{index}", topic.topic.0.as_str());
@@ -148,7 +148,7 @@ fn abort(args: &AbortArgs, client: &ClientArgs) -> Outcome {
     }
     if let Some(id) = &args.id {
         // Whoever does not exist is not created.
-        cluster.describe_transaction(id)?;
+        describe_transaction(&mut cluster, id)?;
         Transactions::start(&mut cluster, id, 60_000)?;
         say(&format!("\"{id}\" has no open transaction now"));
         return Ok(());
@@ -162,106 +162,107 @@ fn abort(args: &AbortArgs, client: &ClientArgs) -> Outcome {
         return Err(Fault::usage("name one partition, for example orders:0"));
     };
     for index in partitions {
-        cluster.abort_in_partition(&(topic.clone(), index), producer_id)?;
+        abort_in_partition(&mut cluster, &(topic.clone(), index), producer_id)?;
         say(&format!("the transaction in {topic}:{index} was aborted"));
     }
     Ok(())
 }
 
-impl Cluster {
-    /// Id, producer id, state and coordinator of every transactional id.
-    fn list_transactions(&mut self, states: &[String]) -> Outcome<Vec<(String, i64, String, i32)>> {
-        let mut listed = Vec::new();
-        for broker in self.broker_ids()? {
-            let response = self.on_broker(broker, i16::MAX, |_version| {
-                let states = states.iter().map(|state| str_bytes(state));
-                api::ListTransactionsRequest::default().with_state_filters(states.collect())
-            })?;
-            if response.error_code != 0 {
-                let doing = format!("listing the transactions of broker {broker}");
-                return Err(Fault::broker(&doing, response.error_code, None));
-            }
-            let states = response.transaction_states.iter();
-            listed.extend(states.map(|one| {
-                let id = one.transactional_id.0.to_string();
-                let state = one.transaction_state.to_string();
-                (id, one.producer_id.0, state, broker)
-            }));
-        }
-        Ok(listed)
-    }
-
-    fn describe_transaction(
-        &mut self,
-        id: &str,
-    ) -> Outcome<api::describe_transactions_response::TransactionState> {
-        let error = |response: &api::DescribeTransactionsResponse| {
-            let state = response.transaction_states.first();
-            state.map_or(-1, |state| state.error_code)
-        };
-        let response = self.on_transaction_coordinator(
-            id,
-            |_version| {
-                let id = api::TransactionalId(str_bytes(id));
-                api::DescribeTransactionsRequest::default().with_transactional_ids(vec![id])
-            },
-            error,
-        )?;
-        match error(&response) {
-            0 => response
-                .transaction_states
-                .into_iter()
-                .next()
-                .ok_or_else(|| Fault::broker("describing a transaction", -1, None)),
-            105 => {
-                let what = format!("there is no transactional id \"{id}\"");
-                Err(Fault::new("E1219", Exit::NotFound, what)
-                    .hint("`ottla transaction list` shows what exists"))
-            }
-            code => Err(Fault::broker("describing a transaction", code, None)),
-        }
-    }
-
-    /// Writes the marker that nobody else will.
-    fn abort_in_partition(&mut self, at: &At, producer_id: i64) -> Outcome {
-        let topics = std::collections::BTreeSet::from([at.0.clone()]);
-        self.existing_topics(std::slice::from_ref(&at.0))?;
-        let leaders = self.leaders(&topics)?;
-        let what = format!("{}:{} has no leader, or does not exist", at.0, at.1);
-        let leader = *leaders
-            .get(at)
-            .ok_or_else(|| Fault::new("E1301", Exit::Unreachable, what))?;
-        let response = self.on_broker(leader, i16::MAX, |_version| {
-            let mut topic = api::describe_producers_request::TopicRequest::default();
-            topic.name = topic_name(&at.0);
-            topic.partition_indexes = vec![at.1];
-            api::DescribeProducersRequest::default().with_topics(vec![topic])
+/// Id, producer id, state and coordinator of every transactional id.
+fn list_transactions(
+    cluster: &mut Cluster,
+    states: &[String],
+) -> Outcome<Vec<(String, i64, String, i32)>> {
+    let mut listed = Vec::new();
+    for broker in cluster.broker_ids()? {
+        let response = cluster.on_broker(broker, i16::MAX, |_version| {
+            let states = states.iter().map(|state| str_bytes(state));
+            api::ListTransactionsRequest::default().with_state_filters(states.collect())
         })?;
-        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        let mut producers = partitions.flat_map(|partition| &partition.active_producers);
-        let open = producers
-            .find(|one| one.producer_id.0 == producer_id && one.current_txn_start_offset >= 0);
-        let open = open.ok_or_else(|| {
-            let what = format!("producer {producer_id} has no open transaction there");
-            Fault::new("E1219", Exit::NotFound, what)
-        })?;
-        let mut topic = api::write_txn_markers_request::WritableTxnMarkerTopic::default();
+        if response.error_code != 0 {
+            let doing = format!("listing the transactions of broker {broker}");
+            return Err(Fault::broker(&doing, response.error_code, None));
+        }
+        let states = response.transaction_states.iter();
+        listed.extend(states.map(|one| {
+            let id = one.transactional_id.0.to_string();
+            let state = one.transaction_state.to_string();
+            (id, one.producer_id.0, state, broker)
+        }));
+    }
+    Ok(listed)
+}
+
+fn describe_transaction(
+    cluster: &mut Cluster,
+    id: &str,
+) -> Outcome<api::describe_transactions_response::TransactionState> {
+    let error = |response: &api::DescribeTransactionsResponse| {
+        let state = response.transaction_states.first();
+        state.map_or(-1, |state| state.error_code)
+    };
+    let response = cluster.on_transaction_coordinator(
+        id,
+        |_version| {
+            let id = api::TransactionalId(str_bytes(id));
+            api::DescribeTransactionsRequest::default().with_transactional_ids(vec![id])
+        },
+        error,
+    )?;
+    match error(&response) {
+        0 => response
+            .transaction_states
+            .into_iter()
+            .next()
+            .ok_or_else(|| Fault::broker("describing a transaction", -1, None)),
+        105 => {
+            let what = format!("there is no transactional id \"{id}\"");
+            Err(Fault::new("E1219", Exit::NotFound, what)
+                .hint("`ottla transaction list` shows what exists"))
+        }
+        code => Err(Fault::broker("describing a transaction", code, None)),
+    }
+}
+
+/// Writes the marker that nobody else will.
+fn abort_in_partition(cluster: &mut Cluster, at: &At, producer_id: i64) -> Outcome {
+    let topics = std::collections::BTreeSet::from([at.0.clone()]);
+    cluster.existing_topics(std::slice::from_ref(&at.0))?;
+    let leaders = cluster.leaders(&topics)?;
+    let what = format!("{}:{} has no leader, or does not exist", at.0, at.1);
+    let leader = *leaders
+        .get(at)
+        .ok_or_else(|| Fault::new("E1301", Exit::Unreachable, what))?;
+    let response = cluster.on_broker(leader, i16::MAX, |_version| {
+        let mut topic = api::describe_producers_request::TopicRequest::default();
         topic.name = topic_name(&at.0);
         topic.partition_indexes = vec![at.1];
-        let marker = api::write_txn_markers_request::WritableTxnMarker::default()
-            .with_producer_id(open.producer_id)
-            .with_producer_epoch(i16::try_from(open.producer_epoch).unwrap_or(i16::MAX))
-            .with_coordinator_epoch(open.coordinator_epoch.max(0))
-            .with_transaction_result(false)
-            .with_topics(vec![topic]);
-        let response = self.on_broker(leader, 1, |_version| {
-            api::WriteTxnMarkersRequest::default().with_markers(vec![marker])
-        })?;
-        let topics = response.markers.iter().flat_map(|marker| &marker.topics);
-        let mut codes = topics.flat_map(|topic| &topic.partitions);
-        match codes.next().map_or(-1, |partition| partition.error_code) {
-            0 => Ok(()),
-            code => Err(Fault::broker("aborting a transaction", code, None)),
-        }
+        api::DescribeProducersRequest::default().with_topics(vec![topic])
+    })?;
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let mut producers = partitions.flat_map(|partition| &partition.active_producers);
+    let open =
+        producers.find(|one| one.producer_id.0 == producer_id && one.current_txn_start_offset >= 0);
+    let open = open.ok_or_else(|| {
+        let what = format!("producer {producer_id} has no open transaction there");
+        Fault::new("E1219", Exit::NotFound, what)
+    })?;
+    let mut topic = api::write_txn_markers_request::WritableTxnMarkerTopic::default();
+    topic.name = topic_name(&at.0);
+    topic.partition_indexes = vec![at.1];
+    let marker = api::write_txn_markers_request::WritableTxnMarker::default()
+        .with_producer_id(open.producer_id)
+        .with_producer_epoch(i16::try_from(open.producer_epoch).unwrap_or(i16::MAX))
+        .with_coordinator_epoch(open.coordinator_epoch.max(0))
+        .with_transaction_result(false)
+        .with_topics(vec![topic]);
+    let response = cluster.on_broker(leader, 1, |_version| {
+        api::WriteTxnMarkersRequest::default().with_markers(vec![marker])
+    })?;
+    let topics = response.markers.iter().flat_map(|marker| &marker.topics);
+    let mut codes = topics.flat_map(|topic| &topic.partitions);
+    match codes.next().map_or(-1, |partition| partition.error_code) {
+        0 => Ok(()),
+        code => Err(Fault::broker("aborting a transaction", code, None)),
     }
 }

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::{Request, Response};
 
@@ -225,7 +226,7 @@ impl Cluster {
             .min()
             .filter(|(distance, _)| *distance <= name.len().max(3) / 3 + 1);
         let what = format!("group \"{name}\" does not exist");
-        let fault = Fault::new("E1209", Exit::NotFound, what);
+        let fault = Fault::new("E1209", Exit::NotFound, what).code(ErrorCode::GROUP_ID_NOT_FOUND);
         match closest {
             Some((_, known)) => fault.hint(format!("did you mean \"{known}\"?")),
             None => fault.hint("`ottla group list` shows what exists"),

@@ -30,6 +30,12 @@ pub type At = (String, i32);
 pub type Leaders = BTreeMap<At, i32>;
 
 impl Cluster {
+    /// Whether partitions end where their oldest open transaction begins, from now on: a reader of
+    /// committed records gets no further.
+    pub fn end_at_open_transactions(&mut self, does: bool) {
+        self.isolation_level = does.into();
+    }
+
     /// Leaders of all partitions of these topics; topics that do not exist are left out.
     pub fn leaders(&mut self, topics: &BTreeSet<String>) -> Outcome<Leaders> {
         if topics.is_empty() {
@@ -56,7 +62,7 @@ impl Cluster {
         leaders: &Leaders,
         asked: &BTreeMap<At, i64>,
     ) -> Outcome<BTreeMap<At, i64>> {
-        let mut found = BTreeMap::new();
+        let (mut found, isolation_level) = (BTreeMap::new(), self.isolation_level);
         for (leader, asked) in by_leader(leaders, asked) {
             let response = self.on_broker(leader, LIST_OFFSETS_VERSION_MAX, |_version| {
                 let topics = asked.iter().map(|(name, partitions)| {
@@ -74,6 +80,7 @@ impl Cluster {
                     topic
                 });
                 let mut request = api::ListOffsetsRequest::default();
+                request.isolation_level = isolation_level;
                 request.replica_id = api::BrokerId(-1);
                 request.topics = topics.collect();
                 request

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::{Request, Response};
 use ottla_protocol::types::ProducerId;
@@ -36,6 +37,7 @@ fn check(id: &str, doing: &str, code: i16) -> Outcome {
         code if LOCKED_OUT.contains(&code) => {
             let what = format!("another producer has taken over the transactional id \"{id}\"");
             Err(Fault::new("E1308", Exit::Conflict, what)
+                .code(ErrorCode(code))
                 .why("the transaction was aborted: it was open for too long, or the id is in use")
                 .hint("choose another --transactional-id, or end the other producer"))
         }

@@ -22,9 +22,9 @@ use crate::cluster::{Cluster, str_bytes};
 use crate::fault::{Exit, Fault, Outcome};
 
 const CONSUMER: &str = "consumer";
-/// Kafka's defaults for both.
+/// Kafka's default, and with it a heartbeat every three seconds.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+const HEARTBEATS_PER_SESSION: u32 = 15;
 /// How long the others wait for this member when the partitions are shared out again.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// And this one for them: consumers may take five minutes between two polls by default.
@@ -38,6 +38,7 @@ pub struct Member {
     /// Where a partition is begun that has no committed offset.
     start: Place,
     until: Option<Place>,
+    session: Duration,
     member_id: String,
     /// `None`: not in the group, or about to join again.
     generation: Option<i32>,
@@ -58,6 +59,7 @@ impl Member {
             topics: topics.iter().cloned().collect(),
             start,
             until,
+            session: SESSION_TIMEOUT,
             member_id: String::new(),
             generation: None,
             beat: Instant::now(),
@@ -68,11 +70,44 @@ impl Member {
         }
     }
 
+    /// For so long the group waits for this member when it is gone without a word.
+    #[must_use]
+    pub fn with_session(mut self, session: Duration) -> Self {
+        self.session = session;
+        self
+    }
+
+    /// Commits these offsets, or fails: nothing is left for later.
+    pub fn commit_now(&mut self, cluster: &mut Cluster, offsets: &BTreeMap<At, i64>) -> Outcome {
+        let code = match self.generation {
+            None => ErrorCode::REBALANCE_IN_PROGRESS.0,
+            Some(generation) => {
+                let member_id = &self.member_id;
+                cluster.commit(
+                    &self.group,
+                    Committer {
+                        member_id,
+                        generation,
+                    },
+                    offsets,
+                )?
+            }
+        };
+        self.answered("committing", code)?;
+        if code == 0 {
+            return Ok(());
+        }
+        let why = "the group shares its partitions out again; nothing was committed";
+        Err(Fault::broker("committing", code, Some(why)))
+    }
+
     /// Keeps the membership alive; joins, and tells `reader` what to read, when that is needed.
     /// False: it is not in the group, and another attempt is due.
     pub fn attend(&mut self, reader: &mut Reader) -> Outcome<bool> {
         let attended = match self.generation {
-            Some(_) if self.beat.elapsed() < HEARTBEAT_INTERVAL => return Ok(true),
+            Some(_) if self.beat.elapsed() < self.session / HEARTBEATS_PER_SESSION => {
+                return Ok(true);
+            }
             Some(generation) => self
                 .heartbeat(&mut reader.cluster, generation)
                 .and_then(|()| self.complete(reader)),
@@ -254,7 +289,7 @@ impl Member {
         let assigned = consumer_protocol::assignment(&synced.assignment).unwrap_or_default();
         // A broker that has just started may not lead all of its partitions yet.
         let timeout = reader.cluster.timeout();
-        let give_up_at = Instant::now() + timeout.min(SESSION_TIMEOUT / 2);
+        let give_up_at = Instant::now() + timeout.min(self.session / 2);
         while !self.read(reader, &assigned, false)? {
             if Instant::now() >= give_up_at {
                 self.read(reader, &assigned, true)?;
@@ -264,7 +299,7 @@ impl Member {
                 self.incomplete = Some(assigned);
                 break;
             }
-            std::thread::sleep(HEARTBEAT_INTERVAL / 10);
+            std::thread::sleep(RETRY_BACKOFF);
         }
         self.give_up_due(&reader.cluster);
         self.generation = Some(joined.generation_id);
@@ -313,7 +348,7 @@ impl Member {
                 });
                 let mut request = api::JoinGroupRequest::default();
                 request.group_id = api::GroupId(str_bytes(&self.group));
-                request.session_timeout_ms = SESSION_TIMEOUT.as_millis() as i32;
+                request.session_timeout_ms = self.session.as_millis() as i32;
                 request.rebalance_timeout_ms = REBALANCE_TIMEOUT.as_millis() as i32;
                 request.member_id = str_bytes(&self.member_id);
                 request.protocol_type = str_bytes(CONSUMER);

@@ -17,7 +17,7 @@ use crate::record::Record;
 
 /// Topic-name based versions only: this client does not track topic ids.
 const FETCH_VERSION_MAX: i16 = 12;
-const FETCH_SIZE_BYTES: i32 = 8 * 1024 * 1024;
+const FETCH_SIZE_BYTES: usize = 8 * 1024 * 1024;
 const PARTITION_SIZE_BYTES: i32 = 1024 * 1024;
 const WAIT: Duration = Duration::from_millis(500);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -68,11 +68,34 @@ pub struct Reading {
     pub lost: Option<Place>,
 }
 
+/// How much one poll may bring. What is left over comes with the next.
+#[derive(Clone, Copy)]
+pub struct Portion<'a> {
+    /// For the first record.
+    pub wait: Duration,
+    pub records: usize,
+    /// The record that goes beyond is the last.
+    pub size_bytes: usize,
+    /// Of this topic only.
+    pub topic: Option<&'a str>,
+}
+
+impl Portion<'_> {
+    fn is_used_up(&self) -> bool {
+        self.records == 0 || self.size_bytes == 0
+    }
+}
+
 pub struct Reader {
     pub cluster: Cluster,
     spans: BTreeMap<At, Span>,
     leaders: Leaders,
     reading: Reading,
+    /// How often a portion was used up: then another partition is asked first, so that a busy one
+    /// does not starve the rest.
+    turn: usize,
+    /// The last poll brought records.
+    is_flowing: bool,
     trouble_since: Option<Instant>,
     /// Told when the records before it are out.
     failure: Option<Fault>,
@@ -85,6 +108,8 @@ impl Reader {
             spans: BTreeMap::new(),
             leaders: Leaders::new(),
             reading,
+            turn: 0,
+            is_flowing: false,
             trouble_since: None,
             failure: None,
         }
@@ -94,6 +119,18 @@ impl Reader {
     pub fn assign(&mut self, spans: BTreeMap<At, Span>, leaders: Leaders) {
         self.spans = spans;
         self.leaders = leaders;
+    }
+
+    /// The last records of a poll come again with the next.
+    pub fn put_back(&mut self, records: &[Record]) {
+        for record in records.iter().rev() {
+            if let Some(span) = self
+                .spans
+                .get_mut(&(record.topic.clone(), record.partition))
+            {
+                span.next_offset = record.offset;
+            }
+        }
     }
 
     /// Whether every partition was read as far as it is wanted; a member may have none.
@@ -110,20 +147,39 @@ impl Reader {
     /// The next records, in offset order within each partition; none when nothing came within half
     /// a second.
     pub fn poll(&mut self) -> Outcome<Vec<Record>> {
+        self.poll_for(Portion {
+            wait: WAIT,
+            records: usize::MAX,
+            size_bytes: usize::MAX,
+            topic: None,
+        })
+    }
+
+    /// The same within bounds.
+    pub fn poll_for(&mut self, mut left: Portion<'_>) -> Outcome<Vec<Record>> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
-        let unread = self.spans.iter().filter(|(_, span)| !span.is_read());
-        let brokers = unread.map(|(at, _)| self.leaders.get(at).copied().unwrap_or(-1));
-        let brokers: BTreeSet<i32> = brokers.collect();
+        let brokers = self.unread_by_leader(left.topic);
         if brokers.is_empty() {
-            std::thread::sleep(WAIT);
+            std::thread::sleep(left.wait);
             return Ok(Vec::new());
         }
+        // A broker without records must not hold up the others.
+        left.wait = match brokers.len() {
+            2.. if self.is_flowing => Duration::ZERO,
+            count => left.wait / count as u32,
+        };
         let (mut records, mut trouble) = (Vec::new(), None);
-        for broker in brokers {
-            let answered = self.fetch(broker);
-            match answered.and_then(|response| self.take(&response, &mut records)) {
+        for (broker, partitions) in brokers {
+            if left.is_used_up() {
+                break;
+            }
+            if !records.is_empty() {
+                left.wait = Duration::ZERO;
+            }
+            let answered = self.fetch(broker, &partitions, &left);
+            match answered.and_then(|response| self.take(&response, &mut left, &mut records)) {
                 Ok(None) => {}
                 Ok(Some(fault)) => trouble = Some(fault),
                 Err(fault) if fault.exit == Exit::Unreachable => trouble = Some(fault),
@@ -131,6 +187,8 @@ impl Reader {
                 Err(fault) => self.failure = Some(fault),
             }
         }
+        self.is_flowing = !records.is_empty();
+        self.turn += usize::from(left.is_used_up());
         match trouble {
             None => self.trouble_since = None,
             Some(fault) if records.is_empty() => self.wait_out(fault)?,
@@ -138,6 +196,24 @@ impl Reader {
             Some(_) => self.find_leaders(),
         }
         Ok(records)
+    }
+
+    /// In the order in which they are asked; -1 leads what has no leader.
+    fn unread_by_leader(&self, topic: Option<&str>) -> Vec<(i32, Vec<At>)> {
+        let unread = self.spans.iter().filter(|(_, span)| !span.is_read());
+        let mut unread: Vec<&At> = unread.map(|(at, _)| at).collect();
+        unread.retain(|at| topic.is_none_or(|topic| topic == at.0));
+        let first = self.turn % unread.len().max(1);
+        unread.rotate_left(first);
+        let mut brokers: Vec<(i32, Vec<At>)> = Vec::new();
+        for at in unread {
+            let leader = self.leaders.get(at).copied().unwrap_or(-1);
+            match brokers.iter_mut().find(|(id, _)| *id == leader) {
+                Some((_, partitions)) => partitions.push(at.clone()),
+                None => brokers.push((leader, vec![at.clone()])),
+            }
+        }
+        brokers
     }
 
     /// A moment of patience with a failure that may pass; the failure itself when it does not.
@@ -176,7 +252,12 @@ impl Reader {
         }
     }
 
-    fn fetch(&mut self, leader: i32) -> Outcome<api::FetchResponse> {
+    fn fetch(
+        &mut self,
+        leader: i32,
+        partitions: &[At],
+        left: &Portion<'_>,
+    ) -> Outcome<api::FetchResponse> {
         if leader < 0 {
             return Err(Fault::broker(
                 "fetching",
@@ -185,8 +266,8 @@ impl Reader {
             ));
         }
         let mut topics: BTreeMap<&str, Vec<api::fetch_request::FetchPartition>> = BTreeMap::new();
-        for (at, span) in &self.spans {
-            if self.leaders.get(at) == Some(&leader) && !span.is_read() {
+        for at in partitions {
+            if let Some(span) = self.spans.get(at) {
                 let mut partition = api::fetch_request::FetchPartition::default();
                 partition.partition = at.1;
                 partition.fetch_offset = span.next_offset;
@@ -196,9 +277,9 @@ impl Reader {
         }
         let mut request = api::FetchRequest::default();
         request.replica_id = api::BrokerId(-1);
-        request.max_wait_ms = WAIT.as_millis() as i32;
+        request.max_wait_ms = left.wait.as_millis() as i32;
         request.min_bytes = 1;
-        request.max_bytes = FETCH_SIZE_BYTES;
+        request.max_bytes = left.size_bytes.min(FETCH_SIZE_BYTES) as i32;
         request.isolation_level = i8::from(self.reading.read_committed);
         request.session_epoch = -1;
         request.topics = topics
@@ -218,6 +299,7 @@ impl Reader {
     fn take(
         &mut self,
         response: &api::FetchResponse,
+        left: &mut Portion<'_>,
         into: &mut Vec<Record>,
     ) -> Outcome<Option<Fault>> {
         if response.error_code != 0 {
@@ -250,7 +332,7 @@ impl Reader {
                 }
                 let aborted = Aborted::of(partition, self.reading.read_committed);
                 if let Some(data) = &partition.records {
-                    unpack(name, index, data, span, aborted, into)?;
+                    unpack(name, index, data, span, aborted, left, into)?;
                 }
             }
         }
@@ -332,9 +414,10 @@ fn unpack(
     mut data: &[u8],
     span: &mut Span,
     mut aborted: Aborted,
+    left: &mut Portion<'_>,
     into: &mut Vec<Record>,
 ) -> Outcome {
-    while !data.is_empty() {
+    while !data.is_empty() && !left.is_used_up() {
         // Kafka may cut the last batch short; it comes whole with the next fetch.
         let Ok(batch) = RecordBatchView::parse(data) else {
             break;
@@ -366,25 +449,36 @@ fn unpack(
                 if !(span.next_offset..span.stop_offset).contains(&record.offset.0) {
                     continue;
                 }
-                into.push(Record {
-                    topic: topic.to_owned(),
-                    partition,
-                    offset: record.offset.0,
-                    timestamp_ms: record.timestamp,
-                    key: record.key.map(|bytes| bytes.to_vec()),
-                    value: record.value.map(|bytes| bytes.to_vec()),
-                    headers: record
-                        .headers
-                        .into_iter()
-                        .map(|(key, value)| (key.to_vec(), value.map(|bytes| bytes.to_vec())))
-                        .collect(),
-                });
+                if left.is_used_up() {
+                    span.next_offset = record.offset.0;
+                    return Ok(());
+                }
+                let record = owned(topic, partition, record);
+                left.records -= 1;
+                left.size_bytes = left.size_bytes.saturating_sub(record.size_bytes());
+                into.push(record);
             }
         }
         span.next_offset = span.next_offset.max(batch.last_offset().0 + 1);
         data = &data[batch.size_bytes()..];
     }
     Ok(())
+}
+
+fn owned(topic: &str, partition: i32, record: ottla_protocol::record::Record) -> Record {
+    Record {
+        topic: topic.to_owned(),
+        partition,
+        offset: record.offset.0,
+        timestamp_ms: record.timestamp,
+        key: record.key.map(|bytes| bytes.to_vec()),
+        value: record.value.map(|bytes| bytes.to_vec()),
+        headers: record
+            .headers
+            .into_iter()
+            .map(|(key, value)| (key.to_vec(), value.map(|bytes| bytes.to_vec())))
+            .collect(),
+    }
 }
 
 fn out_of_range(topic: &str, partition: i32, offset: i64) -> Fault {

@@ -1,0 +1,155 @@
+//! The whole configuration of a topic, of a broker or of all brokers: described, and changed.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::messages as api;
+use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
+
+use crate::cluster::{Cluster, said, str_bytes};
+use crate::fault::{Exit, Fault, Outcome};
+
+const RESOURCE_TOPIC: i8 = 2;
+const RESOURCE_BROKER: i8 = 4;
+const OPERATION_SET: i8 = 0;
+const OPERATION_DELETE: i8 = 1;
+pub const SOURCE_TOPIC: i8 = 1;
+pub const SOURCE_BROKER: i8 = 2;
+pub const SOURCE_CLUSTER: i8 = 3;
+pub const SOURCE_DEFAULT: i8 = 5;
+
+/// Whose configuration.
+pub enum Resource<'a> {
+    Topic(&'a str),
+    Broker(i32),
+    /// What all brokers share.
+    Cluster,
+}
+
+impl Resource<'_> {
+    fn kind(&self) -> i8 {
+        match self {
+            Resource::Topic(_) => RESOURCE_TOPIC,
+            Resource::Broker(_) | Resource::Cluster => RESOURCE_BROKER,
+        }
+    }
+
+    fn name(&self) -> String {
+        match self {
+            Resource::Topic(name) => (*name).to_owned(),
+            Resource::Broker(id) => id.to_string(),
+            Resource::Cluster => String::new(),
+        }
+    }
+
+    /// Where a value comes from that was set on this resource itself.
+    pub fn own_source(&self) -> i8 {
+        match self {
+            Resource::Topic(_) => SOURCE_TOPIC,
+            Resource::Broker(_) => SOURCE_BROKER,
+            Resource::Cluster => SOURCE_CLUSTER,
+        }
+    }
+
+    pub fn shown(&self) -> String {
+        match self {
+            Resource::Topic(name) => format!("topic \"{name}\""),
+            Resource::Broker(id) => format!("broker {id}"),
+            Resource::Cluster => "all brokers together".to_owned(),
+        }
+    }
+
+    /// A broker answers for itself, any of them for everything else.
+    fn ask<R>(&self, cluster: &mut Cluster, build: impl FnOnce(i16) -> R) -> Outcome<R::Response>
+    where
+        R: api::Request,
+        R::Response: api::Response,
+    {
+        match self {
+            Resource::Broker(id) => cluster.on_broker(*id, i16::MAX, build),
+            Resource::Topic(_) | Resource::Cluster => cluster.on_controller(build),
+        }
+    }
+}
+
+/// Keys with their new value; `None` goes back to the default.
+pub type Changed = BTreeMap<String, Option<String>>;
+
+pub fn change(
+    resource: &Resource<'_>,
+    changed: &Changed,
+    validate_only: bool,
+    cluster: &mut Cluster,
+) -> Outcome {
+    let response = resource.ask(cluster, |_version| {
+        let configs = changed.iter().map(|(key, value)| {
+            let mut config = api::incremental_alter_configs_request::AlterableConfig::default();
+            config.name = str_bytes(key);
+            config.config_operation = match value {
+                Some(_) => OPERATION_SET,
+                None => OPERATION_DELETE,
+            };
+            config.value = value.as_deref().map(str_bytes);
+            config
+        });
+        let mut altered = api::incremental_alter_configs_request::AlterConfigsResource::default();
+        altered.resource_type = resource.kind();
+        altered.resource_name = str_bytes(&resource.name());
+        altered.configs = configs.collect();
+        let mut request = api::IncrementalAlterConfigsRequest::default();
+        request.resources = vec![altered];
+        request.validate_only = validate_only;
+        request
+    })?;
+    let mut results = response.responses.iter();
+    match results.find(|result| result.error_code != 0) {
+        None => Ok(()),
+        Some(refused) => {
+            let doing = format!("changing {}", resource.shown());
+            let message = said(refused.error_message.as_ref());
+            let mut fault = Fault::broker(&doing, refused.error_code, message);
+            // Also of a key that is read-only, which Kafka calls an invalid request.
+            if fault.exit == Exit::Failed {
+                fault.exit = Exit::Usage;
+            }
+            Err(fault)
+        }
+    }
+}
+
+pub fn describe(
+    resource: &Resource<'_>,
+    cluster: &mut Cluster,
+) -> Outcome<Vec<DescribeConfigsResult>> {
+    let response = resource.ask(cluster, |version| {
+        let mut described = api::describe_configs_request::DescribeConfigsResource::default();
+        described.resource_type = resource.kind();
+        described.resource_name = str_bytes(&resource.name());
+        described.configuration_keys = None;
+        let mut request = api::DescribeConfigsRequest::default();
+        request.resources = vec![described];
+        request.include_synonyms = true;
+        request.include_documentation = version >= 3;
+        request
+    })?;
+    let mut results = response.results.iter();
+    match results.find(|result| result.error_code != 0) {
+        None => Ok(response.results),
+        Some(refused) => Err(Fault::broker(
+            &format!("describing {}", resource.shown()),
+            refused.error_code,
+            said(refused.error_message.as_ref()),
+        )),
+    }
+}
+
+pub fn source_name(source: i8) -> &'static str {
+    match source {
+        SOURCE_TOPIC => "topic",
+        SOURCE_BROKER => "broker",
+        SOURCE_CLUSTER => "cluster",
+        4 => "broker file",
+        SOURCE_DEFAULT => "default",
+        6 => "logger",
+        _ => "unknown",
+    }
+}
