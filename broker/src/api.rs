@@ -8,13 +8,10 @@
 
 pub mod document;
 
-use std::cell::Cell;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::BytesMut;
-use ottla_config::ListenerName;
 use ottla_protocol::error::DecodeError;
 use ottla_protocol::header::RequestHeader;
 use ottla_protocol::messages::{self, ApiVersionsRequest, Request};
@@ -27,6 +24,7 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::handlers::records::produce::gather::Gather;
 use crate::handlers::{cluster, configs, groups, records, security, topics, transactions};
+use crate::observe::clients::Client;
 use crate::reply::{Answer, CloseReason, Reply};
 
 /// An inclusive range of request versions.
@@ -261,13 +259,9 @@ pub fn find(key: i16) -> Option<&'static Api> {
 /// What a connection knows about itself; the part of a request's context that is the same for all
 /// of them.
 pub struct Caller<'a> {
-    /// Of all connections: later ones have larger numbers.
-    pub connection: u64,
     pub broker: &'a Arc<Broker>,
-    pub peer: SocketAddr,
-    pub listener: &'a ListenerName,
+    pub client: &'a Client,
     pub signal: &'a Arc<ConnectionSignal>,
-    pub is_known_client: &'a Cell<bool>,
     pub now: Instant,
 }
 
@@ -285,7 +279,7 @@ pub fn dispatch(
         return (None, Some(Reply::Close(CloseReason::BadHeader)));
     };
     let Some(api) = find(key) else {
-        tracing::debug!(key, version, peer = %caller.peer, "unknown api key");
+        tracing::debug!(key, version, peer = %caller.client.peer, "unknown api key");
         return (None, Some(Reply::Close(CloseReason::UnknownApi)));
     };
     if !api.serve.contains(version) {
@@ -300,7 +294,7 @@ pub fn dispatch(
     };
     let mut body = frame.split_off(body_start);
     let ctx = RequestContext {
-        connection: caller.connection,
+        connection: caller.client.connection,
         broker: caller.broker,
         version,
         correlation_id,
@@ -308,12 +302,15 @@ pub fn dispatch(
             .client_id
             .as_deref()
             .and_then(|id| std::str::from_utf8(id).ok()),
-        is_known_client: caller.is_known_client,
-        peer: caller.peer,
-        listener: caller.listener,
+        client: caller.client,
+        peer: caller.client.peer,
+        listener: &caller.client.listener,
         now: caller.now,
         signal: caller.signal,
     };
+    if let Some(client_id) = ctx.client_id {
+        caller.client.note_client_id(client_id);
+    }
     if let Some(gather) = gather {
         if key == PRODUCE_KEY {
             body = match gather.take(&ctx, body) {
@@ -339,7 +336,7 @@ fn refuse_version(
         let response = cluster::api_versions::unsupported_version();
         return Reply::Now(encode(correlation_id, 0, &response));
     }
-    tracing::debug!(api = api.name, version, peer = %caller.peer, "unsupported version");
+    tracing::debug!(api = api.name, version, peer = %caller.client.peer, "unsupported version");
     Reply::Close(CloseReason::UnsupportedVersion)
 }
 

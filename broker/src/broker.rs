@@ -4,7 +4,6 @@
 //! It knows no tokio, no files and no clocks; whoever builds it hands in the seams. The tokio
 //! glue (`start.rs`, `net/`) and the simulator build the same core.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -29,6 +28,7 @@ use rand::{Rng, SeedableRng};
 use crate::coordinators::Coordinators;
 use crate::couriers::Couriers;
 use crate::fetch_session::FetchSessions;
+use crate::observe::clients::Clients;
 use crate::openers::Openers;
 use crate::producer_ids::ProducerIds;
 use crate::request_memory::RequestMemory;
@@ -67,8 +67,7 @@ pub struct Broker {
     pub coordinators: Coordinators,
     pub transactions: Transactions,
     pub couriers: Couriers,
-    /// Connections so far: each has a number.
-    pub connections: AtomicU64,
+    pub clients: Clients,
     /// What requests that are still arriving may take.
     pub request_memory: Arc<RequestMemory>,
     /// Clients that speak another protocol, so that the log can say so now and then.
@@ -183,7 +182,7 @@ impl Broker {
             coordinators: Coordinators::new(&*seams.clock, seams.images),
             transactions: Transactions::new(&*seams.clock),
             couriers: Couriers::default(),
-            connections: AtomicU64::new(0),
+            clients: Clients::default(),
             strangers: Strangers::default(),
             refused: Seldom::default(),
             request_memory: RequestMemory::new(config.queued_max_request_bytes),

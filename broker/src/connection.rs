@@ -11,11 +11,9 @@
 mod input;
 mod patience;
 
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
@@ -27,6 +25,7 @@ use ottla_storage::disk::RecordData;
 use crate::api::{self, Api, Caller};
 use crate::broker::Broker;
 use crate::handlers::records::produce::gather::Gather;
+use crate::observe::clients::Client;
 use crate::reply::{Answer, CloseReason, Parked, Reply};
 use crate::strangers::Stranger;
 use input::Input;
@@ -74,13 +73,9 @@ impl Pending {
 }
 
 pub struct Connection {
-    /// Larger than that of all before it.
-    number: u64,
     broker: Arc<Broker>,
-    peer: SocketAddr,
-    listener: ListenerName,
+    client: Arc<Client>,
     signal: Arc<ConnectionSignal>,
-    is_known_client: Cell<bool>,
     input: Input,
     in_flight: VecDeque<InFlight>,
     gather: Gather,
@@ -105,12 +100,9 @@ impl Connection {
         let input = Input::new(broker.config.socket_request_max_bytes, memory);
         let patience = Patience::new(&broker.config, broker.clock.now());
         Connection {
-            number: broker.connections.fetch_add(1, Ordering::Relaxed),
+            client: broker.clients.enter(peer, listener, broker.clock.wall_ms()),
             broker,
-            peer,
-            listener,
             signal,
-            is_known_client: Cell::new(false),
             input,
             in_flight: VecDeque::new(),
             gather: Gather::default(),
@@ -198,6 +190,7 @@ impl Connection {
                     self.broker
                         .metrics
                         .received_bytes(frame.len() + FRAME_LEN_BYTES);
+                    self.client.note_request(frame.len() + FRAME_LEN_BYTES);
                     self.begin(frame, now);
                     if self.in_flight.len() >= IN_FLIGHT_MAX {
                         self.append_gathered();
@@ -206,9 +199,10 @@ impl Connection {
                 }
                 Ok(None) => return false,
                 Err(error) => {
-                    tracing::debug!(peer = %self.peer, %error, "closing: no frame can start here");
+                    let peer = self.client.peer;
+                    tracing::debug!(%peer, %error, "closing: no frame can start here");
                     if let Some(stranger) = Stranger::at_kafka(self.input.head()) {
-                        self.broker.strangers.note(stranger, &self.peer, now);
+                        self.broker.strangers.note(stranger, &peer, now);
                     }
                     self.close = Some(CloseReason::BadFrameLength);
                 }
@@ -234,12 +228,9 @@ impl Connection {
 
     fn begin(&mut self, frame: BytesMut, now: Instant) {
         let caller = Caller {
-            connection: self.number,
             broker: &self.broker,
-            peer: self.peer,
-            listener: &self.listener,
+            client: &self.client,
             signal: &self.signal,
-            is_known_client: &self.is_known_client,
             now,
         };
         let (api, reply) = api::dispatch(&caller, frame, Some(&mut self.gather));
@@ -330,6 +321,7 @@ impl Connection {
 
     fn send(&mut self, piece: Piece<RecordData>) {
         self.broker.metrics.sent_bytes(piece.len());
+        self.client.note_sent(piece.len());
         self.output_bytes += piece.len();
         self.output.push(piece);
     }
@@ -389,6 +381,12 @@ impl Connection {
 
     pub fn close_reason(&self) -> Option<CloseReason> {
         self.close
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.broker.clients.leave(&self.client);
     }
 }
 

@@ -1,6 +1,5 @@
 //! What a handler knows about the request it answers, and the one way to wait for the controller.
 
-use std::cell::Cell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
@@ -12,6 +11,7 @@ use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 use parking_lot::Mutex;
 
 use crate::broker::Broker;
+use crate::observe::clients::Client;
 use crate::reply::{Parked, Reply};
 
 /// One request's surroundings. Handlers get it beside the capability bundle that their row names.
@@ -23,8 +23,7 @@ pub struct RequestContext<'a> {
     pub correlation_id: i32,
     /// As the client sent it: any text, at most a frame long. Never a metric label.
     pub client_id: Option<&'a str>,
-    /// Set by ApiVersions: its software is one of [`crate::known_clients`].
-    pub is_known_client: &'a Cell<bool>,
+    pub client: &'a Client,
     pub peer: SocketAddr,
     pub listener: &'a ListenerName,
     pub now: Instant,

@@ -8,10 +8,12 @@
 
 mod format;
 mod levels;
+mod recent;
 mod repeats;
 
 pub use levels::{ALWAYS, LogLevels, levels};
 pub use ottla_config::log_levels::{LevelError, ROOT};
+pub use recent::recent;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::IsTerminal as _;

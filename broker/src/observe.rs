@@ -1,6 +1,7 @@
 //! The broker as `/metrics` looks at it: a sample of its partitions, its cluster and its caches,
 //! taken when somebody asks.
 
+pub mod clients;
 pub mod groups;
 pub mod report;
 pub mod unread;

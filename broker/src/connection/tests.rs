@@ -20,6 +20,7 @@ use ottla_storage::disk::memory::{InjectedError, Injection, Operation};
 use super::*;
 use crate::handlers::testing::TestBroker;
 
+mod clients;
 mod cold;
 mod dirty;
 mod gather;

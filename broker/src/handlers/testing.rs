@@ -3,7 +3,6 @@
 //! also proves that the request is decoded behind the guard and that the answer fits the version.
 #![allow(clippy::unwrap_used)]
 
-use std::cell::Cell;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,6 +33,7 @@ use rand::rngs::StdRng;
 
 use crate::api::{Caller, dispatch};
 use crate::broker::{Broker, ControllerHandle, Done, Seams};
+use crate::observe::clients::Client;
 use crate::reply::{Answer, Parked, Reply};
 use crate::suspects::Suspects;
 use ottla_replica::lease::Lease;
@@ -267,13 +267,11 @@ impl TestBroker {
         let frame = encode_request(CORRELATION_ID, "test", version, request).unwrap();
         let peer = SocketAddr::from(([127, 0, 0, 1], 1));
         let listener = ListenerName(Arc::from(listener));
+        let connection = self.connection.load(Ordering::Relaxed);
         let caller = Caller {
-            connection: self.connection.load(Ordering::Relaxed),
             broker: &self.broker,
-            peer,
-            listener: &listener,
+            client: &Client::new(connection, peer, listener, 0),
             signal: &self.signal,
-            is_known_client: &Cell::new(false),
             now: self.now,
         };
         let (api, reply) = dispatch(&caller, BytesMut::from(&frame[4..]), None);

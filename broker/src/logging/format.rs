@@ -3,7 +3,7 @@
 //! `tracing-subscriber`, at a terminal without date and module. Both say how many lines of the same
 //! place were left out, and both are one line whatever is said.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
@@ -14,6 +14,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
+use super::recent;
 use super::repeats::Repeats;
 
 pub(super) struct JsonLines {
@@ -48,6 +49,7 @@ where
         }
         event.record(&mut Fields(&mut line));
         let text = serde_json::to_string(&line).map_err(|_| fmt::Error)?;
+        recent::keep(&text);
         writeln!(writer, "{text}")
     }
 }
@@ -139,11 +141,12 @@ where
         let mut line = String::new();
         self.inner
             .format_event(context, Writer::new(&mut line), event)?;
-        write!(writer, "{}", line.trim_end().replace('\n', "\\n"))?;
+        let mut line = line.trim_end().replace('\n', "\\n");
         let left_out = self.repeats.take_untold(event.metadata());
         if left_out > 0 {
-            write!(writer, " similar_left_out={left_out}")?;
+            write!(line, " similar_left_out={left_out}")?;
         }
-        writeln!(writer)
+        recent::keep(&line);
+        writeln!(writer, "{line}")
     }
 }

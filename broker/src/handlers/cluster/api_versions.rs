@@ -17,7 +17,6 @@ use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, StrBytes
 use crate::api::APIS;
 use crate::broker::Cluster;
 use crate::context::RequestContext;
-use crate::known_clients;
 use crate::reply::Reply;
 
 /// From this version on a feature may have a minimum level of 0; older clients fail to read that.
@@ -37,10 +36,10 @@ pub fn handle(
     if !error.is_ok() {
         return Reply::Now(ApiVersionsResponse::default().with_error_code(error.0));
     }
-    ctx.is_known_client.set(known_clients::writes_right(
+    ctx.client.note_software(
         &request.client_software_name,
         &request.client_software_version,
-    ));
+    );
     let mut response = ApiVersionsResponse::default().with_api_keys(api_keys());
     if ctx.version >= SOFTWARE_NAME_FROM {
         let image = cluster.metadata.image();

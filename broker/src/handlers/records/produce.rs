@@ -214,7 +214,7 @@ fn topic_key(ctx: &RequestContext<'_>, id: TopicId, name: &str) -> TopicKey {
 fn sender(ctx: &RequestContext<'_>) -> Sender {
     Sender {
         produce_version: ctx.version,
-        known: ctx.is_known_client.get(),
+        known: ctx.client.is_known(),
     }
 }
 

@@ -1,0 +1,188 @@
+//! Who is connected: what each Kafka connection has said of itself, and how much it has asked.
+//!
+//! Only its own connection writes to a [`Client`], so counting takes neither a lock nor a locked
+//! instruction. The list is locked when a connection begins or ends, and to be copied.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use ottla_config::ListenerName;
+use parking_lot::Mutex;
+use serde::Serialize;
+
+use crate::broker::Broker;
+use crate::known_clients;
+
+/// So much is kept of a text that a client has chosen.
+const TEXT_BYTES_MAX: usize = 256;
+
+/// One open connection. Texts are the client's claims, and empty where it has made none.
+#[derive(Clone, Debug, Serialize)]
+pub struct ClientReport {
+    pub connection: u64,
+    pub address: String,
+    pub listener: String,
+    pub client_id: String,
+    pub software: String,
+    pub version: String,
+    /// When it connected, by the wall clock.
+    pub connected_ms: i64,
+    pub requests: u64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+    /// What it has pushed last (KIP-714).
+    pub metrics: Vec<ClientMetric>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct ClientMetric {
+    pub name: String,
+    pub value: f64,
+}
+
+/// The open connections of this broker, the oldest first.
+pub fn clients(broker: &Broker) -> Vec<ClientReport> {
+    let open = broker.clients.all();
+    open.iter().map(|client| client.report()).collect()
+}
+
+/// The list of open connections.
+#[derive(Default)]
+pub struct Clients {
+    next_number: AtomicU64,
+    open: Mutex<BTreeMap<u64, Arc<Client>>>,
+}
+
+impl Clients {
+    pub(crate) fn enter(
+        &self,
+        peer: SocketAddr,
+        listener: ListenerName,
+        now_ms: i64,
+    ) -> Arc<Client> {
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let client = Arc::new(Client::new(number, peer, listener, now_ms));
+        self.open
+            .lock()
+            .insert(client.connection, Arc::clone(&client));
+        client
+    }
+
+    pub(crate) fn leave(&self, client: &Client) {
+        self.open.lock().remove(&client.connection);
+    }
+
+    fn all(&self) -> Vec<Arc<Client>> {
+        self.open.lock().values().cloned().collect()
+    }
+}
+
+/// The other end of one connection.
+pub struct Client {
+    /// Later connections have larger numbers.
+    pub connection: u64,
+    pub peer: SocketAddr,
+    pub listener: ListenerName,
+    connected_ms: i64,
+    /// The first that it gave.
+    client_id: OnceLock<String>,
+    /// Name and version.
+    software: OnceLock<(String, String)>,
+    is_known: AtomicBool,
+    requests: AtomicU64,
+    received_bytes: AtomicU64,
+    sent_bytes: AtomicU64,
+    metrics: Mutex<Vec<ClientMetric>>,
+}
+
+impl Client {
+    pub(crate) fn new(
+        connection: u64,
+        peer: SocketAddr,
+        listener: ListenerName,
+        connected_ms: i64,
+    ) -> Client {
+        Client {
+            connection,
+            peer,
+            listener,
+            connected_ms,
+            client_id: OnceLock::new(),
+            software: OnceLock::new(),
+            is_known: AtomicBool::new(false),
+            requests: AtomicU64::new(0),
+            received_bytes: AtomicU64::new(0),
+            sent_bytes: AtomicU64::new(0),
+            metrics: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn note_request(&self, bytes: usize) {
+        add(&self.requests, 1);
+        add(&self.received_bytes, bytes);
+    }
+
+    pub(crate) fn note_sent(&self, bytes: usize) {
+        add(&self.sent_bytes, bytes);
+    }
+
+    pub(crate) fn note_client_id(&self, client_id: &str) {
+        self.client_id.get_or_init(|| bounded(client_id));
+    }
+
+    pub(crate) fn note_software(&self, name: &str, version: &str) {
+        let is_known = known_clients::writes_right(name, version);
+        self.is_known.store(is_known, Ordering::Relaxed);
+        if !name.is_empty() {
+            self.software
+                .get_or_init(|| (bounded(name), bounded(version)));
+        }
+    }
+
+    /// Its software is one of [`known_clients`].
+    pub(crate) fn is_known(&self) -> bool {
+        self.is_known.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn client_id(&self) -> &str {
+        self.client_id.get().map_or("", String::as_str)
+    }
+
+    /// Name and version.
+    pub(crate) fn software(&self) -> (&str, &str) {
+        self.software
+            .get()
+            .map_or(("", ""), |(name, version)| (name, version))
+    }
+
+    fn report(&self) -> ClientReport {
+        let (software, version) = self.software();
+        ClientReport {
+            connection: self.connection,
+            address: self.peer.to_string(),
+            listener: self.listener.to_string(),
+            client_id: self.client_id().to_owned(),
+            software: software.to_owned(),
+            version: version.to_owned(),
+            connected_ms: self.connected_ms,
+            requests: self.requests.load(Ordering::Relaxed),
+            received_bytes: self.received_bytes.load(Ordering::Relaxed),
+            sent_bytes: self.sent_bytes.load(Ordering::Relaxed),
+            metrics: self.metrics.lock().clone(),
+        }
+    }
+}
+
+/// Right only for a counter with one writer.
+fn add(counter: &AtomicU64, amount: usize) {
+    counter.store(
+        counter.load(Ordering::Relaxed) + amount as u64,
+        Ordering::Relaxed,
+    );
+}
+
+fn bounded(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+}
