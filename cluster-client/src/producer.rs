@@ -255,9 +255,6 @@ impl Producer {
         let queue = delivery.queues.get_mut(&partition).expect("it was sent");
         let mut batch = queue.batches.pop_front().expect("no queue is empty");
         let is_late = Instant::now() >= delivery.give_up_at;
-        let is_among = |fault: &Fault, codes: &[ErrorCode]| {
-            fault.code.is_some_and(|code| codes.contains(&code))
-        };
         match verdict {
             Ok(base_offset) => {
                 let at = (delivery.topic.to_owned(), partition);
@@ -351,6 +348,10 @@ impl<'a> Delivery<'a> {
             fates,
         }
     }
+}
+
+fn is_among(fault: &Fault, codes: &[ErrorCode]) -> bool {
+    fault.code.is_some_and(|code| codes.contains(&code))
 }
 
 /// The base offset of the partition's batch.

@@ -10,13 +10,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::serve::Listener;
+use ottla_broker::strangers::Stranger;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
-use super::HttpState;
-use ottla_broker::strangers::Stranger;
+use crate::LOGGER;
+use crate::state::Node;
 
 const CONNECTIONS_MAX: usize = 256;
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -26,11 +27,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Bounded {
     listener: TcpListener,
     places: Arc<Semaphore>,
-    state: Arc<HttpState>,
+    state: Arc<Node>,
 }
 
 impl Bounded {
-    pub(super) fn new(listener: TcpListener, state: Arc<HttpState>) -> Bounded {
+    pub(super) fn new(listener: TcpListener, state: Arc<Node>) -> Bounded {
         Bounded {
             listener,
             places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
@@ -49,6 +50,8 @@ impl Listener for Bounded {
         loop {
             match self.listener.accept().await {
                 Ok((stream, address)) => {
+                    // An event of a stream must not wait for the receipt of the last one.
+                    let _it_works_without = stream.set_nodelay(true);
                     let idle = Box::pin(tokio::time::sleep(IDLE_MAX));
                     return (
                         Connection {
@@ -61,7 +64,7 @@ impl Listener for Bounded {
                     );
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept an HTTP connection");
+                    tracing::warn!(target: LOGGER, %error, "cannot accept an HTTP connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -78,7 +81,7 @@ pub(super) struct Connection {
     stream: TcpStream,
     idle: Pin<Box<Sleep>>,
     /// Until the first bytes came: they tell whether this is HTTP at all.
-    greeting: Option<(Arc<HttpState>, SocketAddr)>,
+    greeting: Option<(Arc<Node>, SocketAddr)>,
     _place: OwnedSemaphorePermit,
 }
 

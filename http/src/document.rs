@@ -1,45 +1,71 @@
-//! The reference page of HTTP, generated from `ROUTES`: `docs/reference/http.md`. A test keeps page
-//! and table equal.
+//! `docs/reference/http.md`, generated from `ROUTES` and their description in OpenAPI. A test keeps
+//! page and table equal.
 
 use std::fmt::Write as _;
 
-use super::table::ROUTES;
+use serde_json::Value;
+
+use crate::openapi;
+use crate::table::{ANSWERS_OF_ALL, JSON, ROUTES};
 
 const INTRODUCTION: &str = "\
-# HTTP
+# HTTP routes
 
-A broker answers on the addresses of `ottla.http.listeners`: `http://127.0.0.1:8080` if nothing else
-is said. If nothing is said and that port is taken, it starts without HTTP and logs a warning. There
-is no authentication.
+Every route with an example; [http.md](../http.md) has the rules and limits. The examples build on
+each other and run as they stand against a new `ottla dev`; `...` marks what is left out. A broker
+tells the form of each answer at `/docs` and `/openapi.json`. This page is generated from the table
+in `http/src/table.rs`.
 
-Answers are JSON, `/metrics` excepted. Errors are `application/problem+json` with a sentence in
-`detail`. Every route also answers 405 to another method and 413 to a body of more than 64 KiB; any
-other path is a 404. This page is generated from the table in `http/src/table.rs`.
+Beside its own answers a route may give these:
+
 ";
 
 /// The whole page.
-pub fn page() -> String {
-    let mut page = INTRODUCTION.to_owned();
+pub(crate) fn page() -> String {
+    let described = openapi::document();
+    let mut page = INTRODUCTION.to_owned() + &answers(&ANSWERS_OF_ALL);
     for route in ROUTES {
         let (method, path, help) = (route.method, route.path, route.help);
-        let _ = write!(page, "\n## {method} {path}\n\n{help}\n\n");
-        if !route.parameters.is_empty() {
-            page.push_str("| parameter | meaning |\n|---|---|\n");
-            for (name, meaning) in route.parameters {
-                let _ = writeln!(page, "| {name} | {meaning} |");
-            }
-            page.push('\n');
+        let _ = write!(page, "## {method} {path}\n\n{help}\n\n");
+        page += &inputs(&described["paths"][path][method.to_lowercase()]);
+        if !matches!(route.answers, [(200, _)]) {
+            page += &answers(route.answers);
         }
-        page.push_str("| answer | when |\n|---|---|\n");
-        for (status, when) in route.answers {
-            let _ = writeln!(page, "| {status} | {when} |");
-        }
-        let (arguments, output) = route.example;
-        let path = path
-            .replace("{group}", "billing")
-            .replace("{topic}", "greetings");
-        let command = format!("curl -s {arguments} localhost:8080{path}").replace("  ", " ");
-        let _ = write!(page, "\n```text\n$ {command}\n{output}\n```\n");
+        let example = format!("$ {}\n{}", route.curl(), route.example.output);
+        let _ = write!(page, "```console\n{}\n```\n\n", example.trim_end());
     }
+    page.pop();
     page
+}
+
+fn table(head: &str, rows: impl Iterator<Item = String>) -> String {
+    match rows.map(|row| format!("| {row} |\n")).collect::<String>() {
+        rows if rows.is_empty() => rows,
+        rows => format!("| {head} |\n|---|---|\n{rows}\n"),
+    }
+}
+
+fn answers(answers: &[(u16, &str)]) -> String {
+    table(
+        "answer | when",
+        answers
+            .iter()
+            .map(|(status, when)| format!("{status} | {when}")),
+    )
+}
+
+fn inputs(operation: &Value) -> String {
+    let text = |value: &Value| value.as_str().unwrap_or_default().replace('\n', " ");
+    let parameters = operation["parameters"].as_array().into_iter().flatten();
+    let parameters = parameters.filter(|one| one["in"] != "path").map(|one| {
+        let [place, name, meaning] = ["in", "name", "description"].map(|key| text(&one[key]));
+        format!("{place} `{name}` | {meaning}")
+    });
+    let body = &operation["requestBody"]["content"][JSON]["schema"];
+    let whole = body
+        .get("description")
+        .map(|meaning| format!("body | {}", text(meaning)));
+    let fields = body["properties"].as_object().into_iter().flatten();
+    let fields = fields.map(|(name, one)| format!("body `{name}` | {}", text(&one["description"])));
+    table("input | meaning", parameters.chain(whole).chain(fields))
 }

@@ -1,21 +1,33 @@
-//! HTTP: health, readiness, metrics and log levels on listeners of its own, up from the first
-//! moment of a start so that progress can be watched.
+//! HTTP: records, administration, health, metrics and the console, on listeners that are up from
+//! the first moment of a start.
 //!
-//! An edge: owns sockets and tasks, decides nothing. What it tells comes from [`Readiness`], the
-//! metrics and an observer that the broker hands in once it exists. Everything is bounded:
-//! connections, bodies, idle time. Deliberately absent: the Kafka protocol, and authentication
-//! (loopback by default).
+//! What concerns this node alone is read from the broker's core. Everything else is asked of the
+//! broker as any Kafka client would ask it, so every node answers for the whole cluster and there
+//! is no second way to the data. Connections, bodies, threads and idle time are bounded.
+//! Deliberately absent: authentication (loopback by default).
 
 mod connections;
-pub mod document;
+mod console;
+#[cfg(test)]
+mod document;
+mod guard;
+mod idempotency;
+mod input;
+mod members;
+mod message;
+mod openapi;
 mod problem;
 mod process;
+mod producers;
 mod routes;
+mod scan;
 mod server;
+mod state;
 mod table;
 #[cfg(test)]
 mod tests;
-mod thread;
 
-pub use server::{HttpBindError, HttpServer, HttpState, Limits};
-pub use thread::{Http, HttpError};
+pub use server::{Http, HttpError};
+
+/// The name by which the level of this crate's log lines has been set since the first release.
+const LOGGER: &str = "ottla_broker::http";

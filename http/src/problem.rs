@@ -1,34 +1,161 @@
-//! Errors as `application/problem+json` (RFC 9457).
+//! Errors as `application/problem+json` (RFC 9457): the cause, the next step, and Kafka's code.
 
 use axum::Json;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
+use ottla_cluster_client::fault::{Exit, Fault};
+use ottla_protocol::error::ErrorCode;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
+/// A detail may quote what a client sent.
+const DETAIL_LETTERS_MAX: usize = 1_000;
+
+pub(crate) type Answer<T> = Result<T, Problem>;
 
 /// An answer that is not what was asked for, and why.
-pub(super) struct Problem {
-    pub(super) status: StatusCode,
-    pub(super) detail: String,
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub(crate) struct Problem {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    title: &'static str,
+    pub(crate) status: u16,
+    /// Stable; `ottla error ID` explains it.
+    id: &'static str,
+    /// What went wrong, and why.
+    detail: Box<str>,
+    /// What to do next.
+    hint: Box<str>,
+    /// Kafka's name of the error, where a broker refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kafka_error: Option<&'static str>,
+    /// Kafka's number of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kafka_code: Option<i16>,
 }
 
 impl Problem {
-    pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Problem {
+    pub(crate) fn new(
+        status: StatusCode,
+        id: &'static str,
+        detail: impl AsRef<str>,
+        hint: impl AsRef<str>,
+    ) -> Problem {
         Problem {
-            status,
-            detail: detail.into(),
+            kind: "about:blank",
+            title: status.canonical_reason().unwrap_or("Error"),
+            status: status.as_u16(),
+            id,
+            detail: detail.as_ref().chars().take(DETAIL_LETTERS_MAX).collect(),
+            hint: hint.as_ref().into(),
+            kafka_error: None,
+            kafka_code: None,
         }
+    }
+
+    /// A request that cannot be understood.
+    pub(crate) fn usage(detail: impl AsRef<str>) -> Problem {
+        Problem::new(StatusCode::BAD_REQUEST, "E1001", detail, SEE_DOCS)
+    }
+
+    /// A bound on what runs at once is reached.
+    pub(crate) fn busy(detail: impl AsRef<str>) -> Problem {
+        let hint = "try again later, ask another broker, or use a Kafka client";
+        Problem::new(StatusCode::TOO_MANY_REQUESTS, "E1505", detail, hint)
+    }
+
+    /// The work for a request ended without an answer.
+    pub(crate) fn defect() -> Problem {
+        let detail = "the request ended by a defect of the broker; it may have been carried out";
+        Problem::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "E1200",
+            detail,
+            "the broker's log says more",
+        )
+    }
+
+    /// The same failure with another status and another next step.
+    pub(crate) fn told_as(self, status: StatusCode, hint: &str) -> Problem {
+        Problem {
+            kafka_error: self.kafka_error,
+            kafka_code: self.kafka_code,
+            ..Problem::new(status, self.id, self.detail, hint)
+        }
+    }
+}
+
+const SEE_DOCS: &str = "GET /docs shows what each route takes";
+
+impl From<Fault> for Problem {
+    fn from(fault: Fault) -> Problem {
+        let (status, hint) = status_and_hint(&fault);
+        // Hints that name commands or their options are for the command line.
+        let own = fault.hint.as_deref();
+        let own = own.filter(|own| !own.contains(" --") && !own.contains("`ottla"));
+        let detail = match &fault.why {
+            Some(why) => format!("{}: {why}", fault.what),
+            None => fault.what.clone(),
+        };
+        Problem {
+            kafka_error: fault.code.map(ErrorCode::name),
+            kafka_code: fault.code.map(ErrorCode::code),
+            ..Problem::new(status, fault.id, detail, own.unwrap_or(hint))
+        }
+    }
+}
+
+fn status_and_hint(fault: &Fault) -> (StatusCode, &'static str) {
+    use ErrorCode as E;
+    use StatusCode as S;
+    let code = fault.code.unwrap_or(E::NONE);
+    match (code, fault.exit) {
+        (E::MESSAGE_TOO_LARGE | E::RECORD_LIST_TOO_LARGE, _) => (
+            S::PAYLOAD_TOO_LARGE,
+            "send a smaller record, or raise the topic's max.message.bytes",
+        ),
+        (E::INVALID_RECORD | E::INVALID_TIMESTAMP, _) => (
+            S::BAD_REQUEST,
+            "mend the record; GET /admin/topics/{topic}/config has the topic's rules",
+        ),
+        (E::TOPIC_ALREADY_EXISTS, _) => (S::CONFLICT, "use that topic, or choose another name"),
+        (E::PRODUCER_FENCED | E::INVALID_PRODUCER_EPOCH | E::INVALID_TXN_STATE, _) => (
+            S::CONFLICT,
+            "send it again; requests at the same time need different transaction ids",
+        ),
+        (E::GROUP_ID_NOT_FOUND, _) => (S::NOT_FOUND, "GET /admin/consumer-groups lists the groups"),
+        (_, Exit::NotFound) => (S::NOT_FOUND, "GET /admin/topics shows what exists"),
+        (_, Exit::Conflict) => (S::CONFLICT, "stop the group's consumers first"),
+        (E::REBALANCE_IN_PROGRESS | E::ILLEGAL_GENERATION | E::UNKNOWN_MEMBER_ID, _) => (
+            S::CONFLICT,
+            "consume again: what is not committed comes again",
+        ),
+        (_, Exit::Auth) => (S::FORBIDDEN, "ask the cluster's operator"),
+        (_, exit) if exit == Exit::Unreachable || code.retriable() => (
+            S::SERVICE_UNAVAILABLE,
+            "try again; GET /api/v1/cluster says what is wrong",
+        ),
+        (E::NONE | E::UNKNOWN_SERVER_ERROR | E::OUT_OF_ORDER_SEQUENCE_NUMBER, Exit::Failed) => {
+            (S::BAD_GATEWAY, "try again; the brokers' logs say more")
+        }
+        _ => (S::BAD_REQUEST, SEE_DOCS),
     }
 }
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let body = json!({
-            "type": "about:blank",
-            "title": self.status.canonical_reason().unwrap_or("Error"),
-            "status": self.status.as_u16(),
-            "detail": self.detail,
-        });
-        let headers = [(header::CONTENT_TYPE, "application/problem+json")];
-        (self.status, headers, Json(body)).into_response()
+        let status = StatusCode::from_u16(self.status).expect("it was one");
+        let mut response =
+            (status, [(header::CONTENT_TYPE, PROBLEM_JSON)], Json(self)).into_response();
+        if matches!(
+            status,
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS
+        ) {
+            response
+                .headers_mut()
+                .insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        response
     }
 }

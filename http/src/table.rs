@@ -1,169 +1,373 @@
-//! `ROUTES`: one row per method and path. A row says what is asked, what is answered, and who
-//! answers; the router and the reference page are made from it.
+//! `ROUTES`: one row per method and path. The router, `/openapi.json` and the reference page are
+//! made from it. A test runs the examples in the order of the rows, against one new broker.
 
 use std::sync::Arc;
 
-use axum::routing::{MethodRouter, get, post, put};
+use axum::routing::{MethodRouter, delete, get, patch, post, put};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-use super::{HttpState, routes};
+use crate::guard::Access;
+use crate::input::{BODY_BYTES_MAX, LARGE_BODY_BYTES_MAX};
+use crate::message::Message;
+use crate::routes::{
+    cluster, configs, consume, groups, health, logs, metrics, produce, records, topics,
+};
+use crate::scan::Selection;
+use crate::state::Node;
+use crate::{console, openapi};
+
+pub(crate) type Shape = fn(&mut SchemaGenerator) -> Schema;
+
+pub(crate) const JSON: &str = "application/json";
 
 /// One row.
 pub(crate) struct Route {
     pub(crate) method: &'static str,
     pub(crate) path: &'static str,
     pub(crate) help: &'static str,
-    /// What can be said in the path, behind it, or in the body.
-    pub(crate) parameters: &'static [(&'static str, &'static str)],
-    /// Status and what it means; beside these there are those that every route has.
+    pub(crate) access: Access,
+    /// A header that it heeds, and what for.
+    pub(crate) header: Option<(&'static str, &'static str)>,
+    pub(crate) query: Option<Shape>,
+    pub(crate) body: Option<Shape>,
+    pub(crate) body_bytes_max: usize,
+    /// Of an answer that is no problem.
+    pub(crate) result: Option<Shape>,
+    pub(crate) media: &'static [&'static str],
+    /// Status and what it means, beside [`ANSWERS_OF_ALL`].
     pub(crate) answers: &'static [(u16, &'static str)],
-    /// What curl is told beside the address, and what it prints.
-    pub(crate) example: (&'static str, &'static str),
-    pub(super) served_by: fn() -> MethodRouter<Arc<HttpState>>,
+    pub(crate) example: Example,
+    pub(crate) served_by: fn() -> MethodRouter<Arc<Node>>,
 }
 
-const LOG_LEVELS: &str =
-    r#"{"ottla":"INFO","ottla_broker":"INFO", ..., "raft":"INFO","root":"INFO"}"#;
+pub(crate) struct Example {
+    pub(crate) query: &'static str,
+    pub(crate) body: &'static str,
+    /// `...` stands for anything.
+    pub(crate) output: &'static str,
+}
+
+/// The names in paths: what each means, and what it is in the examples.
+pub(crate) const NAMES: [(&str, &str, &str); 5] = [
+    ("topic", "The topic's name.", "events"),
+    ("group", "The group's id.", "billing"),
+    ("consumer", "The consumer's name.", "consumer1"),
+    ("broker", "The broker's id.", "1"),
+    ("file", "The file's name.", "icon.svg"),
+];
+
+pub(crate) const ANSWERS_OF_ALL: [(u16, &str); 8] = [
+    (
+        400,
+        "the request is not understood, or asks for what cannot be",
+    ),
+    (403, "it comes from another site, or by an unknown name"),
+    (404, "what it names does not exist"),
+    (408, "its body did not arrive within 30 s"),
+    (413, "its body, or a record, is too large"),
+    (429, "too much is under way"),
+    (502, "a broker failed"),
+    (
+        503,
+        "this broker starts or stops, or one that is needed is away",
+    ),
+];
+
+const fn route(
+    method: &'static str,
+    path: &'static str,
+    served_by: fn() -> MethodRouter<Arc<Node>>,
+) -> Route {
+    Route {
+        method,
+        path,
+        help: "",
+        access: Access::Guarded,
+        header: None,
+        query: None,
+        body: None,
+        body_bytes_max: BODY_BYTES_MAX,
+        result: None,
+        media: &[JSON],
+        answers: &[(200, "done")],
+        example: Example {
+            query: "",
+            body: "",
+            output: "",
+        },
+        served_by,
+    }
+}
+
+impl Route {
+    const fn help(self, help: &'static str) -> Route {
+        Route { help, ..self }
+    }
+
+    const fn access(self, access: Access) -> Route {
+        Route { access, ..self }
+    }
+
+    const fn answers(self, answers: &'static [(u16, &'static str)]) -> Route {
+        Route { answers, ..self }
+    }
+
+    const fn media(self, media: &'static [&'static str]) -> Route {
+        Route { media, ..self }
+    }
+
+    const fn header(mut self, name: &'static str, meaning: &'static str) -> Route {
+        self.header = Some((name, meaning));
+        self
+    }
+
+    const fn query<T: JsonSchema>(mut self, example: &'static str) -> Route {
+        (self.query, self.example.query) = (Some(T::json_schema as Shape), example);
+        self
+    }
+
+    const fn body<T: JsonSchema>(mut self, example: &'static str) -> Route {
+        (self.body, self.example.body) = (Some(T::json_schema as Shape), example);
+        self
+    }
+
+    const fn large(mut self) -> Route {
+        self.body_bytes_max = LARGE_BODY_BYTES_MAX;
+        self
+    }
+
+    const fn result<T: JsonSchema>(mut self, example: &'static str) -> Route {
+        self.result = Some(T::json_schema);
+        self.prints(example)
+    }
+
+    const fn prints(mut self, example: &'static str) -> Route {
+        self.example.output = example;
+        self
+    }
+
+    /// The example as it is typed.
+    pub(crate) fn curl(&self) -> String {
+        let named = |path: String, (name, _, example): (&str, &str, &str)| {
+            path.replace(&format!("{{{name}}}"), example)
+        };
+        let path = NAMES.into_iter().fold(self.path.to_owned(), named);
+        let mut words = vec!["curl -s".to_owned()];
+        words.extend((self.method != "GET").then(|| format!("-X {}", self.method)));
+        words.push(match self.example.query {
+            "" => format!("localhost:8080{path}"),
+            query => format!("'localhost:8080{path}?{query}'"),
+        });
+        words.extend(self.body.map(|_| format!("-d '{}'", self.example.body)));
+        words.join(" ")
+    }
+}
 
 pub(crate) const ROUTES: &[Route] = &[
-    Route {
-        method: "GET",
-        path: "/",
-        help: "Name and version of the broker, and the paths below.",
-        parameters: &[],
-        answers: &[(200, "always")],
-        example: (
-            "",
-            r#"{"name":"ottla","paths":["/live", ...],"version":"0.1.0"}"#,
+    route("POST", "/admin/topics", || post(topics::create))
+        .help("Creates a topic.")
+        .body::<topics::NewTopic>(r#"{"name": "events", "partitions": 3, "replication_factor": 2}"#)
+        .answers(&[(201, "it is there"), (409, "it was there before")])
+        .result::<topics::Created>(
+            r#"{"name":"events","partitions":3,"replication_factor":1,"note":"...lowered..."}"#,
         ),
-        served_by: || get(routes::index),
-    },
-    Route {
-        method: "GET",
-        path: "/live",
-        help: "Whether the process runs and answers, nothing more: for who restarts it if not.",
-        parameters: &[],
-        answers: &[(200, "it does, also while it starts or stops")],
-        example: ("", r#"{"status":"live"}"#),
-        served_by: || get(routes::live),
-    },
-    Route {
-        method: "GET",
-        path: "/ready",
-        help: "Whether Kafka clients are served, how far a start has come, and the state of each log \
-               directory.",
-        parameters: &[],
-        answers: &[(200, "they are"), (503, "it starts or stops")],
-        example: (
-            "",
-            r#"{"log_dirs":[{"free_bytes":52061290496,"partitions":1,"path":"/var/lib/ottla",
-"reason":null,"state":"online","total_bytes":105089261568}],"phase":"ready","recovery":
-{"logs_recovered":1,"logs_total":1,"scanned_bytes":0},"status":"ready"}"#,
+    route("POST", "/produce/{topic}", || post(produce::produce))
+        .help(
+            "Writes messages, and answers when all replicas in sync have them. A missing topic is \
+             created if `auto.create.topics.enable` allows it. After any error but 504 nothing is \
+             stored, or its transaction is aborted.",
+        )
+        .header(
+            produce::IDEMPOTENCY_KEY,
+            "A request that is repeated with this key gets the first answer, and writes nothing.",
+        )
+        .query::<produce::Manner>("")
+        .body::<Message<'_>>(r#"{"key": "order123", "value": "paid", "partition": 0}"#)
+        .large()
+        .answers(&[
+            (200, "all are stored"),
+            (207, "some are; the others have an `error` in `offsets`"),
+            (409, "another request has taken the transaction id"),
+            (422, "the idempotency key belongs to another request"),
+            (504, "no leader said in time whether they are stored"),
+        ])
+        .result::<produce::Produced<'_>>(
+            r#"{"topic":"events",..."offsets":[{"partition":0,"offset":0}]}"#,
         ),
-        served_by: || get(routes::ready),
-    },
-    Route {
-        method: "GET",
-        path: "/health",
-        help: "As `/ready`, with reasons to worry: offline partitions and log directories, little room \
-               on a disk, damaged segments. With reasons the status is `degraded`.",
-        parameters: &[],
-        answers: &[
-            (200, "clients are served, with or without reasons to worry"),
-            (503, "they are not"),
-        ],
-        example: ("", r#"{"phase":"ready","reasons":[],"status":"ok"}"#),
-        served_by: || get(routes::health),
-    },
-    Route {
-        method: "GET",
-        path: "/metrics",
-        help: "[Metrics](metrics.md) for Prometheus: plain text, or OpenMetrics if the request accepts \
-               it.",
-        parameters: &[(
-            "`?detail=partition`",
-            "every partition and group one by one, however many there are",
-        )],
-        answers: &[
-            (200, "the metrics, also while the broker starts"),
-            (400, "another detail"),
-        ],
-        example: (
-            "",
-            "# HELP commitlog_messages_produced_total Records appended by producers. ...\n\
-             # TYPE commitlog_messages_produced_total counter\n\
-             commitlog_messages_produced_total{topic=\"greetings\",partition=\"0\"} 1\n...",
+    route("GET", "/api/v1/topics/{topic}/records", || get(records::page))
+        .help("A page of records: without parameters the first 100.")
+        .query::<Selection>("match=paid")
+        .result::<records::Page>(
+            r#"{"records":[{..."value":"paid"...}],"cursor":"0:1,1:0,2:0","done":true,...}"#,
         ),
-        served_by: || get(routes::metrics_text),
-    },
-    Route {
-        method: "GET",
-        path: "/admin/consumer-groups/{group}",
-        help: "State, members, offsets, lag and last rebalance of a group that this broker coordinates.",
-        parameters: &[("`{group}`", "the group's id")],
-        answers: &[
-            (200, "the group"),
-            (404, "this broker coordinates no such group"),
-            (503, "the broker starts"),
-        ],
-        example: (
-            "",
-            r#"{"cluster_id":"WUn8C32dRNanT7Xxo2_t_A","node_id":1,"group":"billing","type":"classic",
-"state":"Empty","protocol_type":"consumer","assignor":"","members":[],"offsets":
-[{"topic":"greetings","partition":0,"committed":2,"end":3,"lag":1,"lag_seconds":17.074,
-"member_id":null}],"lag":1,"lag_seconds":17.074,"last_rebalance":
-{"at_ms":1797613840221,"cause":"member_left","reason":"..."}}"#,
+    route("GET", "/api/v1/topics/{topic}/stream", || get(records::stream))
+        .help(
+            "Records as they come, from the end unless `from` says otherwise: one a line, or with \
+             `Accept: text/event-stream` as server-sent events whose ids are cursors. A failure on \
+             the way is a last line with `error`, or an event `problem`.",
+        )
+        .header(records::LAST_EVENT_ID, "The same as `cursor`.")
+        .query::<Selection>("from=start&until=end")
+        .media(&[records::NDJSON, records::EVENTS])
+        .prints(r#"{"topic":"events","partition":0,"offset":0,..."value":"paid","headers":[]}"#),
+    route("POST", "/consumers/{group}", || post(consume::join))
+        .help(
+            "Joins a group, whose partitions are shared with all its members, over HTTP or not. \
+             The consumer lives on this broker.",
+        )
+        .body::<consume::Join>(r#"{"consumer_id": "consumer1", "topics": ["events"]}"#)
+        .answers(&[(200, "it is a member"), (409, "the group uses an unknown assignor")])
+        .result::<consume::Joined>(
+            r#"{"group":"billing",..."assignment":[{"topic":"events","partition":0,...}]}"#,
         ),
-        served_by: || get(routes::consumer_group),
-    },
-    Route {
-        method: "GET",
-        path: "/api/v1/log-levels",
-        help: "The loggers with their levels. Those of our modules inherit from the one above them, and \
-               all from `root`.",
-        parameters: &[],
-        answers: &[(200, "the levels")],
-        example: ("", LOG_LEVELS),
-        served_by: || get(routes::log_levels),
-    },
-    Route {
-        method: "PUT",
-        path: "/api/v1/log-levels",
-        help: "Sets levels until the broker ends: all that are named, or none.",
-        parameters: &[(
-            "body",
-            "JSON: logger to level (`OFF`, `ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE`), or to `null` for \
-             the level it inherits",
-        )],
-        answers: &[
-            (200, "the levels as they are now"),
-            (400, "an unknown logger or level, or no JSON"),
-            (415, "the content type is not `application/json`"),
-            (422, "JSON of another form"),
-        ],
-        example: (
-            "-X PUT -H 'content-type: application/json' -d '{\"ottla_broker::net\":\"DEBUG\"}'",
-            LOG_LEVELS,
+    route("GET", "/consume/{topic}", || get(consume::consume))
+        .help(
+            "The consumer's next records. Nothing is committed by this: after a rebalance, what \
+             is not committed comes again.",
+        )
+        .access(Access::ChangingGet)
+        .query::<consume::Poll>("group=billing&consumer=consumer1")
+        .answers(&[(200, "the records, or none in time"), (409, "it does not read this topic")])
+        .result::<consume::Consumed>(
+            r#"{"group":"billing",..."messages":[{..."key":"order123","value":"paid"...}]}"#,
         ),
-        served_by: || put(routes::set_log_levels),
-    },
-    Route {
-        method: "POST",
-        path: "/admin/topics/{topic}/compact",
-        help: "Has a topic compacted soon, whatever its `min.cleanable.dirty.ratio`.",
-        parameters: &[("`{topic}`", "the topic's name")],
-        answers: &[
+    route("POST", "/consumers/{group}/{consumer}/offsets", || post(consume::commit))
+        .help("Commits offsets.")
+        .body::<consume::Commit>(r#"{"offsets": [{"partition": 0, "offset": 1}]}"#)
+        .answers(&[(200, "they are committed"), (409, "a partition is not, or no longer, its own")])
+        .result::<consume::Committed>(
+            r#"{"committed":[{"topic":"events","partition":0,"offset":1}]}"#,
+        ),
+    route("DELETE", "/consumers/{group}/{consumer}", || delete(consume::leave))
+        .help("Leaves the group, without a commit.")
+        .answers(&[(204, "it has left")]),
+    route("GET", "/admin/consumer-groups", || get(groups::list))
+        .help("The groups with their lag, 100 at a time.")
+        .query::<groups::Listing>("")
+        .result::<groups::Groups>(
+            r#"{"groups":[{"group":"billing","state":"Empty",..."lag":0,...}],"more":0}"#,
+        ),
+    route("GET", "/admin/consumer-groups/{group}", || get(groups::describe))
+        .help("State, members, offsets and lag of a group; its coordinator adds the last rebalance.")
+        .access(Access::AnyName)
+        .result::<groups::Group>(
+            r#"{..."offsets":[{..."committed":1,"end":1,"lag":0,"lag_seconds":0.0,...}],...}"#,
+        ),
+    route("POST", "/admin/consumer-groups/{group}/reset", || post(groups::reset))
+        .help("Moves the offsets of a group that has no members.")
+        .body::<groups::Reset>(r#"{"to": "start"}"#)
+        .answers(&[(200, "what was moved, or would be"), (409, "the group has members")])
+        .result::<groups::Moves>(
+            r#"{"moved":true,"offsets":[{"topic":"events","partition":0,"from":1,"to":0}]}"#,
+        ),
+    route("GET", "/admin/topics", || get(topics::list))
+        .help("All topics, with their sizes.")
+        .result::<topics::Topics>(
+            r#"{"topics":[...{"name":"events","partitions":3,..."records":1,...}]}"#,
+        ),
+    route("GET", "/admin/topics/{topic}", || get(topics::describe))
+        .help("Leader, replicas, offsets and size of each partition.")
+        .result::<topics::Topic>(
+            r#"{"name":"events",..."leader":1,..."start_offset":0,"end_offset":1,...}"#,
+        ),
+    route("GET", "/admin/topics/{topic}/config", || get(configs::of_topic))
+        .help("Every key of a topic, with its value, its source and what it means.")
+        .result::<configs::Configuration>(
+            r#"{"config":[{"key":"cleanup.policy","value":"delete","source":"default",...}]}"#,
+        ),
+    route("PATCH", "/admin/topics/{topic}/config", || patch(configs::change_topic))
+        .help("Sets the keys that are named, all or none.")
+        .body::<configs::Settings>(r#"{"cleanup.policy": "compact", "segment.ms": "1h"}"#)
+        .result::<configs::Configuration>(
+            r#"{"config":[...{"key":"segment.ms","value":"3600000","source":"topic",...}]}"#,
+        ),
+    route("POST", "/admin/topics/{topic}/compact", || post(topics::compact))
+        .help(
+            "Has this broker's replicas of a topic compacted soon, whatever its \
+             `min.cleanable.dirty.ratio`.",
+        )
+        .access(Access::AnyName)
+        .answers(&[
             (202, "accepted, with how many of its partitions are here"),
-            (404, "there is no such topic"),
-            (
-                409,
-                "the topic has no `cleanup.policy=compact`, or the cleaner is off",
-            ),
-            (503, "the broker starts or stops"),
-        ],
-        example: (
-            "-X POST",
-            r#"{"partitions":1,"status":"accepted","topic":"greetings"}"#,
+            (409, "the topic has no `cleanup.policy=compact`, or the cleaner is off"),
+        ])
+        .prints(r#"{"partitions":3,"status":"accepted","topic":"events"}"#),
+    route("GET", "/api/v1/cluster", || get(cluster::overview))
+        .help("A verdict on the whole cluster with its reasons, and the brokers.")
+        .result::<cluster::Overview>(
+            r#"{"verdict":"healthy","reasons":[],..."brokers":[{"id":1,..."alive":true,...}"#,
         ),
-        served_by: || post(routes::compact),
-    },
+    route("GET", "/api/v1/brokers/{broker}/config", || get(configs::of_broker))
+        .help("Every key of a broker, with its value, its source and what it means.")
+        .result::<configs::Configuration>(r#"{"config":[...{"key":"node.id","value":"1",...}]}"#),
+    route("GET", "/api/v1/clients", || get(cluster::connected))
+        .help("The Kafka clients that are connected to this broker.")
+        .result::<cluster::Clients>(r#"{"node_id":1,"clients":[{..."client_id":"ottla-http"...}]}"#),
+    route("GET", "/live", || get(health::live))
+        .help("Whether the process runs and answers, also while it starts or stops.")
+        .access(Access::AnyName)
+        .prints(r#"{"status":"live"}"#),
+    route("GET", "/ready", || get(health::ready))
+        .help(
+            "Whether Kafka clients are served, how far a start has come, and the state of each \
+             log directory.",
+        )
+        .access(Access::AnyName)
+        .answers(&[(200, "they are"), (503, "it starts or stops")])
+        .prints(r#"{"log_dirs":[{..."state":"online"...}],"phase":"ready",..."status":"ready"}"#),
+    route("GET", "/health", || get(health::health))
+        .help(
+            "As `/ready`, with reasons to worry: offline partitions and log directories, little \
+             room on a disk, damaged segments. With reasons the status is `degraded`.",
+        )
+        .access(Access::AnyName)
+        .answers(&[(200, "clients are served, with or without reasons to worry"), (503, "they are not")])
+        .prints(r#"{"phase":"ready","reasons":[],"status":"ok"}"#),
+    route("GET", "/metrics", || get(metrics::scrape))
+        .help(
+            "Metrics for Prometheus, also while the broker starts: plain text, or OpenMetrics if \
+             the request accepts it.",
+        )
+        .access(Access::AnyName)
+        .query::<metrics::Scrape>("")
+        .media(&["text/plain", "application/openmetrics-text"])
+        .prints("...\ncommitlog_messages_produced_total{topic=\"events\",partition=\"0\"} 1\n..."),
+    route("GET", "/api/v1/log-levels", || get(logs::levels))
+        .help("The loggers with their levels. Each inherits from the one above it, and all from `root`.")
+        .access(Access::AnyName)
+        .result::<logs::Levels>(r#"{"ottla":"WARN",..."root":"WARN"}"#),
+    route("PUT", "/api/v1/log-levels", || put(logs::set_levels))
+        .help(
+            "Sets levels until the broker ends, all that are named or none: `OFF`, `ERROR`, \
+             `WARN`, `INFO`, `DEBUG`, `TRACE`, or `null` for the level that a logger inherits.",
+        )
+        .access(Access::AnyName)
+        .body::<logs::WantedLevels>(r#"{"ottla_broker::net": "DEBUG"}"#)
+        .result::<logs::Levels>(r#"{..."ottla_broker::net":"DEBUG",...}"#),
+    route("DELETE", "/admin/topics/{topic}", || delete(topics::delete))
+        .help("Deletes a topic with all its records.")
+        .answers(&[(204, "it is gone")]),
+    route("GET", "/api/v1/logs", || get(logs::lines))
+        .help("The last lines of this broker's log.")
+        .media(&["text/plain"])
+        .prints(r#"{"level":"WARN","msg":"...}"#),
+    route("GET", "/", || get(console::index))
+        .help("The console in a browser; for a program the broker's name, version and paths.")
+        .access(Access::AnyName)
+        .media(&[JSON, console::HTML])
+        .prints(r#"{"name":"ottla","paths":[..."/live",...],"version":"..."}"#),
+    route("GET", "/console/{file}", || get(console::file))
+        .help("A file of the console.")
+        .access(Access::AnyName)
+        .media(&[console::SCRIPT, console::STYLE, console::PICTURE])
+        .prints("<svg ...</svg>"),
+    route("GET", "/openapi.json", || get(openapi::serve))
+        .help("These routes in OpenAPI 3.1.")
+        .access(Access::AnyName)
+        .prints(r#"{..."openapi":"3.1.0","paths":{...}}"#),
+    route("GET", "/docs", || get(console::page))
+        .help("The same for a browser.")
+        .access(Access::AnyName)
+        .media(&[console::HTML])
+        .prints("<!doctype html>..."),
 ];

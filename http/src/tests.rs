@@ -1,19 +1,17 @@
-//! The routes over real sockets on loopback.
+//! What the listeners do before there is a broker, over real sockets on loopback. With brokers
+//! they are tried in `compat-tests/tests/http.rs` and `cli/tests/http.rs`.
 
-use std::sync::Arc;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 
-use ottla_metrics::PartitionSample;
+use ottla_broker::start::Starting;
+use ottla_config::load::Sources;
+use ottla_replica::readiness::Phase;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
-use super::*;
 use crate::server::STOP_PATIENCE;
-use crate::table::ROUTES;
-use ottla_config::HttpListener;
-use ottla_metrics::{Metrics, Observation};
-use ottla_replica::cleaner::CompactRefused;
-use ottla_replica::readiness::{Phase, Readiness};
+use crate::table::{ANSWERS_OF_ALL, ROUTES};
+use crate::{Http, document};
 
 struct Answer {
     status: u16,
@@ -28,11 +26,11 @@ impl Answer {
 }
 
 /// One request on a connection of its own.
-async fn ask(server: &HttpServer, request: &str) -> Answer {
-    let mut stream = TcpStream::connect(server.addresses()[0]).await.unwrap();
-    stream.write_all(request.as_bytes()).await.unwrap();
+fn ask(server: &Http, request: &str) -> Answer {
+    let mut stream = TcpStream::connect(server.addresses()[0]).unwrap();
+    stream.write_all(request.as_bytes()).unwrap();
     let mut text = String::new();
-    stream.read_to_string(&mut text).await.unwrap();
+    stream.read_to_string(&mut text).unwrap();
     let (head, body) = text.split_once("\r\n\r\n").unwrap();
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     Answer {
@@ -42,55 +40,87 @@ async fn ask(server: &HttpServer, request: &str) -> Answer {
     }
 }
 
-async fn get(server: &HttpServer, path: &str) -> Answer {
+fn get(server: &Http, path: &str) -> Answer {
     ask(
         server,
         &format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n"),
     )
-    .await
 }
 
-fn any_port() -> Vec<HttpListener> {
-    vec![HttpListener {
-        host: "127.0.0.1".into(),
-        port: 0,
-    }]
+fn starting(default: &str, overrides: &[&str]) -> Starting {
+    let mut sources = Sources {
+        defaults: vec![("ottla.http.listeners".to_owned(), default.to_owned())],
+        overrides: vec!["listeners=PLAINTEXT://127.0.0.1:0".to_owned()],
+        ..Sources::default()
+    };
+    sources
+        .overrides
+        .extend(overrides.iter().map(ToString::to_string));
+    Starting::bind(sources.load().unwrap().config).unwrap()
 }
 
-const LIMITS: Limits = Limits {
-    partitions: 1000,
-    groups: 1000,
-};
-
-async fn start() -> (HttpServer, Arc<HttpState>) {
-    let readiness = Arc::new(Readiness::default());
-    let state = Arc::new(HttpState::new(readiness, Arc::new(Metrics::new()), LIMITS));
-    (
-        HttpServer::start(&any_port(), state.clone()).await.unwrap(),
-        state,
-    )
+fn start() -> (Http, Starting) {
+    let starting = starting(
+        "http://127.0.0.1:0",
+        &["ottla.http.hosts=Proxy.example.org"],
+    );
+    (Http::start(&starting).unwrap(), starting)
 }
 
-fn offline_partition() -> PartitionSample {
-    PartitionSample {
-        topic: Arc::from("t"),
-        partition: 0,
-        leader: 1,
-        preferred_leader: 1,
-        replicas: 1,
-        in_sync_replicas: 1,
-        min_insync_replicas: 1,
-        log: None,
-        followers: Vec::new(),
-        counts: ottla_metrics::PartitionCounts::default(),
+#[test]
+fn the_page_of_the_routes_equals_their_table() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/http.md");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(path, document::page()).unwrap();
+    }
+    let is_equal = std::fs::read_to_string(path).unwrap() == document::page();
+    assert!(is_equal, "`just docs` rewrites docs/reference/http.md");
+}
+
+#[test]
+fn other_sites_and_unknown_names_are_refused_and_programs_are_not() {
+    let (server, _) = start();
+    let (write, read) = ("POST /produce/t", "GET /consume/t?group=g");
+    let compact = "POST /admin/topics/t/compact";
+    let browser = "user-agent: Mozilla/5.0\r\naccept-language: en";
+    let from_here = format!("{browser}\r\nreferer: http://10.0.0.1/");
+    for (asked, host, more, is_refused) in [
+        (write, "localhost:1", "a: b", false),
+        (write, "[::1]:1", "origin: http://[::1]:1", false),
+        (write, "ottla.prod.svc.cluster.local", "a: b", false),
+        (
+            write,
+            "proxy.example.org",
+            "origin: https://proxy.example.org",
+            false,
+        ),
+        (write, "localhost:1", "origin: http://localhost:2", true),
+        (write, "localhost:1", "origin: null", true),
+        (write, "localhost:1", "sec-fetch-site: same-site", true),
+        (write, "localhost.example.com", "a: b", true),
+        ("GET /admin/topics", "example.com", "a: b", true),
+        (read, "10.0.0.1", browser, true),
+        (read, "10.0.0.1", &from_here, false),
+        (read, "localhost", "sec-fetch-site: none", false),
+        // These were released without a rule for names.
+        ("GET /metrics", "example.com", "a: b", false),
+        (compact, "example.com", "a: b", false),
+        (compact, "example.com", "origin: http://example.com", true),
+    ] {
+        let request = format!("{asked} HTTP/1.0\r\nhost: {host}\r\n{more}\r\n\r\n");
+        assert_eq!(
+            ask(&server, &request).status == 403,
+            is_refused,
+            "{request}"
+        );
     }
 }
 
-#[tokio::test]
-async fn readiness_follows_the_start_with_its_progress() {
-    let (server, state) = start().await;
-    assert_eq!(get(&server, "/live").await.status, 200);
-    let before = get(&server, "/ready").await;
+#[test]
+fn readiness_follows_the_start_with_its_progress() {
+    let (server, state) = start();
+    assert_eq!(get(&server, "/live").status, 200);
+    let before = get(&server, "/ready");
     assert_eq!(
         (before.status, &before.json()["phase"]),
         (503, &"starting".into())
@@ -99,7 +129,7 @@ async fn readiness_follows_the_start_with_its_progress() {
     state.readiness.enter(Phase::RecoveringLogs);
     state.readiness.logs_to_recover(3);
     state.readiness.log_recovered(4096);
-    let during = get(&server, "/ready").await.json();
+    let during = get(&server, "/ready").json();
     assert_eq!(during["phase"], "recovering_logs");
     let recovery = &during["recovery"];
     assert_eq!(
@@ -109,43 +139,19 @@ async fn readiness_follows_the_start_with_its_progress() {
     assert_eq!(recovery["scanned_bytes"], 4096);
 
     state.readiness.enter(Phase::Ready);
-    assert_eq!(get(&server, "/ready").await.status, 200);
+    assert_eq!(get(&server, "/ready").status, 200);
     state.readiness.enter(Phase::Stopping);
     state.readiness.enter(Phase::Ready);
-    assert_eq!(get(&server, "/ready").await.status, 503);
-    assert_eq!(get(&server, "/health").await.json()["status"], "stopping");
-    server.stop().await;
+    assert_eq!(get(&server, "/ready").status, 503);
+    assert_eq!(get(&server, "/health").json()["status"], "stopping");
+    drop(server);
 }
 
-#[tokio::test]
-async fn health_gives_reasons() {
-    let (server, state) = start().await;
-    assert_eq!(get(&server, "/health").await.status, 503);
-    state.readiness.enter(Phase::Ready);
-    let well = get(&server, "/health").await;
-    assert_eq!((well.status, &well.json()["status"]), (200, &"ok".into()));
-    state.observe_with(|| Observation {
-        node_id: 1,
-        partitions: vec![offline_partition()],
-        ..Observation::default()
-    });
-    let ill = get(&server, "/health").await;
-    assert_eq!(
-        (ill.status, &ill.json()["status"]),
-        (200, &"degraded".into())
-    );
-    assert!(
-        ill.body.contains("1 partition(s) are offline here"),
-        "{}",
-        ill.body
-    );
-}
-
-#[tokio::test]
-async fn metrics_are_answered_before_and_after_there_is_a_broker() {
-    let (server, state) = start().await;
+#[test]
+fn metrics_are_answered_before_there_is_a_broker() {
+    let (server, state) = start();
     state.metrics.connection_opened();
-    let before = get(&server, "/metrics").await;
+    let before = get(&server, "/metrics");
     assert!(
         before
             .head
@@ -153,7 +159,7 @@ async fn metrics_are_answered_before_and_after_there_is_a_broker() {
     );
     let accepting = "GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\naccept: \
                      application/openmetrics-text;version=1.0.0,text/plain;q=0.5\r\n\r\n";
-    let open = ask(&server, accepting).await;
+    let open = ask(&server, accepting);
     assert!(
         open.head
             .contains("content-type: application/openmetrics-text")
@@ -162,21 +168,16 @@ async fn metrics_are_answered_before_and_after_there_is_a_broker() {
     assert!(before.body.contains("ottla_ready 0.0"));
     assert!(before.body.contains("ottla_connections_opened_total 1"));
     assert!(before.body.contains("process_resident_memory_bytes "));
-    state.observe_with(|| Observation {
-        partitions: vec![offline_partition()],
-        ..Observation::default()
-    });
     state.readiness.enter(Phase::Ready);
-    let after = get(&server, "/metrics?detail=partition").await.body;
+    let after = get(&server, "/metrics?detail=partition").body;
     assert!(after.contains("ottla_ready 1.0"));
-    assert!(after.contains(r#"kafka_topic_partition_leader{topic="t",partition="0"} 1.0"#));
-    assert_eq!(get(&server, "/metrics?detail=everything").await.status, 400);
+    assert_eq!(get(&server, "/metrics?detail=everything").status, 400);
 }
 
-#[tokio::test]
-async fn what_is_not_served_is_a_problem_in_json() {
-    let (server, _) = start().await;
-    let unknown = get(&server, "/nowhere").await;
+#[test]
+fn what_is_not_served_is_a_problem_in_json() {
+    let (server, _) = start();
+    let unknown = get(&server, "/nowhere");
     assert_eq!(
         (unknown.status, &unknown.json()["status"]),
         (404, &404.into())
@@ -188,25 +189,26 @@ async fn what_is_not_served_is_a_problem_in_json() {
     );
     assert!(unknown.body.contains("/metrics"));
     let request = "POST /live HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
-    let wrong_method = ask(&server, request).await;
+    let wrong_method = ask(&server, request);
     assert_eq!(
         (wrong_method.status, &wrong_method.json()["status"]),
         (405, &405.into())
     );
     assert!(wrong_method.head.contains("allow: get"));
-    assert_eq!(get(&server, "/").await.json()["name"], "ottla");
+    assert_eq!(get(&server, "/").json()["name"], "ottla");
 }
 
-#[tokio::test]
-async fn every_route_answers_as_its_row_says() {
-    let (server, _) = start().await;
+#[test]
+fn every_route_answers_as_its_row_says() {
+    let (server, _) = start();
     for route in ROUTES {
         let path = route.path.replace(['{', '}'], "");
         let (method, head) = (route.method, "HTTP/1.1\r\nhost: x\r\nconnection: close");
-        let answer = ask(&server, &format!("{method} {path} {head}\r\n\r\n")).await;
+        let answer = ask(&server, &format!("{method} {path} {head}\r\n\r\n"));
         let known = route
             .answers
             .iter()
+            .chain(&ANSWERS_OF_ALL)
             .any(|(status, _)| *status == answer.status);
         assert!(known, "{method} {path}: {}", answer.status);
     }
@@ -220,92 +222,54 @@ fn put_levels(body: &str) -> String {
     )
 }
 
-#[tokio::test]
-async fn log_levels_are_told_and_changed_all_or_nothing() {
-    let (server, _) = start().await;
+#[test]
+fn log_levels_are_told_and_changed_all_or_nothing() {
+    let (server, _) = start();
     let set = put_levels(r#"{"raft": "trace"}"#);
-    assert_eq!(ask(&server, &set).await.json()["raft"], "TRACE");
-    assert_eq!(
-        get(&server, "/api/v1/log-levels").await.json()["raft"],
-        "TRACE"
-    );
+    assert_eq!(ask(&server, &set).json()["raft"], "TRACE");
+    assert_eq!(get(&server, "/api/v1/log-levels").json()["raft"], "TRACE");
     let half_wrong = put_levels(r#"{"raft": "debug", "typo": "debug"}"#);
-    assert_eq!(ask(&server, &half_wrong).await.status, 400);
-    assert_eq!(
-        get(&server, "/api/v1/log-levels").await.json()["raft"],
-        "TRACE"
-    );
+    assert_eq!(ask(&server, &half_wrong).status, 400);
+    assert_eq!(get(&server, "/api/v1/log-levels").json()["raft"], "TRACE");
     let unset = put_levels(r#"{"raft": null}"#);
-    assert_eq!(ask(&server, &unset).await.json()["raft"], "INFO");
+    assert_eq!(ask(&server, &unset).json()["raft"], "INFO");
 }
 
-#[tokio::test]
-async fn malformed_and_oversized_bodies_are_refused() {
-    let (server, _) = start().await;
-    assert_eq!(ask(&server, &put_levels("{")).await.status, 400);
+#[test]
+fn malformed_and_oversized_bodies_are_refused() {
+    let (server, _) = start();
+    assert_eq!(ask(&server, &put_levels("{")).status, 400);
     let oversized = "PUT /api/v1/log-levels HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\
                      content-type: application/json\r\ncontent-length: 99999999\r\n\r\n";
-    let answer = ask(&server, oversized).await;
+    let answer = ask(&server, oversized);
     assert_eq!(answer.status, 413);
     assert!(answer.head.contains("problem+json"));
 }
 
-#[tokio::test]
-async fn a_port_in_use_is_named() {
-    let (server, state) = start().await;
-    let port = server.addresses()[0].port();
-    let taken = [HttpListener {
-        host: "127.0.0.1".into(),
-        port,
-    }];
-    let error = HttpServer::start(&taken, state).await.err().unwrap();
-    let text = error.to_string();
-    assert!(text.contains(&format!("http://127.0.0.1:{port}")), "{text}");
+#[test]
+fn a_port_in_use_is_named_and_http_that_nobody_asked_for_gives_way() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = format!("http://{}", taken.local_addr().unwrap());
+    assert_eq!(
+        Http::start(&starting(&listener, &[])).unwrap().addresses(),
+        []
+    );
+    let asked_for = starting("", &[&format!("ottla.http.listeners={listener}")]);
+    let text = Http::start(&asked_for).err().unwrap().to_string();
+    assert!(text.contains(&listener), "{text}");
 }
 
-#[tokio::test]
-async fn a_stop_ends_idle_connections_and_frees_the_port() {
-    let (server, _) = start().await;
+#[test]
+fn a_stop_ends_idle_connections_and_frees_the_port() {
+    let (server, _) = start();
     let address = server.addresses()[0];
-    let mut idle = TcpStream::connect(address).await.unwrap();
+    let mut idle = TcpStream::connect(address).unwrap();
     idle.write_all(b"GET /live HTTP/1.1\r\nhost: x\r\n\r\n")
-        .await
         .unwrap();
     let mut first = [0; 16];
-    idle.read_exact(&mut first).await.unwrap();
-    let started = tokio::time::Instant::now();
-    server.stop().await;
+    idle.read_exact(&mut first).unwrap();
+    let started = std::time::Instant::now();
+    drop(server);
     assert!(started.elapsed() < STOP_PATIENCE);
-    assert!(TcpStream::connect(address).await.is_err());
-}
-
-#[tokio::test]
-async fn compaction_is_accepted_for_topics_that_have_it_and_refused_with_the_reason() {
-    let (server, state) = start().await;
-    let compact = async |topic: &str| {
-        let head = "HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
-        let request = format!("POST /admin/topics/{topic}/compact {head}");
-        ask(&server, &request).await
-    };
-    state.compact_with(|topic| match topic {
-        "kept" => Ok(3),
-        "deleted" => Err(CompactRefused::NotCompacted),
-        _ => Err(CompactRefused::UnknownTopic),
-    });
-    assert_eq!(
-        compact("kept").await.status,
-        503,
-        "not before the broker is ready"
-    );
-    state.readiness.enter(Phase::Ready);
-    let accepted = compact("kept").await;
-    assert_eq!(accepted.status, 202);
-    assert_eq!(accepted.json()["partitions"], 3);
-    let refused = compact("deleted").await;
-    assert_eq!(refused.status, 409);
-    let detail = refused.json()["detail"].as_str().unwrap().to_owned();
-    assert!(detail.contains("cleanup.policy"), "{detail}");
-    assert_eq!(compact("nope").await.status, 404);
-    assert_eq!(get(&server, "/admin/topics/kept/compact").await.status, 405);
-    server.stop().await;
+    assert!(TcpStream::connect(address).is_err());
 }

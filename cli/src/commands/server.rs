@@ -14,7 +14,7 @@ use ottla_broker::start::{EndError, Running, StartError, Starting, Storage};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_config::load::{LoadError, Loaded, Sources};
 use ottla_config::{Config, LogFormat, Origin};
-use ottla_http::{Http, HttpBindError, HttpError};
+use ottla_http::{Http, HttpError};
 use ottla_storage::disk::LockError;
 use ottla_storage::image::{ImageHome, RocksHome};
 use ottla_storage::layout::{self, LayoutError, OpenError};
@@ -231,6 +231,7 @@ impl Stop {
 
 fn end(node: Node, failure: Option<Arc<EndError>>) -> Outcome {
     tracing::info!("the broker stops");
+    node.http.drain();
     let stopped = node.running.stop();
     drop(node.http);
     if let Some(error) = failure {
@@ -281,9 +282,7 @@ impl Hints {
 
 fn no_http(error: &HttpError, hints: &Hints) -> Fault {
     let exit = match error {
-        HttpError::Bind(HttpBindError { error, .. }) if error.kind() == ErrorKind::AddrInUse => {
-            Exit::Conflict
-        }
+        HttpError::Bind { error, .. } if error.kind() == ErrorKind::AddrInUse => Exit::Conflict,
         _ => Exit::Failed,
     };
     Fault::new("E1407", exit, "the broker did not start")

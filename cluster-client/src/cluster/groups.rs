@@ -148,6 +148,16 @@ impl Cluster {
         types: &[String],
     ) -> Outcome<Vec<ListedGroup>> {
         let brokers = self.broker_ids()?;
+        self.list_groups_of(brokers, states, types)
+    }
+
+    /// The same of some brokers.
+    pub fn list_groups_of(
+        &mut self,
+        brokers: Vec<i32>,
+        states: &[String],
+        types: &[String],
+    ) -> Outcome<Vec<ListedGroup>> {
         let mut groups = Vec::new();
         for id in brokers {
             let (version, response) = self.groups_of(id, states, types)?;

@@ -1,0 +1,57 @@
+// Numbers and times as people read them. What is not known is a dash.
+
+const WHOLE = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+
+/** @param {number | null} number */
+export function count(number) {
+  return number === null ? "–" : WHOLE.format(number);
+}
+
+/** @param {number | null} bytes */
+export function size(bytes) {
+  if (bytes === null) return "–";
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(bytes, 1)) / 10));
+  const unit = ["B", "KiB", "MiB", "GiB", "TiB"][power];
+  return `${(bytes / 1024 ** power).toFixed(power === 0 ? 0 : 1)} ${unit}`;
+}
+
+/** @param {number | null} seconds */
+export function duration(seconds) {
+  if (seconds === null) return "–";
+  if (seconds < 120) return `${seconds.toFixed(seconds < 10 ? 1 : 0)} s`;
+  if (seconds < 7200) return `${count(seconds / 60)} min`;
+  return seconds < 172800 ? `${count(seconds / 3600)} h` : `${count(seconds / 86400)} d`;
+}
+
+/**
+ * In the browser's time zone, as its fields for times are. A record may claim any time.
+ * @param {number} ms
+ */
+export function time(ms) {
+  const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60000);
+  if (ms < 0 || Number.isNaN(local.getTime())) return "–";
+  return local.toISOString().replace("T", " ").replace("Z", "");
+}
+
+/**
+ * Lays JSON out without reading its numbers, which may have more digits than JavaScript's.
+ * Other text stays as it is.
+ * @param {string} text
+ */
+export function indented(text) {
+  try {
+    JSON.parse(text);
+  } catch {
+    return text;
+  }
+  let depth = 0;
+  const line = () => `\n${"  ".repeat(Math.min(depth, 20))}`;
+  return text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\}|\[\]|[{}[\],:]|\s+/g, (token) => {
+    const opens = token === "{" || token === "[";
+    const closes = token === "}" || token === "]";
+    depth += Number(opens) - Number(closes);
+    if (opens || token === ",") return token + line();
+    if (closes) return line() + token;
+    return token === ":" ? ": " : token.trim();
+  });
+}

@@ -1,0 +1,229 @@
+// What people do with the console, in Chromium against a new broker. The tests build on each other.
+
+import assert from "node:assert/strict";
+import { after, afterEach, test } from "node:test";
+import { chromium } from "playwright-core";
+
+const SITE = String(process.env.CONSOLE_URL);
+const MARKUP = `<img src=x onerror="alert(1)">/?#%`;
+/** 12:00 in the browser's zone. */
+const NOON = Date.parse("2026-01-15T11:00:00Z");
+
+const browser = await chromium.launch({
+  executablePath: process.env.CHROMIUM,
+  // The name of another site leads to this machine, and no other name leads anywhere.
+  args: ["--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
+});
+const page = await browser.newPage({ timezoneId: "Europe/Berlin" });
+/** @type {string[]} */
+const mishaps = [];
+page.on("pageerror", (error) => mishaps.push(String(error.stack)));
+page.on("request", (asked) => asked.url().startsWith(SITE) || mishaps.push(asked.url()));
+page.on("console", (said) => /Security Policy/.test(said.text()) && mishaps.push(said.text()));
+afterEach(() => assert.deepEqual(mishaps.splice(0), []));
+after(() => browser.close());
+
+/** @type {(method: string, path: string, body?: unknown) => Promise<any>} */
+async function api(method, path, body) {
+  const response = await fetch(SITE + path, { method, body: JSON.stringify(body) });
+  const text = await response.text();
+  assert.ok(response.ok, text);
+  return text && JSON.parse(text);
+}
+
+/** @param {string | RegExp} text */
+const sees = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+/** @param {string} name */
+const press = (name) => page.getByRole("button", { name, exact: true }).first().click();
+/** @param {string} name */
+const follow = (name) => page.getByRole("link", { name, exact: true }).first().click();
+/** @param {string} name */
+const field = (name) => page.getByLabel(name, { exact: true }).last();
+const values = () => page.locator("td[data-head=Value]").allTextContents();
+
+test("the first page is small, and tells the verdict and the first step", async () => {
+  await page.goto(SITE);
+  await sees("Healthy");
+  await sees("No topics yet");
+  const bytes = await page.evaluate(() =>
+    performance.getEntries().reduce((sum, one) => sum + (one.toJSON().transferSize ?? 0), 0),
+  );
+  assert.ok(bytes > 10_000 && bytes <= 250 * 1024, `${bytes} bytes`);
+});
+
+test("a topic is created after a name that is refused", async () => {
+  await follow("Topics");
+  await press("New topic");
+  await field("Name").fill("my orders");
+  await press("Create");
+  await sees("use up to 249 letters");
+  await field("Name").fill("orders");
+  await field("Partitions").fill("2");
+  await press("Create");
+  await sees("No records.");
+});
+
+test("what is produced is shown as text, with all digits", async () => {
+  await press("Produce");
+  await field("Key").fill(MARKUP);
+  await field("Value").fill('{"id":12345678901234567890123,"note":"a, \\"b\\""}');
+  await field("Headers").fill(`by=${MARKUP}`);
+  await field("Partition").fill("1");
+  await press("Send");
+  await sees("Stored in partition 1 at offset 0.");
+  await press("0");
+  const json = '{\n  "id": 12345678901234567890123,\n  "note": "a, \\"b\\""\n}';
+  assert.deepEqual(await page.locator("dialog pre").allTextContents(), [MARKUP, json, MARKUP]);
+  assert.equal(await page.locator("main img").count(), 0);
+  await press("Close");
+});
+
+test("records are found by offset, by time, page by page and by text", async () => {
+  await api("PATCH", "/admin/topics/orders/config", { "retention.ms": -1 });
+  const messages = Array.from({ length: 250 }, (_, n) => ({
+    value: `order ${n}.`,
+    partition: 0,
+    timestamp: NOON + n * 60_000,
+  }));
+  await api("POST", "/produce/orders", { messages });
+  await field("Partition").selectOption("0");
+  await press("Show");
+  await sees("The newest 100.");
+  assert.equal((await values())[0], "order 249.");
+
+  await field("From").selectOption("An offset");
+  await field("Offset").fill("248");
+  await press("Show");
+  await sees("2 of 2 records");
+  assert.deepEqual(await values(), ["order 248.", "order 249."]);
+
+  await field("From").selectOption("A time");
+  await field("Local time").fill("2026-01-15T13:00");
+  await press("Show");
+  await sees("2026-01-15 13:00:00.000");
+  assert.equal((await values())[0], "order 60.");
+  await press("Next page");
+  await sees("90 of 90 records");
+  assert.equal((await values())[0], "order 160.");
+
+  await field("From").selectOption("The newest");
+  await field("Contains").fill("r 7.");
+  await press("Show");
+  await sees("1 of 250 records");
+  assert.deepEqual(await values(), ["order 7."]);
+});
+
+test("the live tail shows what comes", async () => {
+  await page.reload();
+  await press("Live");
+  await sees("Live: new records");
+  await api("POST", "/produce/orders", { messages: [{ value: "one" }, { value: "two" }] });
+  await sees(/^two$/);
+  assert.deepEqual(await values(), ["two", "one"]);
+});
+
+test("a key is explained, and changed", async () => {
+  await follow("Configuration");
+  await field("Filter keys").fill("segment.ms");
+  await page
+    .getByRole("row", { name: /^segment\.ms \w+ \w+/ })
+    .getByText("Edit")
+    .click();
+  await field("Value").fill("soon");
+  await press("Save");
+  await sees("is not a duration");
+  await field("Value").fill("2h");
+  await press("Save");
+  await sees("7200000");
+});
+
+test("a group shows its lag, and is moved after a preview once it is empty", async () => {
+  const group = encodeURIComponent(MARKUP);
+  await api("POST", `/consumers/${group}`, { consumer_id: "<b>me", topics: ["orders"] });
+  const me = `/consumers/${group}/${encodeURIComponent("<b>me")}`;
+  await api("POST", `${me}/offsets`, { offsets: [{ partition: 0, offset: 200 }] });
+  await follow("Clients");
+  await page
+    .getByRole("row", { name: /<b>me ottla\S* \d\S+ 127\.0\.0\.1/ })
+    .first()
+    .waitFor();
+  await follow("Groups");
+  await page.getByRole("row", { name: /Stable 1 orders 5\d [\d,]+ d$/ }).waitFor();
+  await follow(MARKUP);
+  await press("Reset offsets");
+  await sees("200 read again");
+  await field("To").selectOption("A time");
+  await field("Local time").fill("2026-01-15T12:30");
+  await sees("170 read again");
+  await press("Move offsets");
+  await sees("possible only while it is empty");
+  await api("DELETE", me);
+  assert.equal((await api("GET", `/admin/consumer-groups/${group}`)).offsets[0].committed, 200);
+  await press("Move offsets");
+  await page.getByRole("row", { name: /^orders 0 30 / }).waitFor();
+});
+
+test("every page fits a phone", async () => {
+  await page.setViewportSize({ width: 360, height: 740 });
+  const topic = ["messages", "partitions", "config"].map((tab) => `topics/orders/${tab}`);
+  for (const hash of ["", "topics", ...topic, "groups", "brokers", "brokers/1", "clients"]) {
+    await page.goto(`${SITE}/#/${hash}`);
+    await page.reload();
+    await page.locator("td").first().waitFor();
+    const wider = await page.$$eval("html, .table", (all) =>
+      all.some((one) => one.scrollWidth > one.clientWidth),
+    );
+    assert.ok(!wider, hash);
+  }
+});
+
+test("it is dark where the system is, unless it is told otherwise", async () => {
+  const ground = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+  const light = await ground();
+  await page.emulateMedia({ colorScheme: "dark" });
+  assert.notEqual(await ground(), light);
+  await press("Dark or light");
+  await page.reload();
+  assert.equal(await ground(), light);
+});
+
+test("the routes are explained", async () => {
+  await page.goto(`${SITE}/docs`);
+  await page.getByText("POST /produce/{topic}").click();
+  await sees("Idempotency-Key");
+  await sees("offsets[].error.kafka_code");
+});
+
+test("the page of another site changes nothing, nor does one under its own name", async () => {
+  const other = await browser.newPage();
+  const rebound = SITE.replace("127.0.0.1", "other.test");
+  // An answer without a policy stands for that site's page.
+  await other.goto(`${rebound}/live`);
+  await other.evaluate(
+    async (sites) => {
+      for (const site of sites) {
+        await fetch(`${site}/produce/intruder`, {
+          method: "POST",
+          mode: "no-cors",
+          body: '{"value": 1}',
+        });
+        await fetch(`${site}/consume/orders?group=intruder`, { mode: "no-cors" }).catch(String);
+      }
+    },
+    [SITE, rebound],
+  );
+  const all = [await api("GET", "/admin/topics"), await api("GET", "/admin/consumer-groups")];
+  assert.doesNotMatch(JSON.stringify(all), /intruder/);
+});
+
+test("a topic is deleted only by its name", async () => {
+  await page.goto(`${SITE}/#/topics/orders`);
+  await press("Delete topic");
+  await field("Type its name").fill("order");
+  await press("Delete");
+  await sees("that is another name");
+  await field("Type its name").fill("orders");
+  await press("Delete");
+  await sees("__consumer_offsets");
+  assert.equal(await page.getByRole("link", { name: "orders" }).count(), 0);
+});

@@ -1,0 +1,74 @@
+//! The files of `console/`, as they are written there, from inside the binary.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
+use serde_json::json;
+
+use crate::input::{Path, accepted};
+use crate::problem::Answer;
+use crate::routes::not_found;
+use crate::table::ROUTES;
+
+pub(crate) const HTML: &str = "text/html; charset=utf-8";
+pub(crate) const SCRIPT: &str = "text/javascript; charset=utf-8";
+pub(crate) const STYLE: &str = "text/css; charset=utf-8";
+pub(crate) const PICTURE: &str = "image/svg+xml";
+/// Nothing from another host, no markup made of text, and no frame of another site around it.
+const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; \
+                      frame-ancestors 'none'; require-trusted-types-for 'script'";
+
+macro_rules! files {
+    ($($kind:ident: $($name:literal)+;)+) => {
+        &[$($(($name, $kind, include_str!(concat!("../../console/", $name)))),+),+]
+    };
+}
+
+const PAGE: &str = include_str!("../../console/index.html");
+const FILES: &[(&str, &str, &str)] = files! {
+    STYLE: "style.css";
+    PICTURE: "icon.svg";
+    SCRIPT: "main.js" "api.js" "dom.js" "format.js" "overview.js" "topics.js" "messages.js"
+        "groups.js" "brokers.js" "clients.js" "config.js" "docs.js";
+};
+
+fn served(kind: &'static str, text: &'static str) -> Response {
+    (
+        [
+            (header::CONTENT_TYPE, kind),
+            (header::CONTENT_SECURITY_POLICY, POLICY),
+        ],
+        text,
+    )
+        .into_response()
+}
+
+/// The console for a browser, a list of the paths for a program.
+pub(crate) async fn index(headers: HeaderMap) -> Response {
+    // Java's own HTTP client also asks for text/html first, but not for this.
+    if accepted(&headers).contains("application/xhtml+xml") || accepted(&headers) == "text/html" {
+        return page().await;
+    }
+    Json(json!({ "name": "ottla", "version": env!("CARGO_PKG_VERSION"), "paths": paths() }))
+        .into_response()
+}
+
+fn paths() -> BTreeSet<&'static str> {
+    ROUTES
+        .iter()
+        .map(|route| route.path)
+        .filter(|path| *path != "/")
+        .collect()
+}
+
+pub(crate) async fn page() -> Response {
+    served(HTML, PAGE)
+}
+
+pub(crate) async fn file(Path(file): Path<String>) -> Answer<Response> {
+    let found = FILES.iter().find(|(name, ..)| *name == file);
+    let (_, kind, text) = found.ok_or_else(|| not_found(&format!("/console/{file}")))?;
+    Ok(served(kind, text))
+}

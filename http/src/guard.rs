@@ -1,0 +1,95 @@
+//! Keeps other sites' pages out. There is no login, and bodies need no content type, so without
+//! this any page that an operator opens could write to a broker on localhost.
+//!
+//! A page of another site shows in `Origin` or `Sec-Fetch-Site`. A site that has its own name
+//! resolve to the broker's address (DNS rebinding) shows in `Host`.
+
+use std::net::IpAddr;
+
+use axum::http::{HeaderMap, Method, StatusCode};
+use ottla_config::Config;
+
+use crate::problem::{Answer, Problem};
+
+/// Nobody can register a name that ends so.
+const LOCAL_ENDINGS: [&str; 4] = [".localhost", ".local", ".internal", ".svc"];
+
+/// Who may use a route.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// Probes, scrapers and links reach it under any name. What changes something is still closed
+    /// to other sites: browsers send an `Origin` with it.
+    AnyName,
+    Guarded,
+    /// A GET that changes something. The image of another site's page asks so without an `Origin`,
+    /// so a browser must show that it comes from this site.
+    ChangingGet,
+}
+
+pub(crate) fn admit(
+    access: Access,
+    method: &Method,
+    headers: &HeaderMap,
+    config: &Config,
+) -> Answer<()> {
+    // A header that is no text equals nothing.
+    let text = |name: &str| {
+        headers
+            .get(name)
+            .map(|value| value.to_str().unwrap_or("?."))
+    };
+    let (host, origin) = (text("host").unwrap_or_default(), text("origin"));
+    if access == Access::AnyName && (method.is_safe() || origin.is_none()) {
+        return Ok(());
+    }
+    let refused =
+        |detail: String, hint| Err(Problem::new(StatusCode::FORBIDDEN, "E1501", detail, hint));
+    if !is_known(name_in(host), config) {
+        let hint = "use its address, or add the name to ottla.http.hosts";
+        return refused(format!("this broker does not know the name {host}"), hint);
+    }
+    let is_this_site = |url: &str| {
+        let site = url.split('/').nth(2);
+        site.is_some_and(|site| site.eq_ignore_ascii_case(host))
+    };
+    let is_admitted = match (text("sec-fetch-site"), origin) {
+        // The browser's own word holds also where a proxy has changed the host.
+        (Some(site), _) => site == "same-origin" || (site == "none" && origin.is_none()),
+        (None, Some(origin)) => is_this_site(origin),
+        (None, None) => {
+            let is_browser = headers.contains_key("accept-language")
+                && text("user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"));
+            access != Access::ChangingGet
+                || !is_browser
+                || text("referer").is_some_and(is_this_site)
+        }
+    };
+    match is_admitted {
+        true => Ok(()),
+        false => refused(
+            "the request comes from a page of another site".to_owned(),
+            "use the console at /, or a program that is no browser",
+        ),
+    }
+}
+
+/// Without the port, and without the brackets of an IPv6 address.
+fn name_in(host: &str) -> &str {
+    match host.strip_prefix('[') {
+        Some(rest) => rest.split(']').next(),
+        None => host.split(':').next(),
+    }
+    .unwrap_or_default()
+}
+
+fn is_known(name: &str, config: &Config) -> bool {
+    if !name.contains('.') || name.parse::<IpAddr>().is_ok() {
+        return true;
+    }
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    let kafka = config.advertised_listeners.iter().map(|one| &one.host);
+    let http = config.http_listeners.iter().map(|one| &one.host);
+    let mut named = kafka.chain(http).chain(&config.http_hosts);
+    LOCAL_ENDINGS.iter().any(|ending| name.ends_with(ending))
+        || named.any(|known| known == "*" || name_in(known).eq_ignore_ascii_case(&name))
+}

@@ -1,0 +1,186 @@
+//! What a request says in its path, its query and its body, read within bounds. Whatever is wrong
+//! with it becomes a [`Problem`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Bytes, HttpBody as _, to_bytes};
+use axum::extract::{self, FromRequest, FromRequestParts, RawPathParams, Request};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode, header};
+use ottla_cluster_client::fault::Fault;
+use ottla_config::text::as_utf8;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::topic_name;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::problem::{Answer, Problem};
+use crate::state::Node;
+
+pub(crate) const BODY_BYTES_MAX: usize = 64 << 10;
+/// For records: room for the largest that a topic takes by default, also in base64.
+pub(crate) const LARGE_BODY_BYTES_MAX: usize = 4 << 20;
+/// All large bodies together; further ones wait.
+pub(crate) const LARGE_BODIES_BYTES: usize = 64 << 20;
+const BODY_PATIENCE: Duration = Duration::from_secs(30);
+const NAME_BYTES_MAX: usize = 1024;
+
+/// The names in a path, checked.
+pub(crate) struct Path<T>(pub(crate) T);
+
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Answer<Self> {
+        let raw = RawPathParams::from_request_parts(parts, state).await;
+        for (what, name) in &raw.map_err(|refused| Problem::usage(refused.body_text()))? {
+            match what {
+                "topic" => check_topic(name)?,
+                _ => check_name(what, name)?,
+            }
+        }
+        let path = extract::Path::from_request_parts(parts, state).await;
+        Ok(Path(
+            path.map_err(|refused| Problem::usage(refused.body_text()))?
+                .0,
+        ))
+    }
+}
+
+pub(crate) fn check_topic(name: &str) -> Answer<()> {
+    topic_name::validate(name).map_err(|why| {
+        let code = ErrorCode::INVALID_TOPIC_EXCEPTION.0;
+        let fault = Fault::broker("the topic's name", code, Some(&why.to_string()));
+        fault
+            .hint("use up to 249 letters, digits, dots, dashes and underscores")
+            .into()
+    })
+}
+
+pub(crate) fn check_name(what: &str, name: &str) -> Answer<()> {
+    // Groups are also made by Kafka clients, with any id that the protocol can carry.
+    let most = if what == "group" {
+        i16::MAX as usize
+    } else {
+        NAME_BYTES_MAX
+    };
+    match name.len() {
+        bytes if (1..=most).contains(&bytes) => Ok(()),
+        bytes => Err(Problem::usage(format!(
+            "{what} has {bytes} bytes, and may have 1 to {most}"
+        ))),
+    }
+}
+
+/// `value`, or `default` without one, if it is from `least` to `most`.
+pub(crate) fn within(
+    what: &str,
+    value: Option<u32>,
+    default: u32,
+    (least, most): (u32, u32),
+) -> Answer<u32> {
+    match value.unwrap_or(default) {
+        value if (least..=most).contains(&value) => Ok(value),
+        value => Err(Problem::usage(format!(
+            "{what} is {value}, and may be {least} to {most}"
+        ))),
+    }
+}
+
+pub(crate) struct Query<T>(pub(crate) T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Answer<Self> {
+        let query = extract::Query::try_from_uri(&parts.uri);
+        Ok(Query(
+            query
+                .map_err(|refused| Problem::usage(refused.body_text()))?
+                .0,
+        ))
+    }
+}
+
+/// JSON, whatever the content type says: `curl -d` calls it a form. No body is `{}`.
+pub(crate) struct Body<T>(pub(crate) T);
+
+impl<T: DeserializeOwned> FromRequest<Arc<Node>> for Body<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, node: &Arc<Node>) -> Answer<Self> {
+        let body = Text::read(request.into_body(), BODY_BYTES_MAX, node).await?;
+        match body.utf8.trim_ascii() {
+            [] => object(b"{}", "the body"),
+            text => object(text, "the body"),
+        }
+        .map(Body)
+    }
+}
+
+/// A body, also one that was saved with a byte order mark or as UTF-16.
+pub(crate) struct Text {
+    pub(crate) utf8: Vec<u8>,
+    /// Its part of [`LARGE_BODIES_BYTES`].
+    pub(crate) room: Option<OwnedSemaphorePermit>,
+}
+
+impl Text {
+    pub(crate) async fn read(
+        body: axum::body::Body,
+        bytes_max: usize,
+        node: &Node,
+    ) -> Answer<Text> {
+        let announced = body.size_hint().exact().unwrap_or(bytes_max as u64);
+        let read = async {
+            let room = match announced.min(bytes_max as u64) {
+                small if small <= BODY_BYTES_MAX as u64 => None,
+                large => Arc::clone(&node.large_bodies)
+                    .acquire_many_owned(large as u32)
+                    .await
+                    .ok(),
+            };
+            (room, to_bytes(body, bytes_max).await)
+        };
+        let (room, bytes) = tokio::time::timeout(BODY_PATIENCE, read)
+            .await
+            .map_err(|_| {
+                let detail = format!("the body was not read within {BODY_PATIENCE:?}");
+                Problem::usage(detail).told_as(StatusCode::REQUEST_TIMEOUT, "send it again")
+            })?;
+        // The other reason is a connection that broke, where nobody reads the answer.
+        let bytes: Bytes = bytes.map_err(|_| too_large(bytes_max))?;
+        let utf8 = as_utf8(bytes.into());
+        let utf8 = utf8.map_err(|why| Problem::usage(format!("the body is no text: {why}")))?;
+        Ok(Text { utf8, room })
+    }
+}
+
+pub(crate) fn too_large(bytes_max: usize) -> Problem {
+    let detail = format!("the body is larger than {bytes_max} bytes");
+    Problem::new(
+        StatusCode::PAYLOAD_TOO_LARGE,
+        "E1503",
+        detail,
+        "send it in several requests",
+    )
+}
+
+/// serde would also take an array for an object, by the order of its fields.
+pub(crate) fn object<'a, T: Deserialize<'a>>(json: &'a [u8], what: &str) -> Answer<T> {
+    if !json.trim_ascii_start().starts_with(b"{") {
+        return Err(Problem::usage(format!("{what} is no JSON object")));
+    }
+    serde_json::from_slice(json)
+        .map_err(|why| Problem::usage(format!("{what} is not understood: {why}")))
+}
+
+/// The media types that a client takes.
+pub(crate) fn accepted(headers: &HeaderMap) -> &str {
+    let accept = headers.get(header::ACCEPT);
+    accept
+        .and_then(|types| types.to_str().ok())
+        .unwrap_or_default()
+}

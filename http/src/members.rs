@@ -1,0 +1,238 @@
+//! Consumers that came over HTTP. Each is an ordinary member of its group, with a thread that keeps
+//! the membership alive between requests and carries them out one by one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender, TrySendError};
+use std::time::{Duration, Instant};
+
+use axum::http::StatusCode;
+use ottla_cluster_client::consumer::member::Member;
+use ottla_cluster_client::consumer::place::Place;
+use ottla_cluster_client::consumer::reader::{Reader, Reading};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, oneshot, watch};
+
+use crate::problem::{Answer, Problem};
+use crate::state::Node;
+
+pub(crate) const MEMBERS_MAX: usize = 128;
+/// For so long a group waits for the members of a broker that died.
+const SESSION_MS: i32 = 10_000;
+/// How often a member without requests looks whether a heartbeat is due.
+const STEP: Duration = Duration::from_millis(200);
+const WAITING_MAX: usize = 64;
+
+/// What a consumer reads, and how.
+pub(crate) struct Subscription {
+    pub(crate) topics: BTreeSet<String>,
+    pub(crate) start: Place,
+    pub(crate) read_committed: bool,
+    /// Without a request for so long it leaves its group.
+    pub(crate) idle_max: Duration,
+}
+
+/// A consumer while it is in its group.
+pub(crate) struct Seat {
+    pub(crate) member: Member,
+    pub(crate) reader: Reader,
+}
+
+type Job = Box<dyn FnOnce(&mut Seat) + Send>;
+
+/// The way to a consumer's thread.
+pub(crate) struct Consumer {
+    pub(crate) group: String,
+    pub(crate) id: String,
+    pub(crate) subscription: Subscription,
+    jobs: SyncSender<Job>,
+    /// Why it is gone, once it is.
+    ended: watch::Sender<Option<Problem>>,
+}
+
+pub(crate) struct Members {
+    /// By group and id. A consumer that is taken out of here leaves its group.
+    consumers: Mutex<BTreeMap<(String, String), Arc<Consumer>>>,
+    places: Arc<Semaphore>,
+}
+
+impl Default for Members {
+    fn default() -> Members {
+        Members {
+            consumers: Mutex::default(),
+            places: Arc::new(Semaphore::new(MEMBERS_MAX)),
+        }
+    }
+}
+
+impl Members {
+    pub(crate) fn are_gone(&self) -> bool {
+        self.places.available_permits() == MEMBERS_MAX
+    }
+
+    pub(crate) fn of_group(&self, group: &str) -> Vec<Arc<Consumer>> {
+        let consumers = self.consumers.lock();
+        consumers
+            .values()
+            .filter(|one| one.group == group)
+            .cloned()
+            .collect()
+    }
+
+    pub(crate) fn get(&self, group: &str, id: &str) -> Answer<Arc<Consumer>> {
+        let found = self
+            .consumers
+            .lock()
+            .get(&(group.to_owned(), id.to_owned()))
+            .cloned();
+        found.ok_or_else(|| absent(group, id))
+    }
+
+    /// Has it leave, if it has not been replaced.
+    pub(crate) fn dismiss(&self, consumer: &Arc<Consumer>) {
+        self.consumers
+            .lock()
+            .retain(|_, one| !Arc::ptr_eq(one, consumer));
+    }
+
+    fn holds(&self, consumer: &Arc<Consumer>) -> bool {
+        let now = self.get(&consumer.group, &consumer.id);
+        now.is_ok_and(|now| Arc::ptr_eq(&now, consumer))
+    }
+}
+
+/// Starts a consumer, in the place of any with its name.
+pub(crate) fn enrol(
+    node: &Arc<Node>,
+    group: &str,
+    id: &str,
+    subscription: Subscription,
+) -> Answer<Arc<Consumer>> {
+    let place = Arc::clone(&node.members.places).try_acquire_owned();
+    let place = place
+        .map_err(|_| Problem::busy(format!("this broker has {MEMBERS_MAX} HTTP consumers")))?;
+    let (jobs, waiting) = mpsc::sync_channel(WAITING_MAX);
+    let consumer = Arc::new(Consumer {
+        group: group.to_owned(),
+        id: id.to_owned(),
+        subscription,
+        jobs,
+        ended: watch::Sender::new(None),
+    });
+    let name = (group.to_owned(), id.to_owned());
+    node.members
+        .consumers
+        .lock()
+        .insert(name, Arc::clone(&consumer));
+    let (node, living) = (Arc::clone(node), Arc::clone(&consumer));
+    tokio::task::spawn_blocking(move || {
+        let failure = living.live(&node, &waiting).err();
+        node.members.dismiss(&living);
+        drop(place);
+        let why = failure.unwrap_or_else(|| absent(&living.group, &living.id));
+        living.ended.send_replace(Some(why));
+    });
+    Ok(consumer)
+}
+
+impl Consumer {
+    /// Has `work` done when the consumer is in its group. `None`: it was not within `patience`.
+    /// `undo` gets what was done for a request that has gone away meanwhile.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        patience: Duration,
+        work: impl FnOnce(&mut Seat) -> T + Send + 'static,
+        undo: impl FnOnce(&mut Seat, T) + Send + 'static,
+    ) -> Answer<Option<T>> {
+        let (begin, mut begun) = oneshot::channel();
+        let (answer, answered) = oneshot::channel();
+        let job = move |seat: &mut Seat| {
+            if begin.send(()).is_ok()
+                && let Err(done) = answer.send(work(seat))
+            {
+                undo(seat, done);
+            }
+        };
+        if let Err(TrySendError::Full(_)) = self.jobs.try_send(Box::new(job)) {
+            return Err(Problem::busy(format!(
+                "{WAITING_MAX} requests wait for this consumer"
+            )));
+        }
+        if tokio::time::timeout(patience, &mut begun).await.is_err() {
+            // From here on the work cannot begin; if it just has, its result must not be lost.
+            begun.close();
+            if begun.try_recv().is_err() {
+                return Ok(None);
+            }
+        }
+        let why = |_| self.ended.borrow().clone().unwrap_or_else(Problem::defect);
+        answered.await.map(Some).map_err(why)
+    }
+
+    /// Resolves when it has left its group.
+    pub(crate) async fn left(&self) {
+        let _ = self.ended.subscribe().wait_for(Option::is_some).await;
+    }
+
+    fn live(self: &Arc<Self>, node: &Node, waiting: &Receiver<Job>) -> Answer<()> {
+        let Subscription {
+            start,
+            read_committed,
+            ..
+        } = self.subscription;
+        let topics = Vec::from_iter(self.subscription.topics.iter().cloned());
+        let reading = Reading {
+            read_committed,
+            has_end: false,
+            endless: false,
+            lost: Some(start),
+        };
+        let limits = &node.config.group_limits;
+        let session_ms = SESSION_MS
+            .max(limits.min_session_timeout_ms)
+            .min(limits.max_session_timeout_ms);
+        let session = Duration::from_millis(session_ms.unsigned_abs().into());
+        let mut seat = Seat {
+            member: Member::new(&self.group, &topics, start, None).with_session(session),
+            reader: Reader::new(node.connect(&self.id)?, reading),
+        };
+        let served = self.serve(node, &mut seat, waiting);
+        seat.member.leave(&mut seat.reader.cluster);
+        served
+    }
+
+    fn serve(
+        self: &Arc<Self>,
+        node: &Node,
+        seat: &mut Seat,
+        waiting: &Receiver<Job>,
+    ) -> Answer<()> {
+        let mut asked = Instant::now();
+        while node.members.holds(self) {
+            node.must_be_ready()?;
+            if !seat.member.attend(&mut seat.reader)? {
+                continue;
+            }
+            match waiting.recv_timeout(STEP) {
+                Ok(job) => {
+                    job(seat);
+                    asked = Instant::now();
+                }
+                Err(RecvTimeoutError::Timeout) if asked.elapsed() < self.subscription.idle_max => {}
+                Err(_) => break,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn absent(group: &str, id: &str) -> Problem {
+    Problem::new(
+        StatusCode::NOT_FOUND,
+        "E1506",
+        format!(
+            "this broker has no consumer \"{id}\" of group \"{group}\": it never joined here, or has left"
+        ),
+        "join with POST /consumers/{group}, and send all of a consumer's requests to one broker",
+    )
+}

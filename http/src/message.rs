@@ -1,0 +1,285 @@
+//! Records in JSON: the body of a produce becomes records, and what is read is described.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use ottla_cluster_client::record::Record;
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+use crate::input::object;
+use crate::problem::{Answer, Problem};
+
+pub(crate) const MESSAGES_MAX: usize = 10_000;
+
+/// One message, or several in `messages`; or one such object a line. Of a key or a value, text is
+/// stored as UTF-8, `{"base64": "..."}` as those bytes, other JSON as it is written.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Message<'a> {
+    /// Chooses the partition as Kafka's Java client does.
+    #[serde(borrow)]
+    #[schemars(with = "Option<serde_json::Value>")]
+    key: Option<&'a RawValue>,
+    /// `null` is a tombstone.
+    #[serde(borrow, default, deserialize_with = "also_null")]
+    #[schemars(with = "Option<serde_json::Value>")]
+    value: Option<&'a RawValue>,
+    /// Instead of the key's partition.
+    #[schemars(range(min = 0))]
+    partition: Option<i32>,
+    /// Milliseconds since 1970; now without it.
+    #[schemars(range(min = 0))]
+    timestamp: Option<i64>,
+    /// An object of names and values, or a list of `{"key", "value"}`.
+    #[serde(borrow)]
+    #[schemars(with = "Option<serde_json::Value>")]
+    headers: Option<&'a RawValue>,
+    /// Up to 10,000 messages, each with the fields of a single one.
+    #[serde(borrow)]
+    #[schemars(with = "Option<Vec<BTreeMap<String, serde_json::Value>>>")]
+    messages: Option<Vec<&'a RawValue>>,
+    /// Makes the request one transaction, and aborts what is still open under this id.
+    transaction_id: Option<String>,
+    // What was consumed can be produced as it is.
+    #[serde(rename = "topic")]
+    #[schemars(description = "Passed over.")]
+    _topic: Option<String>,
+    #[serde(rename = "offset")]
+    #[schemars(description = "Passed over.")]
+    _offset: Option<i64>,
+}
+
+/// A value that is left out is a mistake, and must not delete a key as `null` does.
+fn also_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
+    Deserialize::deserialize(from).map(Some)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Header<'a> {
+    #[serde(borrow)]
+    key: &'a RawValue,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Binary {
+    base64: String,
+}
+
+/// What the body of a produce asks for.
+#[derive(Default)]
+pub(crate) struct Order {
+    pub(crate) records: Vec<Record>,
+    pub(crate) transaction_id: Option<String>,
+}
+
+impl Order {
+    pub(crate) fn parse(body: &[u8]) -> Answer<Order> {
+        let mut order = Order::default();
+        for json in serde_json::Deserializer::from_slice(body).into_iter::<&RawValue>() {
+            let json = json.map_err(|why| Problem::usage(format!("the body is no JSON: {why}")))?;
+            let mut message: Message<'_> = object(json.get().as_bytes(), "the body")?;
+            if let Some(id) = message.transaction_id.take()
+                && *order.transaction_id.get_or_insert_with(|| id.clone()) != id
+            {
+                return Err(Problem::usage("a request has one transaction_id"));
+            }
+            let Some(messages) = message.messages.take() else {
+                order.add(&message)?;
+                continue;
+            };
+            let raw = message.key.or(message.value).or(message.headers);
+            if raw.is_some() || message.partition.is_some() || message.timestamp.is_some() {
+                return Err(Problem::usage("beside messages stands only transaction_id"));
+            }
+            for one in messages {
+                order.add(&object(one.get().as_bytes(), "one of the messages")?)?;
+            }
+        }
+        if order.records.is_empty() {
+            return Err(Problem::usage(
+                r#"the body has no message such as {"value": "hello"}"#,
+            ));
+        }
+        Ok(order)
+    }
+
+    fn add(&mut self, message: &Message<'_>) -> Answer<()> {
+        let number = self.records.len() + 1;
+        if number > MESSAGES_MAX {
+            return Err(Problem::usage(format!(
+                "a request has {MESSAGES_MAX} messages at most"
+            )));
+        }
+        let record = message.record();
+        self.records
+            .push(record.map_err(|why| Problem::usage(format!("message {number}: {why}")))?);
+        Ok(())
+    }
+}
+
+impl Message<'_> {
+    fn record(&self) -> Result<Record, String> {
+        if self.messages.is_some() || self.transaction_id.is_some() {
+            return Err("messages and transaction_id belong to the whole request".to_owned());
+        }
+        if self.partition.unwrap_or(0) < 0 || self.timestamp.unwrap_or(0) < 0 {
+            return Err("partition and timestamp are not below 0".to_owned());
+        }
+        let value = self
+            .value
+            .ok_or(r#"it has no value; a tombstone has "value": null"#)?;
+        Ok(Record {
+            partition: self.partition.unwrap_or(-1),
+            timestamp_ms: self.timestamp.unwrap_or(-1),
+            key: bytes(self.key)?,
+            value: bytes(Some(value))?,
+            headers: self.headers.map(headers).transpose()?.unwrap_or_default(),
+            ..Record::default()
+        })
+    }
+}
+
+fn bytes(json: Option<&RawValue>) -> Result<Option<Vec<u8>>, String> {
+    let json = json.map_or("null", RawValue::get);
+    if json == "null" {
+        return Ok(None);
+    }
+    if json.starts_with('"') {
+        let text: String = serde_json::from_str(json).map_err(|why| why.to_string())?;
+        return Ok(Some(text.into_bytes()));
+    }
+    match serde_json::from_str(json) {
+        Ok(Binary { base64 }) if json.starts_with('{') => BASE64
+            .decode(base64)
+            .map(Some)
+            .map_err(|why| format!("it is not base64: {why}")),
+        _ => Ok(Some(json.into())),
+    }
+}
+
+type Headers = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+fn headers(json: &RawValue) -> Result<Headers, String> {
+    if let Ok(named) = serde_json::from_str::<BTreeMap<String, &RawValue>>(json.get()) {
+        let header = |(name, value): (String, _)| Ok((name.into_bytes(), bytes(Some(value))?));
+        return named.into_iter().map(header).collect();
+    }
+    let listed: Vec<Header<'_>> = serde_json::from_str(json.get())
+        .map_err(|_| r#"headers are an object, or a list of {"key", "value"}"#)?;
+    let header = |one: Header<'_>| {
+        let key = bytes(Some(one.key))?.ok_or("a header has a key")?;
+        Ok((key, bytes(one.value)?))
+    };
+    listed.into_iter().map(header).collect()
+}
+
+/// Stands for [`Record`] in schemas.
+pub(crate) struct RecordSchema;
+
+impl JsonSchema for RecordSchema {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "Record".into()
+    }
+
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        let bytes = serde_json::json!({
+            "description": "Text where the bytes are UTF-8.",
+            "anyOf": [{"type": ["string", "null"]}, generator.subschema_for::<Binary>()],
+        });
+        schemars::json_schema!({
+            "type": "object",
+            "required": ["topic", "partition", "offset", "timestamp", "key", "value", "headers"],
+            "properties": {
+                "topic": {"type": "string"},
+                "partition": {"type": "integer"},
+                "offset": {"type": "integer"},
+                "timestamp": {"type": "integer", "description": "Milliseconds since 1970."},
+                "key": bytes,
+                "value": bytes,
+                "headers": {
+                    "type": "array",
+                    "items": {"type": "object", "properties": {"key": bytes, "value": bytes}},
+                },
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::option;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    fn values(body: &str) -> Vec<Option<Vec<u8>>> {
+        let records = Order::parse(body.as_bytes()).unwrap().records;
+        records.into_iter().map(|record| record.value).collect()
+    }
+
+    #[test]
+    fn json_is_stored_as_it_is_written() {
+        for json in [
+            r#"{"b": 1.10, "a": 12345678901234567890123}"#,
+            r#"["AA=="]"#,
+            "true",
+        ] {
+            assert_eq!(
+                values(&format!(r#"{{"value": {json}}}"#)),
+                [Some(json.into())]
+            );
+        }
+        let lines = "{\"value\": null}\r\n\r\n{\"value\": \"\"}\r\n";
+        assert_eq!(values(lines), [None, Some(Vec::new())]);
+    }
+
+    #[test]
+    fn what_would_be_stored_otherwise_than_meant_is_refused() {
+        for body in [
+            "",
+            r#"["k", "v"]"#,
+            r#"{"key": "k"}"#,
+            r#"{"key": "k", "vaule": "v"}"#,
+            r#"{"value": {"base64": "!"}}"#,
+            r#"{"value": 1, "partition": -1}"#,
+            r#"{"partition": 1, "messages": [{"value": 1}]}"#,
+            r#"{"messages": [{"value": 1, "transaction_id": "t"}]}"#,
+            r#"{"value": 1} {"value""#,
+        ] {
+            assert!(Order::parse(body.as_bytes()).is_err(), "{body}");
+        }
+    }
+
+    fn some_bytes() -> impl Strategy<Value = Vec<u8>> {
+        prop_oneof![
+            vec(any::<u8>(), 0..9),
+            any::<String>().prop_map(String::into_bytes)
+        ]
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn what_was_consumed_is_produced_equal_and_no_part_of_it_is_taken(
+            key in option::of(some_bytes()),
+            value in option::of(some_bytes()),
+            headers in vec((some_bytes(), option::of(some_bytes())), 0..3),
+            cut in any::<prop::sample::Index>(),
+        ) {
+            let record = Record { key, value, headers, ..Record::default() };
+            let json = serde_json::to_vec(&record).unwrap();
+            prop_assert_eq!(Order::parse(&json).unwrap().records, [record]);
+            prop_assert!(Order::parse(&json[..cut.index(json.len())]).is_err());
+        }
+    }
+}

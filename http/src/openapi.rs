@@ -1,0 +1,131 @@
+//! `/openapi.json`, made from [`ROUTES`] and from the types that the routes read and write.
+
+use axum::Json;
+use schemars::SchemaGenerator;
+use schemars::generate::SchemaSettings;
+use serde_json::{Value, json};
+
+use crate::problem::{PROBLEM_JSON, Problem};
+use crate::table::{ANSWERS_OF_ALL, JSON, NAMES, ROUTES, Route};
+
+pub(crate) async fn serve() -> Json<Value> {
+    Json(document())
+}
+
+pub(crate) fn document() -> Value {
+    let mut settings = SchemaSettings::draft2020_12();
+    settings.definitions_path = "/components/schemas".into();
+    let mut schemas = settings.into_generator();
+    let mut paths = json!({});
+    for route in ROUTES {
+        paths[route.path][route.method.to_lowercase()] = operation(route, &mut schemas);
+    }
+    json!({
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Ottla",
+            "version": env!("CARGO_PKG_VERSION"),
+            "license": {"name": env!("CARGO_PKG_LICENSE"), "identifier": env!("CARGO_PKG_LICENSE")},
+        },
+        "paths": paths,
+        "components": {"schemas": schemas.take_definitions(true)},
+    })
+}
+
+fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
+    let words = route.path.split(|letter: char| !letter.is_alphanumeric());
+    let words: Vec<&str> = [route.method]
+        .into_iter()
+        .chain(words)
+        .filter(|word| !word.is_empty())
+        .collect();
+    let mut operation = json!({
+        "operationId": words.join("_").to_lowercase(),
+        "description": route.help,
+        "parameters": parameters(route, schemas),
+        "responses": responses(route, schemas),
+        "x-codeSamples": [{"lang": "Shell", "source": route.curl()}],
+    });
+    if let Some(body) = route.body {
+        let example: Value = serde_json::from_str(route.example.body).expect("examples are JSON");
+        operation["requestBody"] =
+            json!({"content": {JSON: {"schema": body(schemas), "example": example}}});
+    }
+    operation
+}
+
+fn parameters(route: &Route, schemas: &mut SchemaGenerator) -> Vec<Value> {
+    let mut all = Vec::new();
+    let mut add = |name: &str, place: &str, meaning: Value, required: bool, schema: Value| {
+        all.push(json!({
+            "name": name, "in": place, "description": meaning,
+            "required": required, "schema": schema,
+        }));
+    };
+    for (name, meaning, example) in NAMES {
+        if route.path.contains(&format!("{{{name}}}")) {
+            add(
+                name,
+                "path",
+                meaning.into(),
+                true,
+                json!({"type": "string", "examples": [example]}),
+            );
+        }
+    }
+    if let Some((name, meaning)) = route.header {
+        add(
+            name,
+            "header",
+            meaning.into(),
+            false,
+            json!({"type": "string"}),
+        );
+    }
+    let query = route
+        .query
+        .map_or(Value::Null, |query| query(schemas).to_value());
+    for (name, schema) in query["properties"].as_object().into_iter().flatten() {
+        let mut required = query["required"].as_array().into_iter().flatten();
+        let meaning = schema["description"].clone();
+        add(
+            name,
+            "query",
+            meaning,
+            required.any(|one| one == name),
+            without_null(schema.clone()),
+        );
+    }
+    all
+}
+
+/// A query has no `null`: what is optional is left out.
+fn without_null(mut schema: Value) -> Value {
+    for key in ["type", "enum"] {
+        if let Some(Value::Array(choices)) = schema.get_mut(key) {
+            choices.retain(|one| !one.is_null() && one != "null");
+        }
+    }
+    schema
+}
+
+fn responses(route: &Route, schemas: &mut SchemaGenerator) -> Value {
+    let result = route
+        .result
+        .map_or_else(|| json!({}), |shape| json!({"schema": shape(schemas)}));
+    let media = route.media.iter();
+    let content: Value = media.map(|kind| (*kind, result.clone())).collect();
+    let problem = json!({PROBLEM_JSON: {"schema": schemas.subschema_for::<Problem>()}});
+    let mut responses = json!({});
+    for answer @ (status, when) in ANSWERS_OF_ALL.iter().chain(route.answers) {
+        // A probe's own 503 has the body of its 200.
+        let is_result = *status < 300 || (*status == 503 && route.answers.contains(answer));
+        responses[status.to_string()] = match status {
+            204 => json!({"description": when}),
+            _ => {
+                json!({"description": when, "content": if is_result { &content } else { &problem }})
+            }
+        };
+    }
+    responses
+}

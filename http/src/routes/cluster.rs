@@ -1,0 +1,143 @@
+//! The cluster at a glance: a verdict with its reasons, the brokers, and this broker's clients.
+
+use std::sync::Arc;
+
+use axum::Json;
+use ottla_broker::observe::clients::{self, ClientReport};
+use ottla_cluster_client::health::troubles;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::health::own_worries;
+use crate::problem::Answer;
+use crate::state::{Node, This};
+
+/// So many brokers or partitions are named for each reason.
+const NAMED_MAX: usize = 10;
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Overview {
+    /// `healthy`; `degraded` with reasons; `unavailable` when a partition or the metadata has no
+    /// leader.
+    verdict: &'static str,
+    reasons: Vec<String>,
+    cluster_id: String,
+    /// The broker that answers.
+    node_id: i32,
+    version: &'static str,
+    /// The node that leads the metadata.
+    controller: Option<i32>,
+    /// Internal ones included, here and in `partitions`.
+    topics: usize,
+    partitions: usize,
+    brokers: Vec<BrokerRow>,
+    /// Through the broker that answers, since it started.
+    traffic: Traffic,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct BrokerRow {
+    id: i32,
+    /// Of its first listener.
+    address: String,
+    alive: bool,
+    /// It has a vote on the metadata.
+    voter: bool,
+    /// Partitions that it leads.
+    leaders: usize,
+    /// Partitions that it has a copy of.
+    replicas: usize,
+    /// Those of them in which it is in sync.
+    in_sync: usize,
+}
+
+#[derive(Default, Serialize, JsonSchema)]
+struct Traffic {
+    records_in: u64,
+    bytes_in: u64,
+    records_out: u64,
+    bytes_out: u64,
+}
+
+pub(crate) async fn overview(node: This) -> Answer<Json<Overview>> {
+    let shared = Arc::clone(&node);
+    node.ask(move |cluster| {
+        let reasons = troubles(cluster)?.0.into_iter().map(|(what, mut of)| {
+            if of.len() > NAMED_MAX {
+                let more = of.split_off(NAMED_MAX).len();
+                of.push(format!("and {more} more"));
+            }
+            format!("{what} ({})", of.join(", "))
+        });
+        look(&shared, reasons.collect()).map(Json)
+    })
+    .await
+}
+
+fn look(node: &Node, mut reasons: Vec<String>) -> Answer<Overview> {
+    let (broker, observation) = (node.broker()?, node.observation());
+    let (image, quorum) = (broker.metadata.image(), broker.controller.quorum());
+    if quorum.leader.is_none() {
+        let why =
+            "the metadata has no leader: most controllers are away, or this broker is cut off";
+        reasons.insert(0, why.to_owned());
+    }
+    reasons.extend(own_worries(&observation));
+    let partitions = || image.topics.iter().flat_map(|topic| &topic.partitions);
+    let is_led = quorum.leader.is_some() && partitions().all(|one| one.leader.0 >= 0);
+    let brokers = observation.brokers.iter().map(|one| {
+        let id = ottla_protocol::BrokerId(one.id);
+        BrokerRow {
+            id: one.id,
+            address: one.address.clone(),
+            alive: one.alive,
+            voter: quorum.voters.iter().any(|voter| voter.id == id),
+            leaders: partitions().filter(|one| one.leader == id).count(),
+            replicas: partitions()
+                .filter(|one| one.replicas.contains(&id))
+                .count(),
+            in_sync: partitions().filter(|one| one.isr.contains(&id)).count(),
+        }
+    });
+    let mut traffic = Traffic::default();
+    for partition in &observation.partitions {
+        traffic.records_in += partition.counts.messages_in;
+        traffic.bytes_in += partition.counts.bytes_in;
+        traffic.records_out += partition.counts.messages_out;
+        traffic.bytes_out += partition.counts.bytes_out;
+    }
+    Ok(Overview {
+        verdict: match (is_led, reasons.is_empty()) {
+            (true, true) => "healthy",
+            (true, false) => "degraded",
+            (false, _) => "unavailable",
+        },
+        reasons,
+        cluster_id: image.cluster_id.to_string(),
+        node_id: broker.node_id.0,
+        version: env!("CARGO_PKG_VERSION"),
+        controller: quorum.leader.map(|leader| leader.0),
+        topics: image.topics.iter().count(),
+        partitions: partitions().count(),
+        brokers: brokers.collect(),
+        traffic,
+    })
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Clients {
+    node_id: i32,
+    /// Of each connection: `client_id`, `software`, `version`, `address`, `listener`,
+    /// `connected_ms`, the counters `requests`, `received_bytes` and `sent_bytes`, and the `metrics`
+    /// that the client last pushed.
+    #[schemars(with = "Vec<serde_json::Map<String, serde_json::Value>>")]
+    clients: Vec<ClientReport>,
+}
+
+pub(crate) async fn connected(node: This) -> Answer<Json<Clients>> {
+    let broker = node.broker()?;
+    Ok(Json(Clients {
+        node_id: broker.node_id.0,
+        clients: clients::clients(&broker),
+    }))
+}

@@ -1,0 +1,103 @@
+//! The configuration of a topic or a broker, with its documentation, and changes of it.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::configuration::{self, Changed, Resource, source_name};
+use ottla_cluster_client::values::config_value;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::input::{Body, Path};
+use crate::problem::Answer;
+use crate::state::This;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "a setting is a text, a number, true or false")]
+#[schemars(inline)]
+enum Setting {
+    Text(String),
+    Number(serde_json::Number),
+    Switch(bool),
+}
+
+/// Values by key. Times and sizes may be written as `7d` and `64MiB`; `null` is the default.
+#[derive(Default, Deserialize, JsonSchema)]
+pub(crate) struct Settings(BTreeMap<String, Option<Setting>>);
+
+impl Settings {
+    /// As Kafka writes them.
+    pub(super) fn changed(self) -> Answer<Changed> {
+        let pairs = self.0.into_iter().map(|(key, setting)| {
+            let value = match setting {
+                Some(Setting::Text(text)) => Some(config_value(&key, &text)?),
+                Some(Setting::Number(number)) => Some(number.to_string()),
+                Some(Setting::Switch(is_on)) => Some(is_on.to_string()),
+                None => None,
+            };
+            Ok((key, value))
+        });
+        pairs.collect()
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Configuration {
+    config: Vec<Key>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Key {
+    key: String,
+    /// `null` also for secrets.
+    value: Option<String>,
+    /// `topic`, `broker`, `cluster`, `broker file` or `default`.
+    source: &'static str,
+    read_only: bool,
+    documentation: String,
+}
+
+pub(crate) async fn of_topic(node: This, topic: Path<String>) -> Answer<Json<Configuration>> {
+    change_topic(node, topic, Body(Settings::default())).await
+}
+
+pub(crate) async fn change_topic(
+    node: This,
+    Path(topic): Path<String>,
+    Body(settings): Body<Settings>,
+) -> Answer<Json<Configuration>> {
+    let changed = settings.changed()?;
+    node.ask(move |cluster| {
+        cluster.existing_topics(std::slice::from_ref(&topic))?;
+        if !changed.is_empty() {
+            configuration::change(&Resource::Topic(&topic), &changed, false, cluster)?;
+        }
+        describe(&Resource::Topic(&topic), cluster)
+    })
+    .await
+}
+
+pub(crate) async fn of_broker(node: This, Path(id): Path<i32>) -> Answer<Json<Configuration>> {
+    node.ask(move |cluster| {
+        cluster.broker_ids()?;
+        let exists = cluster.existing_broker(id);
+        exists.map_err(|fault| fault.hint("GET /api/v1/cluster shows which brokers are alive"))?;
+        describe(&Resource::Broker(id), cluster)
+    })
+    .await
+}
+
+fn describe(resource: &Resource<'_>, cluster: &mut Cluster) -> Answer<Json<Configuration>> {
+    let described = configuration::describe(resource, cluster)?.into_iter();
+    let keys = described.flat_map(|result| result.configs).map(|one| Key {
+        key: one.name.to_string(),
+        value: one.value.map(|value| value.to_string()),
+        source: source_name(one.config_source),
+        read_only: one.read_only,
+        documentation: one.documentation.unwrap_or_default().to_string(),
+    });
+    let mut config: Vec<Key> = keys.collect();
+    config.sort_by(|a, b| a.key.cmp(&b.key));
+    Ok(Json(Configuration { config }))
+}

@@ -1,0 +1,296 @@
+//! Consuming in a group: join, take records, commit, leave.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use axum::Json;
+use axum::http::StatusCode;
+use ottla_cluster_client::cluster::offsets::At;
+use ottla_cluster_client::consumer::place::Place;
+use ottla_cluster_client::consumer::reader::Portion;
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::record::Record;
+use ottla_protocol::error::ErrorCode;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::input::{Body, Path, Query, check_name, check_topic, within};
+use crate::members::{Consumer, Seat, Subscription, enrol};
+use crate::message::RecordSchema;
+use crate::problem::{Answer, Problem};
+use crate::scan::{Isolation, PORTION};
+use crate::state::{Node, TIMEOUT, This};
+
+/// The name of a consumer that was given none.
+const UNNAMED: &str = "http";
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Join {
+    /// Its name in later requests. Joining again under it goes back to the committed offsets.
+    consumer_id: String,
+    /// What it reads.
+    #[schemars(length(min = 1))]
+    topics: Vec<String>,
+    /// Where partitions without a committed offset begin: `start` (the default), `end`, `@-2h`.
+    from: Option<String>,
+    /// `read_uncommitted` also shows the records of open and aborted transactions.
+    isolation: Option<Isolation>,
+    /// Without a request for so long it leaves the group; 300,000 by default.
+    #[schemars(range(min = 1_000, max = 86_400_000))]
+    idle_timeout_ms: Option<u32>,
+}
+
+impl Join {
+    async fn subscription(&self, node: &Arc<Node>) -> Answer<Subscription> {
+        check_name("consumer_id", &self.consumer_id)?;
+        if self.topics.is_empty() {
+            return Err(Problem::usage("topics names no topic"));
+        }
+        self.topics
+            .iter()
+            .try_for_each(|topic| check_topic(topic))?;
+        let idle_ms = within(
+            "idle_timeout_ms",
+            self.idle_timeout_ms,
+            300_000,
+            (1_000, 86_400_000),
+        )?;
+        let start = Place::parse(self.from.as_deref().unwrap_or("start"), SystemTime::now())?;
+        let topics = self.topics.clone();
+        node.ask(move |cluster| Ok(cluster.existing_topics(&topics)?))
+            .await?;
+        Ok(Subscription {
+            topics: self.topics.iter().cloned().collect(),
+            start,
+            read_committed: self.isolation != Some(Isolation::ReadUncommitted),
+            idle_max: Duration::from_millis(idle_ms.into()),
+        })
+    }
+}
+
+#[derive(Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Position {
+    /// May be left out by a consumer of one topic.
+    topic: Option<String>,
+    partition: i32,
+    /// Of the next record to read: one more than that of the last one that was dealt with.
+    #[schemars(range(min = 0))]
+    offset: i64,
+}
+
+fn positions(offsets: BTreeMap<At, i64>) -> Vec<Position> {
+    let position = |((topic, partition), offset)| Position {
+        topic: Some(topic),
+        partition,
+        offset,
+    };
+    offsets.into_iter().map(position).collect()
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Joined {
+    group: String,
+    consumer_id: String,
+    topics: BTreeSet<String>,
+    /// Its partitions, and where each begins; `null` while the group still waits for other members.
+    assignment: Option<Vec<Position>>,
+}
+
+pub(crate) async fn join(
+    node: This,
+    Path(group): Path<String>,
+    Body(join): Body<Join>,
+) -> Answer<Json<Joined>> {
+    let consumer = enrol(
+        &node,
+        &group,
+        &join.consumer_id,
+        join.subscription(&node).await?,
+    )?;
+    let assigned = consumer.run(TIMEOUT, |seat| seat.reader.next_offsets(), |_, _| {});
+    Ok(Json(Joined {
+        assignment: assigned.await?.map(positions),
+        group,
+        consumer_id: join.consumer_id,
+        topics: consumer.subscription.topics.clone(),
+    }))
+}
+
+pub(crate) async fn leave(
+    node: This,
+    Path((group, id)): Path<(String, String)>,
+) -> Answer<StatusCode> {
+    let consumer = node.members.get(&group, &id)?;
+    node.members.dismiss(&consumer);
+    let _it_leaves_later = tokio::time::timeout(TIMEOUT, consumer.left()).await;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Poll {
+    /// The group's id.
+    group: String,
+    /// Without it the group's only consumer on this broker. One that is not there joins.
+    consumer: Option<String>,
+    /// So many records at most; 500 by default.
+    #[schemars(range(min = 1, max = 10_000))]
+    max: Option<u32>,
+    /// How long to wait for the first record; 1,000 by default.
+    #[schemars(range(max = 30_000))]
+    timeout_ms: Option<u32>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Consumed {
+    group: String,
+    consumer_id: String,
+    /// In order within each partition.
+    #[schemars(with = "Vec<RecordSchema>")]
+    messages: Vec<Record>,
+}
+
+pub(crate) async fn consume(
+    node: This,
+    Path(topic): Path<String>,
+    Query(poll): Query<Poll>,
+) -> Answer<Json<Consumed>> {
+    let records = within("max", poll.max, 500, (1, 10_000))? as usize;
+    let wait_ms = within("timeout_ms", poll.timeout_ms, 1_000, (0, 30_000))?;
+    let consumer = meant(&node, &topic, &poll).await?;
+    if !consumer.subscription.topics.contains(&topic) {
+        let detail = format!(
+            "consumer \"{}\" does not read topic \"{topic}\"",
+            consumer.id
+        );
+        let hint = "join again with all of its topics, or name another one with &consumer=";
+        return Err(Problem::new(StatusCode::CONFLICT, "E1508", detail, hint));
+    }
+    let until = Instant::now() + Duration::from_millis(wait_ms.into());
+    // In short steps, between which the member sends its heartbeats and takes commits.
+    let messages = loop {
+        let wait = until
+            .saturating_duration_since(Instant::now())
+            .min(PORTION.wait);
+        let topic = topic.clone();
+        let take = move |seat: &mut Seat| {
+            seat.reader.poll_for(Portion {
+                wait,
+                records,
+                topic: Some(&topic),
+                ..PORTION
+            })
+        };
+        let put_back = |seat: &mut Seat, taken: Outcome<Vec<Record>>| {
+            seat.reader.put_back(&taken.unwrap_or_default())
+        };
+        let taken = consumer
+            .run(TIMEOUT, take, put_back)
+            .await?
+            .transpose()?
+            .unwrap_or_default();
+        if !taken.is_empty() || Instant::now() >= until {
+            break taken;
+        }
+    };
+    Ok(Json(Consumed {
+        group: poll.group,
+        consumer_id: consumer.id.clone(),
+        messages,
+    }))
+}
+
+/// The consumer that a poll means, which joins if it is not there.
+async fn meant(node: &Arc<Node>, topic: &str, poll: &Poll) -> Answer<Arc<Consumer>> {
+    check_name("group", &poll.group)?;
+    let id = match (&poll.consumer, &node.members.of_group(&poll.group)[..]) {
+        (Some(named), _) => named,
+        (None, []) => UNNAMED,
+        (None, [only]) => return Ok(Arc::clone(only)),
+        (None, several) => {
+            let detail = format!(
+                "the group has {} consumers here, and none is named",
+                several.len()
+            );
+            let hint = "add &consumer=, and in a shell put the address in quotes";
+            return Err(Problem::new(StatusCode::BAD_REQUEST, "E1506", detail, hint));
+        }
+    };
+    if let Ok(there) = node.members.get(&poll.group, id) {
+        return Ok(there);
+    }
+    let join = Join {
+        consumer_id: id.to_owned(),
+        topics: vec![topic.to_owned()],
+        ..Join::default()
+    };
+    let subscription = join.subscription(node).await?;
+    // Another request may have made it meanwhile.
+    node.members
+        .get(&poll.group, id)
+        .or_else(|_| enrol(node, &poll.group, id, subscription))
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Commit {
+    /// Each with `partition`, the `offset` of the next record to read, and with several topics its
+    /// `topic`. Without this: everything that the consumer has been given.
+    offsets: Option<Vec<Position>>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Committed {
+    committed: Vec<Position>,
+}
+
+pub(crate) async fn commit(
+    node: This,
+    Path((group, id)): Path<(String, String)>,
+    Body(commit): Body<Commit>,
+) -> Answer<Json<Committed>> {
+    let consumer = node.members.get(&group, &id)?;
+    let topics = &consumer.subscription.topics;
+    let named = commit
+        .offsets
+        .map(|named| by_partition(named, topics))
+        .transpose()?;
+    let work = move |seat: &mut Seat| {
+        let own = seat.reader.next_offsets();
+        let mut partitions = named.iter().flat_map(BTreeMap::keys);
+        if let Some((topic, partition)) = partitions.find(|at| !own.contains_key(at)) {
+            let detail = format!(
+                "\"{topic}\" partition {partition} is not assigned to this consumer; nothing was committed"
+            );
+            let hint = "leave it out: its owner goes on at the last committed offset";
+            return Err(Problem::new(StatusCode::CONFLICT, "E1508", detail, hint));
+        }
+        let offsets = named.unwrap_or(own);
+        seat.member.commit_now(&mut seat.reader.cluster, &offsets)?;
+        Ok(Json(Committed {
+            committed: positions(offsets),
+        }))
+    };
+    consumer
+        .run(TIMEOUT, work, |_, _| {})
+        .await?
+        .ok_or_else(|| {
+            let why = "the group still waits for its other members";
+            Fault::broker("committing", ErrorCode::REBALANCE_IN_PROGRESS.0, Some(why))
+        })?
+}
+
+fn by_partition(named: Vec<Position>, topics: &BTreeSet<String>) -> Answer<BTreeMap<At, i64>> {
+    let only = topics.first().filter(|_| topics.len() == 1);
+    let entry = |one: Position| match one.topic.or_else(|| only.cloned()) {
+        _ if one.offset < 0 => Err(Problem::usage("an offset is not below 0")),
+        Some(topic) => Ok(((topic, one.partition), one.offset)),
+        None => Err(Problem::usage(
+            "the consumer reads several topics, so each offset needs its topic",
+        )),
+    };
+    named.into_iter().map(entry).collect()
+}

@@ -1,0 +1,281 @@
+//! Groups of either protocol, wherever they are coordinated: how far behind they are, and moving
+//! their offsets.
+
+use std::collections::BTreeSet;
+use std::time::SystemTime;
+
+use axum::Json;
+use ottla_cluster_client::cluster::offsets::At;
+use ottla_cluster_client::cluster::{Cluster, ListedGroup};
+use ottla_cluster_client::group::view::{GroupView, MemberView};
+use ottla_cluster_client::group::{lag, seek};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::input::{Body, Path, Query, check_topic};
+use crate::problem::{Answer, Problem};
+use crate::state::This;
+
+/// The lag of each costs a few requests.
+const GROUPS_PER_PAGE: usize = 100;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Listing {
+    /// Only groups with this text in their id.
+    #[serde(rename = "match")]
+    text: Option<String>,
+    /// Only groups behind this one: the last of the page before.
+    after: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Groups {
+    /// The first 100, by id.
+    groups: Vec<GroupRow>,
+    /// How many follow.
+    more: usize,
+}
+
+/// What its coordinator or a leader does not tell now is `null`.
+#[derive(Serialize, JsonSchema)]
+struct GroupRow {
+    group: String,
+    state: Option<String>,
+    members: Option<usize>,
+    topics: BTreeSet<String>,
+    lag: Option<i64>,
+    lag_seconds: Option<f64>,
+}
+
+pub(crate) async fn list(node: This, Query(listing): Query<Listing>) -> Answer<Json<Groups>> {
+    // Metadata names a dead broker for a while longer; its groups have moved on.
+    let image = node.broker()?.metadata.image();
+    let alive = image.brokers.iter().filter(|broker| !broker.fenced);
+    let alive: Vec<i32> = alive.map(|broker| broker.id.0).collect();
+    node.ask(move |cluster| {
+        let mut brokers = cluster.broker_ids()?;
+        brokers.retain(|id| alive.contains(id));
+        let mut listed = cluster.list_groups_of(brokers, &[], &[])?;
+        listed.retain(|one| {
+            listing
+                .text
+                .as_ref()
+                .is_none_or(|text| one.group.contains(text))
+                && listing
+                    .after
+                    .as_ref()
+                    .is_none_or(|after| one.group > *after)
+        });
+        let more = listed.len().saturating_sub(GROUPS_PER_PAGE);
+        let page = listed.into_iter().take(GROUPS_PER_PAGE);
+        Ok(Json(Groups {
+            groups: page.map(|one| row(cluster, one)).collect(),
+            more,
+        }))
+    })
+    .await
+}
+
+fn row(cluster: &mut Cluster, listed: ListedGroup) -> GroupRow {
+    let view = GroupView::of(cluster, &listed.group).ok();
+    let rows = view
+        .as_ref()
+        .and_then(|view| lag::rows(cluster, view).ok())
+        .unwrap_or_default();
+    GroupRow {
+        group: listed.group,
+        state: listed.state,
+        members: view.map(|view| view.members.len()),
+        lag: rows
+            .iter()
+            .any(|row| row.lag.is_some())
+            .then(|| lag::total(&rows)),
+        lag_seconds: lag::max_seconds(&rows),
+        topics: rows.into_iter().map(|row| row.topic).collect(),
+    }
+}
+
+/// Lag is what lies between the committed offset and the end; in seconds it is the age of the first
+/// record that is not read. Both are 0 when all are, and `null` when nothing is committed.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Group {
+    cluster_id: String,
+    /// Its coordinator.
+    node_id: i32,
+    group: String,
+    /// `classic` or `consumer`.
+    #[serde(rename = "type")]
+    kind: &'static str,
+    state: String,
+    protocol_type: String,
+    assignor: String,
+    members: Vec<Member>,
+    offsets: Vec<Offset>,
+    lag: i64,
+    lag_seconds: Option<f64>,
+    /// Only its coordinator knows, and only since it runs.
+    last_rebalance: Option<Rebalance>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Member {
+    member_id: String,
+    instance_id: Option<String>,
+    client_id: String,
+    host: String,
+    assignment: Vec<Assigned>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Assigned {
+    topic: String,
+    partitions: BTreeSet<i32>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Offset {
+    topic: String,
+    partition: i32,
+    committed: Option<i64>,
+    end: Option<i64>,
+    lag: Option<i64>,
+    lag_seconds: Option<f64>,
+    member_id: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Rebalance {
+    at_ms: i64,
+    cause: &'static str,
+    reason: String,
+}
+
+pub(crate) async fn describe(node: This, Path(group): Path<String>) -> Answer<Json<Group>> {
+    let cluster_id = node.broker()?.metadata.image().cluster_id.to_string();
+    let (last, here) = (
+        node.metrics.groups.last_rebalance(&group),
+        node.config.node_id,
+    );
+    node.ask(move |cluster| {
+        let view = GroupView::of(cluster, &group)?;
+        let rows = lag::rows(cluster, &view)?;
+        let offsets = rows.iter().map(|row| Offset {
+            topic: row.topic.clone(),
+            partition: row.partition,
+            committed: row.committed,
+            end: row.end,
+            lag: row.lag,
+            lag_seconds: row.lag_seconds,
+            member_id: view
+                .owner(&row.topic, row.partition)
+                .map(|owner| owner.member_id.clone()),
+        });
+        let last = last.filter(|_| view.coordinator == here);
+        Ok(Json(Group {
+            offsets: offsets.collect(),
+            cluster_id,
+            node_id: view.coordinator,
+            group,
+            kind: view.kind,
+            state: view.state,
+            protocol_type: view.protocol_type,
+            assignor: view.protocol,
+            members: view.members.into_iter().map(member).collect(),
+            lag: lag::total(&rows),
+            lag_seconds: lag::max_seconds(&rows),
+            last_rebalance: last.map(|last| Rebalance {
+                at_ms: last.at_ms,
+                cause: last.cause.name(),
+                reason: last.reason,
+            }),
+        }))
+    })
+    .await
+}
+
+fn member(view: MemberView) -> Member {
+    let assigned = view.assigned.unwrap_or_default().into_iter();
+    Member {
+        member_id: view.member_id,
+        instance_id: view.instance_id,
+        client_id: view.client_id,
+        host: view.host,
+        assignment: assigned
+            .map(|(topic, partitions)| Assigned { topic, partitions })
+            .collect(),
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Reset {
+    /// `start`, `end`, an offset, or a time: `@2026-11-24T09:00:00Z`, `@-2h`.
+    to: String,
+    /// All partitions of this topic; without it those that have a committed offset.
+    topic: Option<String>,
+    /// Only shows what would be moved, also while the group has members.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Moves {
+    moved: bool,
+    offsets: Vec<Move>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Move {
+    topic: String,
+    partition: i32,
+    from: Option<i64>,
+    to: i64,
+}
+
+pub(crate) async fn reset(
+    node: This,
+    Path(group): Path<String>,
+    Body(reset): Body<Reset>,
+) -> Answer<Json<Moves>> {
+    let target = seek::parse_to(&reset.to, SystemTime::now())?;
+    reset
+        .topic
+        .iter()
+        .try_for_each(|topic| check_topic(topic))?;
+    node.ask(move |cluster| {
+        GroupView::of(cluster, &group)?;
+        let current = cluster.committed(&group)?;
+        let partitions: BTreeSet<At> = match reset.topic {
+            None => current.keys().cloned().collect(),
+            Some(topic) => {
+                let told = cluster.existing_topics(std::slice::from_ref(&topic))?;
+                let partitions = told.iter().flat_map(|told| &told.partitions);
+                partitions
+                    .map(|one| (topic.clone(), one.partition_index))
+                    .collect()
+            }
+        };
+        if partitions.is_empty() {
+            return Err(Problem::usage(
+                "the group has committed nothing, so a topic must be named",
+            ));
+        }
+        let moves = seek::plan(cluster, &target, &partitions, &current)?;
+        if !reset.dry_run {
+            seek::commit(cluster, &group, &moves)?;
+        }
+        let moves = moves.into_iter();
+        let moves = moves.map(|((topic, partition), one)| Move {
+            topic,
+            partition,
+            from: one.from,
+            to: one.to,
+        });
+        Ok(Json(Moves {
+            moved: !reset.dry_run,
+            offsets: moves.collect(),
+        }))
+    })
+    .await
+}

@@ -1,0 +1,60 @@
+//! `/metrics`, made beside the listeners' thread: with many partitions it takes a while.
+
+use std::sync::Arc;
+
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
+use ottla_broker::observe::groups;
+use ottla_metrics::{self as metrics, Detail, GroupBounds, TextFormat};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::input::{Query, accepted};
+use crate::problem::Answer;
+use crate::process;
+use crate::state::{Node, This, in_turn};
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+enum Depth {
+    Partition,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct Scrape {
+    /// `partition`: every partition and group one by one, however many there are.
+    detail: Option<Depth>,
+}
+
+pub(crate) async fn scrape(
+    node: This,
+    headers: HeaderMap,
+    Query(query): Query<Scrape>,
+) -> Answer<Response> {
+    let format = TextFormat::accepted(accepted(&headers));
+    let detail = match query.detail {
+        Some(Depth::Partition) => Detail::Partition,
+        None => Detail::UpTo(node.config.metrics_partition_limit),
+    };
+    let shared = Arc::clone(&node);
+    let text = in_turn(&node.scrapes, move || Ok(render(&shared, detail, format))).await?;
+    Ok(([(header::CONTENT_TYPE, format.content_type())], text).into_response())
+}
+
+fn render(node: &Node, detail: Detail, format: TextFormat) -> String {
+    let (counters, process) = (node.metrics.snapshot(), process::sample());
+    let mut observation = node.observation();
+    let (groups, offsets) = match detail {
+        Detail::Partition => (usize::MAX, usize::MAX),
+        Detail::UpTo(partitions) => (node.config.metrics_group_limit, partitions),
+    };
+    if let Ok(broker) = node.broker() {
+        observation.groups = groups::sample(&broker, GroupBounds { groups, offsets });
+    }
+    let text = metrics::render(&counters, &observation, process.as_ref(), detail);
+    match format {
+        TextFormat::Plain => metrics::plain(&text),
+        _ => text,
+    }
+}

@@ -1,0 +1,166 @@
+//! `POST /produce/{topic}`. Clients send again after an error, so only a request of which nothing
+//! is stored gets one; where that is not known, the answer says so.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use ottla_cluster_client::fault::Fault;
+use ottla_cluster_client::producer::{Fate, Producer};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::idempotency::Receipt;
+use crate::input::{LARGE_BODY_BYTES_MAX, Path, Query, Text, check_name};
+use crate::message::Order;
+use crate::problem::{Answer, PROBLEM_JSON, Problem};
+use crate::producers;
+use crate::state::{Node, This};
+
+pub(crate) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Manner {
+    /// All messages or none, for readers of committed records. Needs `transaction_id` in the body.
+    transactional: Option<bool>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Produced<'a> {
+    topic: &'a str,
+    /// Of a single message: the same as in `offsets`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offset: Option<i64>,
+    /// What became of each message, in their order.
+    offsets: Vec<Placed>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+enum Placed {
+    Stored { partition: i32, offset: i64 },
+    Not { error: Problem },
+}
+
+pub(crate) async fn produce(
+    State(node): This,
+    Path(topic): Path<String>,
+    Query(manner): Query<Manner>,
+    request: Request,
+) -> Answer<Response> {
+    let key = request.headers().get(IDEMPOTENCY_KEY);
+    let key: Option<Arc<str>> = key.map(|key| key.as_bytes().escape_ascii().to_string().into());
+    key.iter()
+        .try_for_each(|key| check_name(IDEMPOTENCY_KEY, key))?;
+    let Text { utf8, room } = Text::read(request.into_body(), LARGE_BODY_BYTES_MAX, &node).await?;
+    let order = Order::parse(&utf8)?;
+    if manner
+        .transactional
+        .is_some_and(|wanted| wanted != order.transaction_id.is_some())
+    {
+        return Err(Problem::usage(
+            "?transactional=true and a transaction_id in the body go together",
+        ));
+    }
+    let key = key.map(|key| (key, node.keys.fingerprint((&topic, utf8))));
+    let place = node.producers.admit()?;
+    // A task of its own goes on when the client has gone, so that a repetition finds its receipt.
+    let stored = tokio::spawn(async move {
+        let _held_until_done = (room, place);
+        let store = store(&node, &topic, order);
+        match key {
+            Some((key, fingerprint)) => node.keys.once(key, fingerprint, store).await,
+            None => Ok((store.await?, false)),
+        }
+    });
+    let ((status, body), is_replayed) = stored.await.map_err(|_| Problem::defect())??;
+    let kind = if status.is_success() {
+        "application/json"
+    } else {
+        PROBLEM_JSON
+    };
+    let mut response = (
+        status,
+        [(header::CONTENT_TYPE, HeaderValue::from_static(kind))],
+        body,
+    )
+        .into_response();
+    if is_replayed {
+        response
+            .headers_mut()
+            .insert("idempotent-replayed", HeaderValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+async fn store(node: &Arc<Node>, topic: &str, order: Order) -> Answer<Receipt> {
+    let fates = match order.transaction_id {
+        None => producers::send(node, topic, order.records).await?,
+        Some(id) => {
+            check_name("transaction_id", &id)?;
+            let (topic, records) = (topic.to_owned(), order.records);
+            node.with_client(move |cluster| Ok(Producer::transact(cluster, &id, &topic, &records)?))
+                .await?
+        }
+    };
+    receipt(topic, &fates)
+}
+
+fn receipt(topic: &str, fates: &[Fate]) -> Answer<Receipt> {
+    let stored = fates
+        .iter()
+        .filter(|fate| matches!(fate, Fate::Stored { .. }))
+        .count();
+    if stored == 0 {
+        let unknown = fates.iter().find(|fate| matches!(fate, Fate::Unknown(_)));
+        return match unknown.or(fates.first()).map(placed) {
+            Some(Placed::Not { error }) if unknown.is_some() => {
+                Ok(json(StatusCode::GATEWAY_TIMEOUT, &error))
+            }
+            Some(Placed::Not { error }) => Err(error),
+            _ => Err(Problem::defect()),
+        };
+    }
+    let (partition, offset) = match *fates {
+        [Fate::Stored { partition, offset }] => (Some(partition), Some(offset)),
+        _ => (None, None),
+    };
+    let status = if stored == fates.len() {
+        StatusCode::OK
+    } else {
+        StatusCode::MULTI_STATUS
+    };
+    let offsets = fates.iter().map(placed).collect();
+    Ok(json(
+        status,
+        &Produced {
+            topic,
+            partition,
+            offset,
+            offsets,
+        },
+    ))
+}
+
+fn placed(fate: &Fate) -> Placed {
+    let error = match *fate {
+        Fate::Stored { partition, offset } => return Placed::Stored { partition, offset },
+        Fate::Refused(ref fault) => Fault::clone(fault).into(),
+        Fate::Unknown(ref fault) => Problem::from(Fault::clone(fault)).told_as(
+            StatusCode::GATEWAY_TIMEOUT,
+            "it may be stored: look into the topic before sending it anew",
+        ),
+    };
+    Placed::Not { error }
+}
+
+fn json(status: StatusCode, body: &impl Serialize) -> Receipt {
+    (
+        status,
+        serde_json::to_vec(body).expect("all keys are text").into(),
+    )
+}

@@ -1,0 +1,172 @@
+//! The records of a topic without a group: a page of them, or a stream that follows the topic.
+
+use std::io::{self, Write as _};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
+use ottla_cluster_client::consumer::place::Place;
+use ottla_cluster_client::record::Record;
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use crate::input::{Path, Query, accepted, within};
+use crate::message::RecordSchema;
+use crate::problem::{Answer, Problem};
+use crate::scan::{Cursor, Scan, Selection};
+use crate::state::{Node, STREAMS_MAX, This};
+
+pub(crate) const EVENTS: &str = "text/event-stream";
+pub(crate) const NDJSON: &str = "application/x-ndjson";
+pub(crate) const LAST_EVENT_ID: &str = "Last-Event-ID";
+/// A page ends early after so long a search, or with so much.
+const PAGE_TIME: Duration = Duration::from_secs(2);
+const PAGE_BYTES: usize = 4 << 20;
+/// A quiet stream says something before this broker or a proxy takes it for idle.
+const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
+/// Each event names an offset for each partition; so many of them make one piece of a stream.
+const OFFSETS_PER_PIECE: usize = 50_000;
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Page {
+    /// In order within each partition.
+    #[schemars(with = "Vec<RecordSchema>")]
+    records: Vec<Record>,
+    /// For the next page.
+    cursor: String,
+    /// The end was reached. A page before that may be short, or empty.
+    done: bool,
+    /// Records that were looked at.
+    scanned: usize,
+}
+
+pub(crate) async fn page(
+    node: This,
+    Path(topic): Path<String>,
+    Query(selection): Query<Selection>,
+) -> Answer<Json<Page>> {
+    let limit = within("limit", selection.limit, 100, (1, u32::MAX))? as usize;
+    node.with_client(move |cluster| {
+        let mut scan = Scan::begin(cluster, topic, selection, (Place::Start, Some(Place::End)))?;
+        let (began, mut records, mut size_bytes) = (Instant::now(), Vec::new(), 0);
+        while !scan.is_done()
+            && records.len() < limit
+            && size_bytes < PAGE_BYTES
+            && began.elapsed() < PAGE_TIME
+        {
+            let found = scan.next(limit - records.len())?;
+            size_bytes += found.iter().map(Record::size_bytes).sum::<usize>();
+            records.extend(found);
+        }
+        Ok(Json(Page {
+            records,
+            cursor: scan.cursor().to_string(),
+            done: scan.is_done(),
+            scanned: scan.scanned,
+        }))
+    })
+    .await
+}
+
+pub(crate) async fn stream(
+    State(node): This,
+    Path(topic): Path<String>,
+    Query(mut selection): Query<Selection>,
+    headers: HeaderMap,
+) -> Answer<Response> {
+    within("limit", selection.limit, 1, (1, u32::MAX))?;
+    let limit = selection.limit.map_or(usize::MAX, |limit| limit as usize);
+    if let Some(last) = headers.get(LAST_EVENT_ID).filter(|last| !last.is_empty()) {
+        selection.cursor = Some(String::from_utf8_lossy(last.as_bytes()).into_owned());
+    }
+    let place = Arc::clone(&node.streams).try_acquire_owned();
+    let place =
+        place.map_err(|_| Problem::busy(format!("this broker sends {STREAMS_MAX} streams")))?;
+    let begin = move |cluster| Scan::begin(cluster, topic, selection, (Place::End, None));
+    let scan = node.with_client(begin).await?;
+    let has_events = accepted(&headers).contains(EVENTS);
+    // A slow reader holds the scan back.
+    let (pieces, mut body) = mpsc::channel(1);
+    let stream = Stream { pieces, has_events };
+    tokio::task::spawn_blocking(move || {
+        let _held_until_done = place;
+        let end = stream.follow(&node, scan, limit);
+        stream.end(end.err());
+    });
+    let body = Body::from_stream(futures_util::stream::poll_fn(move |context| {
+        body.poll_recv(context)
+    }));
+    let kind = if has_events { EVENTS } else { NDJSON };
+    Ok(([(header::CONTENT_TYPE, kind)], body).into_response())
+}
+
+struct Stream {
+    pieces: mpsc::Sender<io::Result<Vec<u8>>>,
+    /// Server-sent events; otherwise a record a line.
+    has_events: bool,
+}
+
+impl Stream {
+    fn send(&self, piece: impl Into<Vec<u8>>) {
+        let _reader_gone = self.pieces.blocking_send(Ok(piece.into()));
+    }
+
+    /// Tells where the stream stands: whoever loses it before the first record misses none.
+    fn mark(&self, cursor: &Cursor) {
+        self.send(format!("id: {cursor}\n\n"));
+    }
+
+    fn follow(&self, node: &Node, mut scan: Scan, mut left: usize) -> Answer<()> {
+        if self.has_events {
+            self.mark(&scan.cursor());
+        }
+        let mut said = Instant::now();
+        while left > 0 && !scan.is_done() && !self.pieces.is_closed() {
+            node.must_be_ready()?;
+            let cursor = scan.cursor();
+            let records = scan.next(left.min(OFFSETS_PER_PIECE / cursor.0.len().max(1) + 1))?;
+            left -= records.len();
+            match records.is_empty() {
+                false => self.send(
+                    self.piece(cursor, &records)
+                        .expect("memory takes everything"),
+                ),
+                true if said.elapsed() < SIGN_OF_LIFE => continue,
+                true if self.has_events => self.mark(&cursor),
+                // Before the next record on its line: an empty line is no JSON.
+                true => self.send(" "),
+            }
+            said = Instant::now();
+        }
+        Ok(())
+    }
+
+    fn piece(&self, mut cursor: Cursor, records: &[Record]) -> io::Result<Vec<u8>> {
+        let mut piece = Vec::new();
+        for record in records {
+            if self.has_events {
+                cursor.0.insert(record.partition, record.offset + 1);
+                write!(piece, "id: {cursor}\ndata: ")?;
+            }
+            serde_json::to_writer(&mut piece, record)?;
+            piece.extend_from_slice(if self.has_events { b"\n\n" } else { b"\n" });
+        }
+        Ok(piece)
+    }
+
+    /// A browser connects again when a stream ends, unless its page is told why.
+    fn end(self, problem: Option<Problem>) {
+        let problem = problem.map(|problem| serde_json::json!(problem));
+        match (self.has_events, problem) {
+            (true, None) => self.send("event: end\ndata: {}\n\n"),
+            (true, Some(problem)) => self.send(format!("event: problem\ndata: {problem}\n\n")),
+            (false, Some(problem)) => self.send(format!("{{\"error\":{problem}}}\n")),
+            (false, None) => {}
+        }
+    }
+}

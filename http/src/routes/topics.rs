@@ -1,0 +1,303 @@
+//! Topics: made, listed, described, compacted and deleted.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::http::StatusCode;
+use ottla_cluster_client::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
+use ottla_cluster_client::cluster::{Cluster, name_of, said, str_bytes, topic_name};
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_protocol::messages as api;
+use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
+use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
+use ottla_replica::cleaner::CompactRefused;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::configs::Settings;
+use crate::input::{Body, Path, check_topic};
+use crate::problem::{Answer, Problem};
+use crate::state::This;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewTopic {
+    /// Letters, digits, dots, dashes and underscores.
+    name: String,
+    /// The broker's `num.partitions` without it.
+    partitions: Option<i32>,
+    /// The broker's `default.replication.factor` without it. More than there are brokers is lowered.
+    replication_factor: Option<i16>,
+    /// Values by key, such as `{"retention.ms": "7d"}`.
+    #[serde(default)]
+    config: Settings,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Created {
+    name: String,
+    partitions: i32,
+    replication_factor: i16,
+    /// What was made otherwise than asked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<String>,
+}
+
+pub(crate) async fn create(
+    node: This,
+    Body(new): Body<NewTopic>,
+) -> Answer<(StatusCode, Json<Created>)> {
+    check_topic(&new.name)?;
+    let configs = new
+        .config
+        .changed()?
+        .into_iter()
+        .filter_map(|(key, value)| {
+            let config = CreatableTopicConfig::default().with_name(str_bytes(&key));
+            Some(config.with_value(Some(str_bytes(&value?))))
+        });
+    // Brokers that are away count: a restart must not make a topic with fewer copies for ever.
+    let brokers = node.broker()?.metadata.image().brokers.iter().count();
+    let asked = new.replication_factor.unwrap_or(-1);
+    let factor = asked.min(i16::try_from(brokers).unwrap_or(i16::MAX));
+    let topic = CreatableTopic::default()
+        .with_name(topic_name(&new.name))
+        .with_num_partitions(new.partitions.unwrap_or(-1))
+        .with_replication_factor(factor)
+        .with_configs(configs.collect());
+    node.ask(move |cluster| {
+        let request = api::CreateTopicsRequest::default()
+            .with_timeout_ms(cluster.timeout_ms() / 2)
+            .with_topics(vec![topic]);
+        let made = cluster.on_controller(|_version| request)?.topics.pop();
+        let made = made.ok_or_else(Problem::defect)?;
+        check(
+            "creating",
+            &new.name,
+            made.error_code,
+            made.error_message.as_ref(),
+        )?;
+        let lowered = || {
+            format!(
+                "replication_factor was lowered from {asked} to {factor}, the number of brokers"
+            )
+        };
+        let created = Created {
+            name: new.name,
+            partitions: made.num_partitions,
+            replication_factor: made.replication_factor,
+            note: (factor < asked).then(lowered),
+        };
+        Ok((StatusCode::CREATED, Json(created)))
+    })
+    .await
+}
+
+pub(crate) async fn delete(node: This, Path(topic): Path<String>) -> Answer<StatusCode> {
+    node.ask(move |cluster| {
+        let told = cluster.existing_topics(std::slice::from_ref(&topic))?;
+        if told.iter().any(|told| told.is_internal) {
+            let problem = Problem::usage(format!("{topic} holds the cluster's own state"));
+            return Err(
+                problem.told_as(StatusCode::BAD_REQUEST, "delete groups one by one instead")
+            );
+        }
+        let named = DeleteTopicState::default().with_name(Some(topic_name(&topic)));
+        let request = api::DeleteTopicsRequest::default()
+            .with_timeout_ms(cluster.timeout_ms() / 2)
+            .with_topics(vec![named]);
+        for one in cluster.on_controller(|_version| request)?.responses {
+            check(
+                "deleting",
+                &topic,
+                one.error_code,
+                one.error_message.as_ref(),
+            )?;
+        }
+        Ok(StatusCode::NO_CONTENT)
+    })
+    .await
+}
+
+fn check(doing: &str, topic: &str, code: i16, message: Option<&api::StrBytes>) -> Outcome {
+    match code {
+        0 => Ok(()),
+        _ => Err(Fault::broker(
+            &format!("{doing} topic \"{topic}\""),
+            code,
+            said(message),
+        )),
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Topics {
+    topics: Vec<TopicRow>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct TopicRow {
+    name: String,
+    partitions: usize,
+    replication_factor: usize,
+    internal: bool,
+    /// Offsets between start and end: more than there are records after compaction and
+    /// transactions. `null` while a leader is away.
+    records: Option<i64>,
+    /// Of one copy.
+    size_bytes: Option<i64>,
+    /// Partitions with a replica that is not in sync, or without a leader.
+    troubled: usize,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Topic {
+    name: String,
+    replication_factor: usize,
+    internal: bool,
+    partitions: Vec<PartitionRow>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct PartitionRow {
+    partition: i32,
+    leader: Option<i32>,
+    replicas: Vec<i32>,
+    isr: Vec<i32>,
+    start_offset: Option<i64>,
+    end_offset: Option<i64>,
+    size_bytes: Option<i64>,
+}
+
+pub(crate) async fn list(node: This) -> Answer<Json<Topics>> {
+    node.ask(|cluster| {
+        let told = cluster.metadata(None, false)?.topics;
+        let rows = described(cluster, &told).into_iter().map(|topic| {
+            let all = || topic.partitions.iter();
+            TopicRow {
+                partitions: topic.partitions.len(),
+                replication_factor: topic.replication_factor,
+                internal: topic.internal,
+                records: all()
+                    .map(|one| Some(one.end_offset? - one.start_offset?))
+                    .sum(),
+                size_bytes: all().map(|one| one.size_bytes).sum(),
+                troubled: all()
+                    .filter(|one| one.leader.is_none() || one.isr.len() < one.replicas.len())
+                    .count(),
+                name: topic.name,
+            }
+        });
+        let mut topics: Vec<TopicRow> = rows.collect();
+        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(Json(Topics { topics }))
+    })
+    .await
+}
+
+pub(crate) async fn describe(node: This, Path(topic): Path<String>) -> Answer<Json<Topic>> {
+    node.ask(move |cluster| {
+        let told = cluster.existing_topics(&[topic])?;
+        described(cluster, &told)
+            .pop()
+            .map(Json)
+            .ok_or_else(Problem::defect)
+    })
+    .await
+}
+
+/// What a leader does not tell is left open: a list is wanted most when a broker is away.
+fn described(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Vec<Topic> {
+    let mut led_by: BTreeMap<i32, Leaders> = BTreeMap::new();
+    for topic in topics {
+        for one in topic.partitions.iter().filter(|one| one.leader_id.0 >= 0) {
+            let at = (name_of(topic).to_owned(), one.partition_index);
+            led_by
+                .entry(one.leader_id.0)
+                .or_default()
+                .insert(at, one.leader_id.0);
+        }
+    }
+    let mut marks = Marks::default();
+    for (leader, led) in &led_by {
+        let _left_open = marks.ask(cluster, *leader, led);
+    }
+    let ids = |nodes: &[api::BrokerId]| nodes.iter().map(|node| node.0).collect();
+    let describe = |topic: &MetadataResponseTopic| {
+        let partitions = topic.partitions.iter().map(|one| {
+            let at = (name_of(topic).to_owned(), one.partition_index);
+            PartitionRow {
+                partition: one.partition_index,
+                leader: Some(one.leader_id.0).filter(|leader| *leader >= 0),
+                replicas: ids(&one.replica_nodes),
+                isr: ids(&one.isr_nodes),
+                start_offset: marks.starts.get(&at).copied(),
+                end_offset: marks.ends.get(&at).copied(),
+                size_bytes: marks.sizes.get(&at).copied(),
+            }
+        });
+        Topic {
+            name: name_of(topic).to_owned(),
+            replication_factor: topic
+                .partitions
+                .first()
+                .map_or(0, |one| one.replica_nodes.len()),
+            internal: topic.is_internal,
+            partitions: partitions.collect(),
+        }
+    };
+    topics.iter().map(describe).collect()
+}
+
+#[derive(Default)]
+struct Marks {
+    starts: BTreeMap<At, i64>,
+    ends: BTreeMap<At, i64>,
+    sizes: BTreeMap<At, i64>,
+}
+
+impl Marks {
+    fn ask(&mut self, cluster: &mut Cluster, leader: i32, led: &Leaders) -> Outcome {
+        let partitions = led.keys().cloned().collect();
+        self.starts
+            .extend(cluster.list_offsets_at(led, &partitions, EARLIEST)?);
+        self.ends
+            .extend(cluster.list_offsets_at(led, &partitions, LATEST)?);
+        let all = api::DescribeLogDirsRequest { topics: None };
+        let dirs = cluster.on_broker(leader, i16::MAX, |_version| all)?.results;
+        for topic in dirs.iter().flat_map(|dir| &dir.topics) {
+            for one in topic.partitions.iter().filter(|one| !one.is_future_key) {
+                let at = (topic.name.0.to_string(), one.partition_index);
+                if led.contains_key(&at) {
+                    self.sizes.insert(at, one.partition_size);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Each broker compacts its own copies. The body is ignored.
+pub(crate) async fn compact(
+    node: This,
+    Path(topic): Path<String>,
+) -> Answer<(StatusCode, Json<Value>)> {
+    node.must_be_ready()?;
+    let replicas = &node.broker()?.replicas;
+    let partitions = replicas.cleaner.compact_topic(replicas, &topic).map_err(|refused| {
+        let (status, id, hint) = match refused {
+            CompactRefused::UnknownTopic => {
+                (StatusCode::NOT_FOUND, "E1204", "ask a broker that has a replica; GET /admin/topics/{topic} names them")
+            }
+            CompactRefused::NotCompacted => {
+                (StatusCode::CONFLICT, "E1509", "PATCH /admin/topics/{topic}/config with {\"cleanup.policy\": \"compact\"} keeps only the last record of each key")
+            }
+            CompactRefused::Disabled => (StatusCode::CONFLICT, "E1509", "set log.cleaner.enable=true"),
+        };
+        Problem::new(status, id, format!("{topic} is not compacted: {refused}"), hint)
+    })?;
+    let body = json!({ "topic": topic, "partitions": partitions, "status": "accepted" });
+    Ok((StatusCode::ACCEPTED, Json(body)))
+}

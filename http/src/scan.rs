@@ -1,0 +1,259 @@
+//! Reading a topic without a group: from a place, up to a place, only the records that match. Where
+//! a scan stands is a cursor such as `0:120,1:98`, the next offset of each partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant, SystemTime};
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::cluster::offsets::At;
+use ottla_cluster_client::consumer::place::Place;
+use ottla_cluster_client::consumer::reader::{Portion, Reader, Reading, spans};
+use ottla_cluster_client::fault::Fault;
+use ottla_cluster_client::record::Record;
+use ottla_protocol::error::ErrorCode;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::problem::{Answer, Problem};
+
+/// What is read in one go, and so how soon a reader that has gone is noticed.
+pub(crate) const PORTION: Portion<'static> = Portion {
+    wait: Duration::from_millis(150),
+    records: 10_000,
+    size_bytes: 1 << 20,
+    topic: None,
+};
+/// How often a scan without an end looks for new partitions.
+const LOOK_AROUND: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub(crate) enum Isolation {
+    ReadCommitted,
+    ReadUncommitted,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Selection {
+    /// `start`, `end`, an offset, `-10` for the last ten of each partition, or a time:
+    /// `@2026-11-24T09:00:00Z`, `@-2h`, `@1795510800000`.
+    from: Option<String>,
+    /// The first record that is not wanted, in the words of `from`.
+    until: Option<String>,
+    /// Goes on where an earlier answer ended, whatever `from` says: `0:120,1:98` has the next offset
+    /// of each partition. Others are read from their start.
+    pub(crate) cursor: Option<String>,
+    /// Only this partition.
+    partition: Option<i32>,
+    /// Only records with this key.
+    key: Option<String>,
+    /// Only records with this text in their key, their value or a header.
+    #[serde(rename = "match")]
+    text: Option<String>,
+    /// So many records at most.
+    #[schemars(range(min = 1))]
+    pub(crate) limit: Option<u32>,
+    /// `read_uncommitted` also shows the records of open and aborted transactions.
+    isolation: Option<Isolation>,
+}
+
+impl Selection {
+    fn admits(&self, record: &Record) -> bool {
+        let has_key = |key: &String| record.key.as_deref() == Some(key.as_bytes());
+        self.key.as_ref().is_none_or(has_key)
+            && self
+                .text
+                .as_ref()
+                .is_none_or(|text| record.contains(text.as_bytes()))
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Cursor(pub(crate) BTreeMap<i32, i64>);
+
+impl Cursor {
+    fn parse(text: &str) -> Answer<Cursor> {
+        let pair = |pair: &str| {
+            let (partition, offset) = pair.trim().split_once(':')?;
+            let pair = (partition.parse().ok()?, offset.parse().ok()?);
+            matches!(pair, (0.., 0..)).then_some(pair)
+        };
+        let pairs: Option<_> = text.split(',').map(pair).collect();
+        pairs
+            .map(Cursor)
+            .ok_or_else(|| Problem::usage(format!("\"{text}\" is no cursor such as 0:120,1:98")))
+    }
+}
+
+impl std::fmt::Display for Cursor {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        for (place, (partition, offset)) in self.0.iter().enumerate() {
+            let comma = if place == 0 { "" } else { "," };
+            write!(out, "{comma}{partition}:{offset}")?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) struct Scan {
+    reader: Reader,
+    topic: String,
+    selection: Selection,
+    until: Option<Place>,
+    looked_around: Instant,
+    /// Records that were looked at, matching or not.
+    pub(crate) scanned: usize,
+}
+
+impl Scan {
+    /// `from` and `until` are for a selection that names none.
+    pub(crate) fn begin(
+        mut cluster: Cluster,
+        topic: String,
+        selection: Selection,
+        (from, until): (Place, Option<Place>),
+    ) -> Answer<Scan> {
+        let now = SystemTime::now();
+        let named = selection.from.as_ref().map(|text| Place::parse(text, now));
+        let from = named.transpose()?.unwrap_or(from);
+        let named = selection
+            .until
+            .as_ref()
+            .map(|text| Place::parse_until(text, now));
+        let until = named.transpose()?.or(until);
+        let (from, cursor) = match &selection.cursor {
+            Some(text) => (Place::Start, Cursor::parse(text)?),
+            None => (from, Cursor::default()),
+        };
+        let read_committed = selection.isolation != Some(Isolation::ReadUncommitted);
+        cluster.end_at_open_transactions(read_committed);
+        let reading = Reading {
+            read_committed,
+            has_end: until.is_some(),
+            endless: false,
+            lost: None,
+        };
+        let mut scan = Scan {
+            reader: Reader::new(cluster, reading),
+            topic,
+            selection,
+            until,
+            looked_around: Instant::now(),
+            scanned: 0,
+        };
+        scan.assign(from, &cursor)?;
+        Ok(scan)
+    }
+
+    /// Partitions that `cursor` does not name are read `from` there.
+    fn assign(&mut self, from: Place, cursor: &Cursor) -> Answer<()> {
+        let (cluster, topic) = (&mut self.reader.cluster, &self.topic);
+        let told = cluster.existing_topics(std::slice::from_ref(topic))?;
+        let count = told.first().map_or(0, |told| told.partitions.len());
+        let wanted = match self.selection.partition {
+            None => 0..count as i32,
+            Some(one) if (0..count as i32).contains(&one) => one..one + 1,
+            Some(other) => return Err(Fault::no_partition(topic, other, count).into()),
+        };
+        let partitions: BTreeSet<At> = wanted.map(|index| (topic.clone(), index)).collect();
+        let leaders = cluster.leaders(&BTreeSet::from([topic.clone()]))?;
+        let mut next = from.offsets(cluster, &leaders, &partitions)?;
+        next.extend(
+            cursor
+                .0
+                .iter()
+                .map(|(index, offset)| ((topic.clone(), *index), *offset)),
+        );
+        let ends = Place::End.offsets(cluster, &leaders, &partitions)?;
+        let mut stop = self.until.unwrap_or(Place::Offset(i64::MAX)).offsets(
+            cluster,
+            &leaders,
+            &partitions,
+        )?;
+        if self.until.is_some() {
+            for (at, stop) in &mut stop {
+                *stop = ends.get(at).map_or(*stop, |end| *end.min(stop));
+            }
+        }
+        let spans = spans(&partitions, &leaders, &next, &stop);
+        if let Some((_, index)) = partitions.iter().find(|at| !spans.contains_key(*at)) {
+            let doing = format!("reading \"{topic}\" partition {index}");
+            let fault = Fault::broker(
+                &doing,
+                ErrorCode::LEADER_NOT_AVAILABLE.0,
+                Some("it has no leader"),
+            );
+            return Err(fault
+                .hint("try again, or read another one with ?partition=")
+                .into());
+        }
+        self.reader.assign(spans, leaders);
+        Ok(())
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.reader.reached_end()
+    }
+
+    pub(crate) fn cursor(&self) -> Cursor {
+        let next = self.reader.next_offsets().into_iter();
+        Cursor(next.map(|(at, offset)| (at.1, offset)).collect())
+    }
+
+    /// What matches in the next portion, `at_most` records.
+    pub(crate) fn next(&mut self, at_most: usize) -> Answer<Vec<Record>> {
+        if self.until.is_none() && self.looked_around.elapsed() > LOOK_AROUND {
+            self.looked_around = Instant::now();
+            // A leader that is away is the reader's to wait for, a deleted topic is the end.
+            let assigned = self.assign(Place::Start, &self.cursor());
+            assigned.or_else(|problem| {
+                if problem.status == 404 {
+                    Err(problem)
+                } else {
+                    Ok(())
+                }
+            })?;
+        }
+        let is_search = self.selection.key.is_some() || self.selection.text.is_some();
+        let records = if is_search {
+            PORTION.records
+        } else {
+            at_most.min(PORTION.records)
+        };
+        let mut read = self
+            .reader
+            .poll_for(Portion { records, ..PORTION })?
+            .into_iter();
+        let looked_at = read.by_ref().inspect(|_| self.scanned += 1);
+        let found = looked_at
+            .filter(|record| self.selection.admits(record))
+            .take(at_most)
+            .collect();
+        self.reader.put_back(read.as_slice());
+        Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn a_cursor_is_read_as_it_was_written(
+            offsets in prop::collection::btree_map(0..=i32::MAX, 0..=i64::MAX, 1..5),
+            rest in "(,|:|,1|,-1:1|,1:-1|[a-z]+)",
+        ) {
+            let text = Cursor(offsets.clone()).to_string();
+            prop_assert_eq!(Cursor::parse(&text).unwrap().0, offsets);
+            prop_assert!(Cursor::parse(&(text + &rest)).is_err());
+        }
+    }
+}

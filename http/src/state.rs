@@ -1,0 +1,188 @@
+//! What the routes share: this node's broker, once there is one, and the way through it to the
+//! cluster.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use ottla_broker::broker::Broker;
+use ottla_broker::observe::observe;
+use ottla_broker::start::Starting;
+use ottla_broker::strangers::Strangers;
+use ottla_cluster_client::cluster::{ClientOptions, Cluster};
+use ottla_config::Config;
+use ottla_metrics::{Metrics, Observation};
+use ottla_replica::readiness::{Phase, Readiness};
+use tokio::sync::Semaphore;
+
+use crate::LOGGER;
+use crate::idempotency::Keys;
+use crate::input::LARGE_BODIES_BYTES;
+use crate::members::Members;
+use crate::problem::{Answer, Problem};
+use crate::producers::Producers;
+
+/// How long a broker may take to answer.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// What the routes are called in the list of clients.
+pub(crate) const CLIENT_ID: &str = "ottla-http";
+/// Each has a thread while it asks the cluster; further requests wait.
+const REQUESTS_MAX: usize = 16;
+/// Each has a thread for as long as it lasts; further ones are refused.
+pub(crate) const STREAMS_MAX: usize = 64;
+const DRAIN_MAX: Duration = Duration::from_secs(2);
+
+/// How a route gets the node.
+pub(crate) type This = State<Arc<Node>>;
+
+pub(crate) struct Node {
+    pub(crate) config: Arc<Config>,
+    pub(crate) readiness: Arc<Readiness>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) strangers: Strangers,
+    pub(crate) producers: Producers,
+    pub(crate) keys: Keys,
+    pub(crate) members: Members,
+    pub(crate) streams: Arc<Semaphore>,
+    /// One at a time, so that however many there are they take one core at most.
+    pub(crate) scrapes: Arc<Semaphore>,
+    pub(crate) large_bodies: Arc<Semaphore>,
+    requests: Arc<Semaphore>,
+    broker: OnceLock<Weak<Broker>>,
+    /// The listener on which brokers reach each other; a node that is only a controller has none.
+    kafka: Option<SocketAddr>,
+}
+
+impl Node {
+    pub(crate) fn new(starting: &Starting) -> Node {
+        let replication = &starting.config.replication;
+        let mut listeners = starting.kafka_addresses().into_iter();
+        let kafka = listeners.find(|(name, _)| Some(name) == replication.listener.as_ref());
+        Node {
+            config: Arc::clone(&starting.config),
+            readiness: Arc::clone(&starting.readiness),
+            metrics: Arc::clone(&starting.metrics),
+            strangers: Strangers::default(),
+            producers: Producers::default(),
+            keys: Keys::default(),
+            members: Members::default(),
+            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            scrapes: Arc::new(Semaphore::new(1)),
+            large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_BYTES)),
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            broker: OnceLock::new(),
+            kafka: kafka.map(|(_, address)| reachable(address)),
+        }
+    }
+
+    pub(crate) fn show(&self, broker: &Arc<Broker>) {
+        let _shown_already = self.broker.set(Arc::downgrade(broker));
+    }
+
+    pub(crate) fn broker(&self) -> Answer<Arc<Broker>> {
+        self.broker
+            .get()
+            .and_then(Weak::upgrade)
+            .ok_or_else(not_ready)
+    }
+
+    pub(crate) fn must_be_ready(&self) -> Answer<()> {
+        self.readiness
+            .is_ready()
+            .then_some(())
+            .ok_or_else(not_ready)
+    }
+
+    pub(crate) fn observation(&self) -> Observation {
+        let observed = self.broker().map(|broker| observe(&broker));
+        Observation {
+            ready: self.readiness.is_ready(),
+            ..observed.unwrap_or_default()
+        }
+    }
+
+    /// A new client of this broker. It waits, so this is not for the thread of the listeners.
+    pub(crate) fn connect(&self, client_id: &str) -> Answer<Cluster> {
+        self.must_be_ready()?;
+        let kafka = self.kafka.ok_or_else(|| {
+            let what = "this node is only a controller";
+            Problem::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "E1504",
+                what,
+                "ask a broker",
+            )
+        })?;
+        let options = ClientOptions {
+            bootstrap: vec![kafka.to_string()],
+            client_id: client_id.to_owned(),
+            timeout: TIMEOUT,
+            say: |remark| tracing::debug!(target: LOGGER, "{remark}"),
+        };
+        Ok(Cluster::connect_inside(self.config.node_id, options)?)
+    }
+
+    /// Runs `work` with a client of its own, on a thread that may wait.
+    pub(crate) async fn ask<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&mut Cluster) -> Answer<T> + Send + 'static,
+    ) -> Answer<T> {
+        self.with_client(|mut cluster| work(&mut cluster)).await
+    }
+
+    /// The same for work that keeps the client.
+    pub(crate) async fn with_client<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(Cluster) -> Answer<T> + Send + 'static,
+    ) -> Answer<T> {
+        let node = Arc::clone(self);
+        in_turn(&self.requests, move || work(node.connect(CLIENT_ID)?)).await
+    }
+
+    pub(crate) fn drain(&self) {
+        self.readiness.enter(Phase::Stopping);
+        let give_up_at = Instant::now() + DRAIN_MAX;
+        let is_idle = || {
+            self.requests.available_permits() == REQUESTS_MAX
+                && self.producers.are_idle()
+                && self.members.are_gone()
+        };
+        while !is_idle() && Instant::now() < give_up_at {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+}
+
+/// Runs `work` on a thread that may wait, once it has one of the `places`.
+pub(crate) async fn in_turn<T: Send + 'static>(
+    places: &Arc<Semaphore>,
+    work: impl FnOnce() -> Answer<T> + Send + 'static,
+) -> Answer<T> {
+    let place = Arc::clone(places).acquire_owned().await;
+    let done = tokio::task::spawn_blocking(move || {
+        let _held_until_done = place;
+        work()
+    });
+    done.await.unwrap_or_else(|_| Err(Problem::defect()))
+}
+
+fn not_ready() -> Problem {
+    Problem::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "E1504",
+        "the broker starts or stops",
+        "try again, or ask another broker; GET /ready tells how far it is",
+    )
+}
+
+/// A listener on all interfaces is reached on loopback.
+fn reachable(mut address: SocketAddr) -> SocketAddr {
+    match address {
+        _ if !address.ip().is_unspecified() => {}
+        SocketAddr::V4(_) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        SocketAddr::V6(_) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+    }
+    address
+}
