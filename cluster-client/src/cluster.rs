@@ -99,6 +99,12 @@ impl Cluster {
         (self.options.say)(remark);
     }
 
+    /// The next requests open new connections.
+    pub(crate) fn hang_up(&mut self) {
+        self.seed = None;
+        self.connections.clear();
+    }
+
     /// How long one step may take.
     pub fn timeout(&self) -> Duration {
         self.options.timeout

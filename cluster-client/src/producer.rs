@@ -43,6 +43,8 @@ const BEFORE_APPEND: [ErrorCode; 3] = [
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// New partitions of a topic are used after so long.
 const LEADERS_KEPT: Duration = Duration::from_secs(1);
+/// Brokers close idle connections, and a batch that meets a closed one has an unknown fate.
+const CONNECTIONS_KEPT: Duration = Duration::from_secs(10);
 /// Topics come and go: with more sequence numbers than these, a new producer id begins with none.
 const SEQUENCES_MAX: usize = 20_000;
 const TRANSACTION_MS: i32 = 60_000;
@@ -139,6 +141,9 @@ impl Producer {
     /// The fate of each record, with `acks=all`. With an error nothing was sent.
     pub fn send(&mut self, topic: &str, records: &[Record]) -> Outcome<Vec<Fate>> {
         let give_up_at = Instant::now() + self.cluster.timeout();
+        if self.leaders_since.elapsed() > CONNECTIONS_KEPT {
+            self.cluster.hang_up();
+        }
         let mut leaders = patiently(give_up_at, || self.leaders_of(topic))?;
         if self.needs_new_id || self.sequences.len() > SEQUENCES_MAX {
             self.id = Some(self.cluster.new_producer_id()?);

@@ -2,18 +2,12 @@
 
 import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
-import { chromium } from "playwright-core";
+import { SITE, browser } from "./chromium.js";
 
-const SITE = String(process.env.CONSOLE_URL);
 const MARKUP = `<img src=x onerror="alert(1)">/?#%`;
 /** 12:00 in the browser's zone. */
 const NOON = Date.parse("2026-01-15T11:00:00Z");
 
-const browser = await chromium.launch({
-  executablePath: process.env.CHROMIUM,
-  // The name of another site leads to this machine, and no other name leads anywhere.
-  args: ["--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
-});
 const page = await browser.newPage({ timezoneId: "Europe/Berlin" });
 /** @type {string[]} */
 const mishaps = [];

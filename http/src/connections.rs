@@ -9,34 +9,33 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use axum::serve::Listener;
+use axum::extract::connect_info::Connected;
+use axum::serve::{IncomingStream, Listener};
 use ottla_broker::strangers::Stranger;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep};
 
 use crate::LOGGER;
 use crate::state::Node;
 
-const CONNECTIONS_MAX: usize = 256;
+pub(crate) const CONNECTIONS_MAX: usize = 256;
+/// The last places are for one request each: clients that keep their connections must not lock
+/// probes out.
+pub(crate) const PASSING_PLACES: usize = 32;
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// After an error that does not concern one connection, such as no free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Bounded {
     listener: TcpListener,
-    places: Arc<Semaphore>,
     state: Arc<Node>,
 }
 
 impl Bounded {
     pub(super) fn new(listener: TcpListener, state: Arc<Node>) -> Bounded {
-        Bounded {
-            listener,
-            places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
-            state,
-        }
+        Bounded { listener, state }
     }
 }
 
@@ -45,7 +44,7 @@ impl Listener for Bounded {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
-        let place = Arc::clone(&self.places).acquire_owned().await;
+        let place = Arc::clone(&self.state.connections).acquire_owned().await;
         let place = place.expect("the semaphore is never closed");
         loop {
             match self.listener.accept().await {
@@ -73,6 +72,16 @@ impl Listener for Bounded {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
+    }
+}
+
+/// Where a request comes from.
+#[derive(Clone, Copy)]
+pub(crate) struct Peer(pub(crate) SocketAddr);
+
+impl Connected<IncomingStream<'_, Bounded>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, Bounded>) -> Peer {
+        Peer(*stream.remote_addr())
     }
 }
 

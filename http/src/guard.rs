@@ -7,7 +7,7 @@
 use std::net::IpAddr;
 
 use axum::http::{HeaderMap, Method, StatusCode};
-use ottla_config::Config;
+use ottla_config::{Config, Listener};
 
 use crate::problem::{Answer, Problem};
 
@@ -24,6 +24,21 @@ pub(crate) enum Access {
     /// A GET that changes something. The image of another site's page asks so without an `Origin`,
     /// so a browser must show that it comes from this site.
     ChangingGet,
+}
+
+/// Whoever keeps Kafka clients on this machine and opens HTTP for a scraper has not opened the
+/// topics to the network.
+pub(crate) fn admit_address(access: Access, peer: IpAddr, config: &Config) -> Answer<()> {
+    if access == Access::AnyName
+        || peer.to_canonical().is_loopback()
+        || !config.http_hosts.is_empty()
+        || !config.listeners.iter().all(Listener::is_loopback)
+    {
+        return Ok(());
+    }
+    let detail = "this broker's listeners serve only its own machine, and so does this route";
+    let hint = "to open it, put the name or address by which it is reached into ottla.http.hosts";
+    Err(Problem::new(StatusCode::FORBIDDEN, "E1501", detail, hint))
 }
 
 pub(crate) fn admit(

@@ -42,8 +42,8 @@ impl Keys {
     }
 
     /// Runs `produce` unless that was done under this key; true: the receipt is the earlier one. A
-    /// request waits for another with its key. After an error nothing is stored, and the key is free.
-    /// This must be polled to its end.
+    /// request waits for another with its key. After an error nothing is stored, and the key is
+    /// free. This must be polled to its end.
     pub(crate) async fn once(
         &self,
         key: Arc<str>,

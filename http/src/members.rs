@@ -230,9 +230,7 @@ fn absent(group: &str, id: &str) -> Problem {
     Problem::new(
         StatusCode::NOT_FOUND,
         "E1506",
-        format!(
-            "this broker has no consumer \"{id}\" of group \"{group}\": it never joined here, or has left"
-        ),
+        format!("consumer \"{id}\" never joined group \"{group}\" on this broker, or has left"),
         "join with POST /consumers/{group}, and send all of a consumer's requests to one broker",
     )
 }

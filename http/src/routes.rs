@@ -15,11 +15,12 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::body::HttpBody as _;
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 
+use crate::connections::{PASSING_PLACES, Peer};
 use crate::guard::{self, Access};
 use crate::input::too_large;
 use crate::problem::{Answer, Problem};
@@ -48,11 +49,12 @@ pub(crate) fn router(node: &Arc<Node>) -> Router {
 
 async fn door(
     State((node, route)): State<(Arc<Node>, &'static Route)>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
     request: Request,
     next: Next,
 ) -> Response {
     let echoed = ECHOED.map(|name| Some((name.clone(), request.headers().get(name)?.clone())));
-    let mut response = match admit(&node, route, &request) {
+    let mut response = match admit(&node, route, peer, &request) {
         Ok(()) => next.run(request).await,
         Err(problem) => problem.into_response(),
     };
@@ -64,10 +66,14 @@ async fn door(
         HeaderValue::from_static("nosniff"),
     );
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    if node.connections.available_permits() < PASSING_PLACES {
+        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
     response
 }
 
-fn admit(node: &Node, route: &Route, request: &Request) -> Answer<()> {
+fn admit(node: &Node, route: &Route, peer: Peer, request: &Request) -> Answer<()> {
+    guard::admit_address(route.access, peer.0.ip(), &node.config)?;
     guard::admit(
         route.access,
         request.method(),

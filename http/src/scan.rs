@@ -42,8 +42,8 @@ pub(crate) struct Selection {
     from: Option<String>,
     /// The first record that is not wanted, in the words of `from`.
     until: Option<String>,
-    /// Goes on where an earlier answer ended, whatever `from` says: `0:120,1:98` has the next offset
-    /// of each partition. Others are read from their start.
+    /// Goes on where an earlier answer ended, whatever `from` says: `0:120,1:98` has the next
+    /// offset of each partition. Others are read from their start.
     pub(crate) cursor: Option<String>,
     /// Only this partition.
     partition: Option<i32>,

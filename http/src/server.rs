@@ -13,7 +13,7 @@ use ottla_config::HttpListener;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::connections::Bounded;
+use crate::connections::{Bounded, Peer};
 use crate::state::Node;
 use crate::{LOGGER, routes};
 
@@ -127,8 +127,7 @@ async fn serve(sockets: Vec<TcpListener>, node: Arc<Node>, stopped: watch::Recei
     };
     let mut listeners = tokio::task::JoinSet::new();
     for socket in sockets {
-        // A router itself would be put together again for each connection.
-        let routes = routes::router(&node).into_make_service();
+        let routes = routes::router(&node).into_make_service_with_connect_info::<Peer>();
         let server = axum::serve(Bounded::new(socket, Arc::clone(&node)), routes);
         listeners.spawn(server.with_graceful_shutdown(until_stop()).into_future());
     }

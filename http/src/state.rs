@@ -18,6 +18,7 @@ use ottla_replica::readiness::{Phase, Readiness};
 use tokio::sync::Semaphore;
 
 use crate::LOGGER;
+use crate::connections::CONNECTIONS_MAX;
 use crate::idempotency::Keys;
 use crate::input::LARGE_BODIES_BYTES;
 use crate::members::Members;
@@ -45,6 +46,7 @@ pub(crate) struct Node {
     pub(crate) producers: Producers,
     pub(crate) keys: Keys,
     pub(crate) members: Members,
+    pub(crate) connections: Arc<Semaphore>,
     pub(crate) streams: Arc<Semaphore>,
     /// One at a time, so that however many there are they take one core at most.
     pub(crate) scrapes: Arc<Semaphore>,
@@ -68,6 +70,7 @@ impl Node {
             producers: Producers::default(),
             keys: Keys::default(),
             members: Members::default(),
+            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             scrapes: Arc::new(Semaphore::new(1)),
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_BYTES)),

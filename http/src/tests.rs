@@ -9,6 +9,8 @@ use ottla_config::load::Sources;
 use ottla_replica::readiness::Phase;
 use serde_json::Value;
 
+use crate::connections::CONNECTIONS_MAX;
+use crate::guard::{Access, admit_address};
 use crate::server::STOP_PATIENCE;
 use crate::table::{ANSWERS_OF_ALL, ROUTES};
 use crate::{Http, document};
@@ -272,4 +274,35 @@ fn a_stop_ends_idle_connections_and_frees_the_port() {
     drop(server);
     assert!(started.elapsed() < STOP_PATIENCE);
     assert!(TcpStream::connect(address).is_err());
+}
+
+#[test]
+fn topics_are_as_open_to_other_machines_as_the_kafka_listeners() {
+    let is_open = |access, setting: (&str, &str)| {
+        let config = ottla_config::Config::from_pairs([setting]).unwrap();
+        admit_address(access, [192, 0, 2, 1].into(), &config).is_ok()
+    };
+    let local = ("listeners", "PLAINTEXT://localhost:9092");
+    assert!(!is_open(Access::Guarded, local) && is_open(Access::AnyName, local));
+    assert!(is_open(
+        Access::Guarded,
+        ("listeners", "PLAINTEXT://192.0.2.2:9092")
+    ));
+    assert!(is_open(Access::Guarded, ("ottla.http.hosts", "192.0.2.2")));
+}
+
+#[test]
+fn clients_that_keep_their_connections_lock_no_probe_out() {
+    let (server, _) = start();
+    let keep = |_| {
+        let mut stream = TcpStream::connect(server.addresses()[0]).unwrap();
+        stream.set_read_timeout(Some(STOP_PATIENCE * 4)).unwrap();
+        stream
+            .write_all(b"GET /live HTTP/1.1\r\nhost: x\r\n\r\n")
+            .unwrap();
+        stream.read_exact(&mut [0; 12]).unwrap();
+        stream
+    };
+    let _kept: Vec<_> = (0..=CONNECTIONS_MAX).map(keep).collect();
+    assert_eq!(get(&server, "/live").status, 200);
 }

@@ -97,6 +97,7 @@ pub struct Reader {
     /// The last poll brought records.
     is_flowing: bool,
     trouble_since: Option<Instant>,
+    last_trouble: Instant,
     /// Told when the records before it are out.
     failure: Option<Fault>,
 }
@@ -111,6 +112,7 @@ impl Reader {
             turn: 0,
             is_flowing: false,
             trouble_since: None,
+            last_trouble: Instant::now(),
             failure: None,
         }
     }
@@ -219,6 +221,10 @@ impl Reader {
     /// A moment of patience with a failure that may pass; the failure itself when it does not.
     pub fn wait_out(&mut self, fault: Fault) -> Outcome {
         let unreachable = fault.exit == Exit::Unreachable;
+        // Without polls nothing says that an earlier failure has passed, but the time since.
+        if self.last_trouble.elapsed() > self.cluster.timeout() * PATIENCE_TIMEOUTS {
+            self.trouble_since = None;
+        }
         let since = *self.trouble_since.get_or_insert_with(|| {
             if unreachable {
                 self.cluster.say(&format!("{}; trying again", fault.what));
@@ -227,6 +233,7 @@ impl Reader {
         });
         std::thread::sleep(RETRY_BACKOFF);
         self.find_leaders();
+        self.last_trouble = Instant::now();
         let timeout = self.cluster.timeout();
         if since.elapsed() <= timeout * PATIENCE_TIMEOUTS {
             return Ok(());

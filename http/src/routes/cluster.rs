@@ -128,8 +128,8 @@ fn look(node: &Node, mut reasons: Vec<String>) -> Answer<Overview> {
 pub(crate) struct Clients {
     node_id: i32,
     /// Of each connection: `client_id`, `software`, `version`, `address`, `listener`,
-    /// `connected_ms`, the counters `requests`, `received_bytes` and `sent_bytes`, and the `metrics`
-    /// that the client last pushed.
+    /// `connected_ms`, the counters `requests`, `received_bytes` and `sent_bytes`, and the
+    /// `metrics` that the client last pushed.
     #[schemars(with = "Vec<serde_json::Map<String, serde_json::Value>>")]
     clients: Vec<ClientReport>,
 }

@@ -117,7 +117,7 @@ fn receipt(topic: &str, fates: &[Fate]) -> Answer<Receipt> {
         .count();
     if stored == 0 {
         let unknown = fates.iter().find(|fate| matches!(fate, Fate::Unknown(_)));
-        return match unknown.or(fates.first()).map(placed) {
+        return match unknown.or_else(|| fates.first()).map(placed) {
             Some(Placed::Not { error }) if unknown.is_some() => {
                 Ok(json(StatusCode::GATEWAY_TIMEOUT, &error))
             }

@@ -28,7 +28,8 @@ pub(crate) struct NewTopic {
     name: String,
     /// The broker's `num.partitions` without it.
     partitions: Option<i32>,
-    /// The broker's `default.replication.factor` without it. More than there are brokers is lowered.
+    /// The broker's `default.replication.factor` without it. More than there are brokers is
+    /// lowered.
     replication_factor: Option<i16>,
     /// Values by key, such as `{"retention.ms": "7d"}`.
     #[serde(default)]
@@ -286,18 +287,32 @@ pub(crate) async fn compact(
 ) -> Answer<(StatusCode, Json<Value>)> {
     node.must_be_ready()?;
     let replicas = &node.broker()?.replicas;
-    let partitions = replicas.cleaner.compact_topic(replicas, &topic).map_err(|refused| {
-        let (status, id, hint) = match refused {
-            CompactRefused::UnknownTopic => {
-                (StatusCode::NOT_FOUND, "E1204", "ask a broker that has a replica; GET /admin/topics/{topic} names them")
-            }
-            CompactRefused::NotCompacted => {
-                (StatusCode::CONFLICT, "E1509", "PATCH /admin/topics/{topic}/config with {\"cleanup.policy\": \"compact\"} keeps only the last record of each key")
-            }
-            CompactRefused::Disabled => (StatusCode::CONFLICT, "E1509", "set log.cleaner.enable=true"),
-        };
-        Problem::new(status, id, format!("{topic} is not compacted: {refused}"), hint)
-    })?;
+    let partitions = replicas
+        .cleaner
+        .compact_topic(replicas, &topic)
+        .map_err(|refused| {
+            let (status, id, hint) = match refused {
+                CompactRefused::UnknownTopic => (
+                    StatusCode::NOT_FOUND,
+                    "E1204",
+                    "ask a broker that GET /admin/topics/{topic} names as a replica",
+                ),
+                CompactRefused::NotCompacted => (
+                    StatusCode::CONFLICT,
+                    "E1509",
+                    "PATCH /admin/topics/{topic}/config sets cleanup.policy",
+                ),
+                CompactRefused::Disabled => {
+                    (StatusCode::CONFLICT, "E1509", "set log.cleaner.enable=true")
+                }
+            };
+            Problem::new(
+                status,
+                id,
+                format!("{topic} is not compacted: {refused}"),
+                hint,
+            )
+        })?;
     let body = json!({ "topic": topic, "partitions": partitions, "status": "accepted" });
     Ok((StatusCode::ACCEPTED, Json(body)))
 }
