@@ -1,23 +1,28 @@
 //! Options that every client command shares, and how they become [`ClientOptions`].
 //!
 //! Precedence: flag, then environment (`OTTLA_BOOTSTRAP`), then `-X`, then the `--command-config`
-//! file, then `localhost:9092`.
+//! file, then the profile, then `localhost:9092`. The flag `--profile` goes before the environment.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
 use ottla_cluster_client::cluster::{ClientOptions, Cluster};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::values::{duration, key_value};
 use ottla_config::load::{Entry, read_properties};
 
 use crate::output::{OutputFormat, OutputParser, say};
-use crate::tips;
+use crate::{profiles, tips};
 
+pub(crate) type Properties = BTreeMap<String, String>;
+
+pub(crate) const BOOTSTRAP: &str = "bootstrap.servers";
+pub(crate) const CLIENT_ID: &str = "client.id";
 /// The client properties that mean something here.
-const USED: [&str; 3] = ["bootstrap.servers", "client.id", "security.protocol"];
+const USED: [&str; 3] = [BOOTSTRAP, CLIENT_ID, "security.protocol"];
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
@@ -30,6 +35,9 @@ pub(crate) struct ClientArgs {
         global = true
     )]
     bootstrap: Option<String>,
+    /// The cluster that `ottla profile` keeps under this name
+    #[arg(long, value_name = "NAME", env = "OTTLA_PROFILE", global = true)]
+    pub(crate) profile: Option<String>,
     /// A Kafka client property, for example -X client.id=me
     #[arg(short = 'X', value_name = "KEY=VALUE", global = true)]
     property: Vec<String>,
@@ -60,69 +68,114 @@ impl ClientArgs {
         self.timeout
     }
 
-    fn options(&self) -> Outcome<ClientOptions> {
-        let mut properties = BTreeMap::new();
-        if let Some(path) = &self.command_config {
-            let entries = read_properties(path).map_err(|error| {
-                let exit = match error.is_not_found() {
-                    true => Exit::NotFound,
-                    false => Exit::Usage,
-                };
-                Fault::new("E1002", exit, error.to_string())
-            })?;
-            for Entry { key, value, .. } in entries {
-                properties.insert(key, value.trim().to_owned());
+    /// A profile that is typed is meant, whatever address the environment has.
+    pub(crate) fn prefer_flags(&mut self, matches: &ArgMatches) {
+        let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        if is_typed("profile") && !is_typed("bootstrap") {
+            self.bootstrap = None;
+        }
+    }
+
+    /// What flags, environment and file say, without any profile.
+    pub(crate) fn given(&self) -> Outcome<Properties> {
+        let mut given = properties(self.command_config.as_deref(), &self.property, ("-X", &[]))?;
+        if let Some(bootstrap) = &self.bootstrap {
+            given.insert(BOOTSTRAP.to_owned(), bootstrap.clone());
+        }
+        Ok(given)
+    }
+
+    pub(crate) fn options(&self) -> Outcome<ClientOptions> {
+        self.options_of(self.given()?)
+    }
+
+    /// With what the profile adds to `given`.
+    pub(crate) fn options_of(&self, mut given: Properties) -> Outcome<ClientOptions> {
+        // The current profile has nothing to say about another cluster.
+        if (self.profile.is_some() || !given.contains_key(BOOTSTRAP))
+            && let Some(profile) = profiles::chosen(self.profile.as_deref())?
+        {
+            given
+                .entry(BOOTSTRAP.to_owned())
+                .or_insert(profile.bootstrap);
+            if let Some(id) = profile.client_id {
+                given.entry(CLIENT_ID.to_owned()).or_insert(id);
             }
         }
-        for property in &self.property {
-            let (key, value) = key_value(property)?;
-            if !USED.contains(&key.as_str()) {
-                let used = USED.join(", ");
-                say(&format!(
-                    "-X {key} has no effect here; what is used: {used}"
-                ));
-            }
-            properties.insert(key, value);
-        }
-        if let Some(protocol) = properties.get("security.protocol")
-            && protocol != "PLAINTEXT"
-        {
-            return Err(Fault::new(
-                "E1003",
-                Exit::Usage,
-                format!("{protocol} is not spoken yet"),
-            )
-            .why("this client connects in plain text only")
-            .hint("use a PLAINTEXT listener, or another client for now"));
-        }
-        let bootstrap = self
-            .bootstrap
-            .clone()
-            .or_else(|| properties.get("bootstrap.servers").cloned());
-        let from_environment = std::env::var("OTTLA_BOOTSTRAP").ok();
-        if let Some(addresses) = bootstrap.as_ref()
-            && from_environment.as_ref() != Some(addresses)
-        {
-            tips::use_cluster(addresses);
-        }
-        let bootstrap = bootstrap.unwrap_or_else(|| "localhost:9092".to_owned());
-        Ok(ClientOptions {
-            bootstrap: addresses(&bootstrap)?,
-            client_id: properties
-                .get("client.id")
-                .cloned()
-                .unwrap_or_else(|| "ottla-cli".into()),
-            timeout: self.timeout,
-            say,
-        })
+        client_options(&given, self.timeout)
     }
 }
 
-/// As Kafka reads them, which passes over empty ones.
+/// Those of `file`, and above them the `pairs` behind `flag`. The caller uses the keys `more`.
+pub(crate) fn properties(
+    file: Option<&Path>,
+    pairs: &[String],
+    (flag, more): (&str, &[&str]),
+) -> Outcome<Properties> {
+    let mut properties = Properties::new();
+    if let Some(path) = file {
+        let entries = read_properties(path).map_err(|error| {
+            let exit = match error.is_not_found() {
+                true => Exit::NotFound,
+                false => Exit::Usage,
+            };
+            Fault::new("E1002", exit, error.to_string())
+        })?;
+        for Entry { key, value, .. } in entries {
+            properties.insert(key, value.trim().to_owned());
+        }
+    }
+    let used = [&USED, more].concat();
+    for pair in pairs {
+        let (key, value) = key_value(pair)?;
+        if !used.contains(&key.as_str()) {
+            let used = used.join(", ");
+            say(&format!(
+                "{flag} {key} has no effect here; what is used: {used}"
+            ));
+        }
+        properties.insert(key, value);
+    }
+    Ok(properties)
+}
+
+pub(crate) fn client_options(properties: &Properties, timeout: Duration) -> Outcome<ClientOptions> {
+    if let Some(protocol) = properties.get("security.protocol")
+        && protocol != "PLAINTEXT"
+    {
+        let what = format!("{protocol} is not spoken yet");
+        return Err(Fault::new("E1003", Exit::Usage, what)
+            .why("this client connects in plain text only")
+            .hint("use a PLAINTEXT listener, or another client for now"));
+    }
+    let bootstrap = properties.get(BOOTSTRAP);
+    if let Some(addresses) = bootstrap
+        && std::env::var("OTTLA_BOOTSTRAP").ok().as_ref() != Some(addresses)
+    {
+        tips::use_cluster(addresses);
+    }
+    Ok(ClientOptions {
+        bootstrap: addresses(bootstrap.map_or("localhost:9092", String::as_str))?,
+        client_id: properties
+            .get(CLIENT_ID)
+            .map_or("ottla-cli", String::as_str)
+            .to_owned(),
+        timeout,
+        say,
+    })
+}
+
+/// As Kafka reads them, which passes over empty ones and the name of a listener in front.
 fn addresses(bootstrap: &str) -> Outcome<Vec<String>> {
     let addresses = bootstrap.split(',').map(str::trim);
     let addresses = addresses.filter(|address| !address.is_empty());
-    addresses.map(with_port).collect()
+    let addresses =
+        addresses.map(|address| address.split_once("://").map_or(address, |(_, rest)| rest));
+    let addresses: Vec<String> = addresses.map(with_port).collect::<Outcome<_>>()?;
+    if addresses.is_empty() {
+        return Err(Fault::usage("no bootstrap server was given").hint("name one as host:port"));
+    }
+    Ok(addresses)
 }
 
 /// `host:port`; 9092 where no port is given.
@@ -150,7 +203,7 @@ mod tests {
     #[test]
     fn a_list_of_brokers_may_end_with_a_comma() {
         let listed = |text| addresses(text).unwrap();
-        assert_eq!(listed("a:1, b,"), ["a:1", "b:9092"]);
+        assert_eq!(listed("PLAINTEXT://a:1, b,"), ["a:1", "b:9092"]);
     }
 
     #[test]

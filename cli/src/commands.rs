@@ -1,21 +1,32 @@
 //! The command tree: one module per noun, each with its arguments and a `run`.
 
+pub(crate) mod apply;
+pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod completion;
 pub(crate) mod config;
 pub(crate) mod configure;
 pub(crate) mod consume;
+pub(crate) mod debug;
 pub(crate) mod dev;
+pub(crate) mod doctor;
+pub(crate) mod error;
 pub(crate) mod group;
+pub(crate) mod links;
 pub(crate) mod produce;
+pub(crate) mod profile;
 pub(crate) mod scope;
+pub(crate) mod scripts;
 pub(crate) mod server;
 pub(crate) mod storage;
+pub(crate) mod top;
 pub(crate) mod topic;
 pub(crate) mod transact;
 pub(crate) mod transaction;
 
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use regex::Regex;
 
 /// What was typed in any case, as it is written in `known`.
@@ -50,4 +61,12 @@ pub(crate) fn first_of(mut failures: Vec<Fault>, total: usize) -> Outcome {
         first.exit = Exit::Partial;
     }
     Err(first)
+}
+
+/// For a topic or a group that `command` makes for itself and removes again.
+pub(crate) fn scratch_name(command: &str) -> String {
+    format!(
+        "ottla-{command}-{:016x}",
+        StdRng::from_os_rng().random::<u64>()
+    )
 }

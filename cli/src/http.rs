@@ -1,4 +1,4 @@
-//! One request over plain HTTP, answered in JSON: all that the command line asks of a broker's HTTP
+//! One request over plain HTTP: all that the command line asks of a broker's HTTP
 //! listener, and where that listener is (`ottla.http.listeners`, unknown to other brokers). Absent
 //! on purpose: TLS, redirects, connections that are kept.
 
@@ -20,7 +20,7 @@ pub(crate) fn get_json(
     path: &str,
     timeout: Duration,
 ) -> Result<(u16, Value), String> {
-    exchange("GET", address, path, timeout)
+    as_json(address, get(address, path, timeout)?)
 }
 
 /// The same for a POST without a body.
@@ -29,7 +29,25 @@ pub(crate) fn post_json(
     path: &str,
     timeout: Duration,
 ) -> Result<(u16, Value), String> {
-    exchange("POST", address, path, timeout)
+    as_json(address, exchange("POST", address, path, timeout)?)
+}
+
+/// The same for a body of any kind.
+pub(crate) fn get(address: &str, path: &str, timeout: Duration) -> Result<(u16, Vec<u8>), String> {
+    exchange("GET", address, path, timeout)
+}
+
+fn as_json(address: &str, (status, body): (u16, Vec<u8>)) -> Result<(u16, Value), String> {
+    let body = serde_json::from_slice(&body);
+    Ok((
+        status,
+        body.map_err(|_| format!("{address} did not answer in JSON over HTTP"))?,
+    ))
+}
+
+/// host:port of what people write for a listener.
+pub(crate) fn without_scheme(address: &str) -> &str {
+    address.trim_start_matches("http://").trim_end_matches('/')
 }
 
 fn exchange(
@@ -37,10 +55,10 @@ fn exchange(
     address: &str,
     path: &str,
     timeout: Duration,
-) -> Result<(u16, Value), String> {
+) -> Result<(u16, Vec<u8>), String> {
     let mut stream = connect(address, timeout)?;
     let request = format!(
-        "{method} {path} HTTP/1.0\r\nHost: {address}\r\nAccept: application/json\r\n\
+        "{method} {path} HTTP/1.0\r\nHost: {address}\r\nAccept: */*\r\n\
          Content-Length: 0\r\n\r\n"
     );
     let told = |error: std::io::Error| format!("{address}: {error}");
@@ -50,10 +68,10 @@ fn exchange(
         .take(ANSWER_BYTES_MAX)
         .read_to_end(&mut answer)
         .map_err(told)?;
-    parse(&answer).ok_or_else(|| format!("{address} did not answer in JSON over HTTP"))
+    parse(&answer).ok_or_else(|| format!("{address} did not answer in HTTP"))
 }
 
-fn connect(address: &str, timeout: Duration) -> Result<TcpStream, String> {
+pub(crate) fn connect(address: &str, timeout: Duration) -> Result<TcpStream, String> {
     let told = |error: std::io::Error| format!("{address}: {error}");
     let mut failure = format!("{address} has no address");
     for candidate in address.to_socket_addrs().map_err(told)? {
@@ -71,11 +89,11 @@ fn connect(address: &str, timeout: Duration) -> Result<TcpStream, String> {
 }
 
 /// An answer without chunks, which HTTP/1.0 guarantees.
-fn parse(answer: &[u8]) -> Option<(u16, Value)> {
+fn parse(answer: &[u8]) -> Option<(u16, Vec<u8>)> {
     let end = answer.windows(4).position(|four| four == b"\r\n\r\n")?;
     let head = std::str::from_utf8(&answer[..end]).ok()?;
     let status = head.strip_prefix("HTTP/1.")?.split(' ').nth(1)?;
-    let body = serde_json::from_slice(&answer[end + 4..]).ok()?;
+    let body = answer[end + 4..].to_vec();
     Some((status.parse().ok()?, body))
 }
 
@@ -131,6 +149,7 @@ mod tests {
 
     #[test]
     fn an_answer_is_its_status_and_its_json() {
+        let parse = |answer: &[u8]| as_json("", parse(answer)?).ok();
         let answer = b"HTTP/1.0 404 Not Found\r\ncontent-length: 9\r\n\r\n{\"a\": 1}\n";
         assert_eq!(parse(answer), Some((404, json!({"a": 1}))));
         assert_eq!(parse(b"SSH-2.0-OpenSSH\r\n\r\n"), None);

@@ -5,26 +5,29 @@
 
 mod arguments;
 mod commands;
+mod files;
 mod http;
+mod interrupt;
 mod output;
+mod profiles;
 mod record_format;
 mod tips;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
-use ottla_cluster_client::fault::Fault;
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use ottla_cluster_client::fault::{Fault, Outcome};
 
 use arguments::ClientArgs;
 use commands::{
-    cluster, completion, config, consume, dev, group, produce, server, storage, topic, transact,
-    transaction,
+    apply, bench, cluster, completion, config, consume, debug, dev, doctor, error, group, links,
+    produce, profile, scripts, server, storage, top, topic, transact, transaction,
 };
 use output::{OutputFormat, all_written, say, say_as_it_is};
 
 /// A Kafka wire-protocol compatible, distributed commit log.
 #[derive(Debug, Parser)]
-#[command(name = "ottla", version, propagate_version = true)]
+#[command(name = "ottla", version, propagate_version = true, after_help = scripts::overview())]
 struct Cli {
     #[command(flatten)]
     client: ClientArgs,
@@ -62,6 +65,29 @@ enum Command {
     /// Show transactions, and abort those that hang
     #[command(subcommand)]
     Transaction(transaction::TransactionCommand),
+    /// Make the topics and settings of a YAML file true, and show the difference first
+    ///
+    /// The file has a list `topics`, each with `name` and any of `partitions`,
+    /// `replication_factor` and `config`. What the file does not name stays as it is, and a key
+    /// whose value is null goes back to its default.
+    Apply(apply::ApplyArgs),
+    /// Connect step by step as a client does, and say what to change
+    Doctor(doctor::DoctorArgs),
+    /// Watch brokers, the busiest topics and the groups that are furthest behind
+    Top(top::TopArgs),
+    /// Put load on a cluster, and measure rates and latencies
+    #[command(subcommand)]
+    Bench(bench::BenchCommand),
+    /// Explain an error of Ottla or of Kafka's protocol
+    Error(error::ErrorArgs),
+    /// Collect what a report of a problem needs
+    #[command(subcommand)]
+    Debug(debug::DebugCommand),
+    /// Keep the addresses of clusters under names
+    #[command(subcommand)]
+    Profile(profile::ProfileCommand),
+    /// Make links to this program that are named like Kafka's scripts and stand in for them
+    Links(links::LinksArgs),
     /// Print what a shell needs to complete `ottla`
     ///
     /// bash: source <(ottla completion bash). zsh: the same behind compinit. fish: ottla completion
@@ -70,8 +96,18 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
-    let outcome = match cli.command {
+    if let Some(outcome) = scripts::run(std::env::args_os().collect()) {
+        return end(outcome, OutputFormat::Table);
+    }
+    let matches = Cli::command().get_matches();
+    let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    cli.client.prefer_flags(&matches);
+    let output = cli.client.output;
+    end(run(cli), output)
+}
+
+fn run(cli: Cli) -> Outcome {
+    match cli.command {
         Command::Dev(args) => dev::run(&args),
         Command::Server(args) => server::run(&args),
         Command::Config(command) => config::run(&command, cli.client.output),
@@ -83,14 +119,26 @@ fn main() -> ExitCode {
         Command::Consume(args) => consume::run(&args, &cli.client),
         Command::Transact(args) => transact::run(&args, &cli.client),
         Command::Transaction(command) => transaction::run(&command, &cli.client),
-        Command::Completion(args) => completion::run(&args, Cli::command()),
-    };
+        Command::Completion(args) => completion::run(&args, scripts::added_to(Cli::command())),
+        Command::Apply(args) => apply::run(&args, &cli.client),
+        Command::Doctor(args) => doctor::run(&args, &cli.client),
+        Command::Top(args) => top::run(&args, &cli.client),
+        Command::Bench(command) => bench::run(&command, &cli.client),
+        Command::Error(args) => error::run(&args, cli.client.output),
+        Command::Debug(command) => debug::run(&command, &cli.client),
+        Command::Profile(command) => profile::run(&command, &cli.client),
+        Command::Links(args) => links::run(&args),
+    }
+}
+
+fn end(outcome: Outcome, output: OutputFormat) -> ExitCode {
     match outcome.and_then(|()| all_written()) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(fault) => {
+        Err(mut fault) => {
+            error::add_next_step(&mut fault);
             let all = fault.others.iter().chain([&fault]);
             for fault in all.filter(|fault| !fault.is_told) {
-                match cli.client.output {
+                match output {
                     OutputFormat::Json | OutputFormat::Ndjson => {
                         say_as_it_is(&as_json(fault).to_string());
                     }

@@ -15,6 +15,8 @@ use serde_json::{Map, Value};
 
 use crate::tips::runnable;
 
+pub(crate) const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+
 /// What `-o` takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OutputFormat {
@@ -182,10 +184,13 @@ static NOT_WRITTEN: OnceLock<String> = OnceLock::new();
 /// Data to standard output; false when nobody reads it any more (`| head`), which is not an error.
 /// Any other failure is one at the end of the command, see [`all_written`].
 pub(crate) fn put(text: &str) -> bool {
+    put_bytes(text.as_bytes())
+}
+
+/// The same for what need not be text.
+pub(crate) fn put_bytes(bytes: &[u8]) -> bool {
     let mut output = io::stdout();
-    let written = output
-        .write_all(text.as_bytes())
-        .and_then(|()| output.flush());
+    let written = output.write_all(bytes).and_then(|()| output.flush());
     match &written {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             NOT_WRITTEN.get_or_init(|| error.to_string());

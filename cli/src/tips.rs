@@ -3,12 +3,17 @@
 //!
 //! Texts write them as `` `ottla topic list` ``; whoever prints a text asks [`runnable`] first.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+
+use crate::commands::scripts;
 
 const COMMAND: &str = "`ottla ";
 /// Commands that ask no cluster.
-const LOCAL: [&str; 6] = [
+const LOCAL: [&str; 9] = [
+    "error",
+    "profile",
+    "links",
     "dev",
     "server",
     "config",
@@ -35,7 +40,11 @@ pub(crate) fn runnable(text: &str) -> String {
 
 /// How this program can be started again.
 pub(crate) fn program() -> String {
-    let started_as = std::env::args().next().unwrap_or_default();
+    let mut started_as = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    if scripts::named(started_as.as_os_str()).is_some() {
+        started_as = std::env::current_exe().unwrap_or_default();
+    }
+    let started_as = started_as.display().to_string();
     let path = std::env::var_os("PATH").unwrap_or_default();
     let same_file = |candidate: &Path| {
         let here = std::env::current_exe().and_then(|exe| exe.canonicalize());

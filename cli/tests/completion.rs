@@ -4,6 +4,9 @@
 
 use std::process::Command;
 
+#[path = "tree/mod.rs"]
+mod tree;
+
 /// What bash offers for the last of `words`.
 fn offered(words: &[&str]) -> Vec<String> {
     let script = r#"
@@ -37,6 +40,25 @@ fn bash_completes_commands_options_and_values() {
     assert_eq!(offered(&["ottla", "consume", "t", "--un"]), ["--until"]);
     let states = offered(&["ottla", "group", "list", "--state", "St"]);
     assert_eq!(states, ["Stable"]);
+}
+
+#[test]
+fn bash_completes_every_command() {
+    let mut below = std::collections::BTreeMap::new();
+    for command in tree::commands("") {
+        let (noun, name) = command.split_once(' ').unwrap_or(("", &command));
+        let words = Vec::from_iter(
+            ["ottla"]
+                .into_iter()
+                .chain(noun.split_whitespace())
+                .chain([""]),
+        );
+        let names = below
+            .entry(noun.to_owned())
+            .or_insert_with(|| offered(&words));
+        assert!(names.iter().any(|offered| offered == name), "{command}");
+    }
+    assert_eq!(offered(&["ottla", "kafka-topics", "--p"]), ["--partitions"]);
 }
 
 #[test]

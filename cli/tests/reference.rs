@@ -3,45 +3,23 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Write as _;
-use std::process::Command;
+use std::path::Path;
+
+use regex::Regex;
+use serde_json::Value;
+
+#[path = "tree/mod.rs"]
+mod tree;
+
+use tree::{commands, printed};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
-const COMMANDS: &[&[&str]] = &[
-    &["dev"],
-    &["server"],
-    &["config", "check"],
-    &["topic", "create"],
-    &["topic", "list"],
-    &["topic", "describe"],
-    &["topic", "delete"],
-    &["topic", "alter"],
-    &["topic", "trim"],
-    &["topic", "config"],
-    &["topic", "compact"],
-    &["group", "list"],
-    &["group", "describe"],
-    &["group", "lag"],
-    &["group", "members"],
-    &["group", "seek"],
-    &["group", "delete"],
-    &["group", "offset-delete"],
-    &["group", "remove-member"],
-    &["cluster", "describe"],
-    &["cluster", "config"],
-    &["cluster", "logdirs"],
-    &["storage", "check"],
-    &["storage", "dump"],
-    &["storage", "repair"],
-    &["storage", "adopt"],
-    &["produce"],
-    &["consume"],
-    &["completion"],
-];
 const HEAD: &str = "# Command line
 
 One binary: `ottla dev` and `ottla server` run a broker, everything else is a client of any Kafka
 cluster. Standard output is data, standard error is talk. `-o json` gives programs the same data;
-errors then are JSON too. This page is generated from the binary.
+errors then are JSON too. This page is generated from the binary; examples are in
+[command-line.md](../command-line.md).
 
 | exit code | meaning |
 |---|---|
@@ -55,42 +33,30 @@ errors then are JSON too. This page is generated from the binary.
 | 7 | some of it worked, some failed |
 | 8 | what was checked is not sound |
 
-Every command takes the global options and `--help`; they may stand before or behind its name.
+Every command takes `--help`, and all but the stand-ins for Kafka's scripts take these options,
+before or behind their name.
 
 ```text
 ";
 const GLOBAL: &str = "\nGlobal options:\n";
 /// At the end of the options of every command.
-const HELP_OPTIONS: &str = "\n  -h, --help\n";
-
-fn help(arguments: &[&str]) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
-        .args(arguments)
-        .arg("--help")
-        .env("COLUMNS", "100")
-        .env_remove("OTTLA_BOOTSTRAP")
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{arguments:?}");
-    let help = String::from_utf8(output.stdout).unwrap();
-    help.lines()
-        .map(|line| format!("{}\n", line.trim_end()))
-        .collect()
-}
+const HELP_OPTIONS: &str = "\n  -h, --help";
 
 #[test]
 fn the_page_says_what_the_binary_says() {
     let mut page = HEAD.to_owned();
-    let all = help(&[]);
+    let all = printed("topic --help");
     let (_, global) = all.split_once(GLOBAL).expect("the options of all commands");
     write!(page, "{}\n```\n", global.trim_end()).unwrap();
-    for command in COMMANDS {
-        let help = help(command);
-        let (own, _) = help.split_once(GLOBAL).expect("they are told last");
-        let (own, _) = own.split_once(HELP_OPTIONS).expect("they end with --help");
-        let name = command.join(" ");
+    for name in commands("") {
+        let help = printed(&format!("{name} --help"));
+        let (own, _) = help.split_once(HELP_OPTIONS).expect("they end with --help");
         let text = own.trim().trim_end_matches("\n\nOptions:");
         write!(page, "\n## ottla {name}\n\n```text\n{text}\n```\n").unwrap();
+    }
+    page.push_str("\n## Error ids\n\n| id | what it means | next step |\n|---|---|---|\n");
+    for [id, meaning, next_step] in catalogue().iter().filter(|[id, ..]| id.starts_with('E')) {
+        writeln!(page, "| {id} | {meaning} | {next_step} |").unwrap();
     }
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(PAGE, &page).unwrap();
@@ -101,4 +67,40 @@ fn the_page_says_what_the_binary_says() {
         same,
         "docs/reference/cli.md is out of date: UPDATE=1 rewrites it"
     );
+}
+
+fn catalogue() -> Vec<[String; 3]> {
+    let entries: Vec<Value> = serde_json::from_str(&printed("error -o json")).unwrap();
+    let cells = |entry: &Value| {
+        ["code", "meaning", "next_step"].map(|key| entry[key].as_str().unwrap().to_owned())
+    };
+    entries.iter().map(cells).collect()
+}
+
+fn text_below(path: &Path) -> String {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries
+            .map(|entry| text_below(&entry.unwrap().path()))
+            .collect(),
+        Err(_) => String::from_utf8_lossy(&std::fs::read(path).unwrap()).into_owned(),
+    }
+}
+
+#[test]
+fn every_id_in_the_source_and_every_code_of_kafkas_is_explained_once() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let source = ["cli", "cluster-client", "http"]
+        .map(|name| text_below(&root.join(name).join("src")))
+        .concat();
+    let id = Regex::new("\"(E[0-9]{4})\"").unwrap();
+    let mut used = Vec::from_iter(id.captures_iter(&source).map(|found| found[1].to_owned()));
+    assert!(used.len() > 50);
+    used.extend(ottla_protocol::error::ErrorCode::all().map(|code| code.0.to_string()));
+    let catalogue = catalogue();
+    for code in used {
+        let whole = catalogue
+            .iter()
+            .filter(|entry| entry[0] == code && !entry[2].is_empty());
+        assert_eq!(whole.count(), 1, "{code} in cli/src/commands/error/");
+    }
 }

@@ -1,20 +1,26 @@
-//! The first ten minutes of the README, executed as they are written there.
+//! The first ten minutes of the README and the examples of `docs/command-line.md`, executed as they
+//! are written there.
 //!
-//! Lines that begin with `$ ` are run by a shell against a fresh `ottla dev`; the lines below them
-//! must come out. A program is a file whose name its first line says; `py` is the environment of
-//! Python that `scripts/clients` makes.
+//! Lines that begin with `$ ` are run by one shell against a fresh `ottla dev`; the lines below
+//! them must come out, where `...` is any text. Another block is a file whose name its first line
+//! says; `py` is the environment of Python that `scripts/clients` makes.
 
 #![allow(clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
+
+use regex::Regex;
 
 #[path = "running/mod.rs"]
 mod running;
+#[path = "tree/mod.rs"]
+mod tree;
 
-use running::{Broker, OTTLA};
+use running::{Broker, OTTLA, free_port};
 
 const README: &str = include_str!("../../README.md");
+const EXAMPLES: &str = include_str!("../../docs/command-line.md");
 
 enum Step {
     /// A command, and the lines expected of it.
@@ -31,12 +37,16 @@ fn tour() -> Vec<Step> {
     let (tour, _) = rest
         .split_once("<!-- end of the tour -->")
         .expect("the README marks the end of its tour");
+    steps(tour)
+}
+
+fn steps(page: &str) -> Vec<Step> {
     let mut steps = Vec::new();
-    for block in tour.split("```").skip(1).step_by(2) {
+    for block in page.split("```").skip(1).step_by(2) {
         let (language, text) = block.split_once('\n').unwrap();
         match language {
             "console" => steps.extend(commands(text)),
-            "python" => {
+            "python" | "yaml" | "toml" | "properties" => {
                 let name = text.lines().next().and_then(|line| line.strip_prefix("# "));
                 let name = name.expect("a program says what its file is called");
                 steps.push(Step::Program(name.to_owned(), text.to_owned()));
@@ -71,49 +81,98 @@ fn python() -> PathBuf {
 
 #[test]
 fn every_command_of_the_tour_prints_what_the_readme_shows() {
+    execute(&tour());
+}
+
+#[test]
+fn every_example_prints_what_its_page_shows() {
+    execute(&steps(EXAMPLES));
+}
+
+#[test]
+fn every_command_has_an_example() {
+    let mut commands = tree::commands("");
+    assert!(commands.len() > 50, "{commands:?}");
+    for step in steps(EXAMPLES) {
+        if let Step::Shell(line, _) = step {
+            let calls = |name: &String| [format!("ottla {name} "), format!("{name}.sh ")];
+            commands.retain(|name| {
+                !calls(name)
+                    .iter()
+                    .any(|call| format!("{line} ").contains(call))
+            });
+        }
+    }
+    assert!(
+        commands.is_empty(),
+        "not in docs/command-line.md: {commands:?}"
+    );
+}
+
+fn execute(steps: &[Step]) {
     let directory = tempfile::tempdir().unwrap();
-    let broker = Broker::start(&directory.path().join("data"));
-    let bin = Path::new(OTTLA).parent().unwrap().display().to_string();
-    let path = format!("{bin}:{}", std::env::var("PATH").unwrap());
-    // The README's ports may be taken here.
+    let file = |name: &str| directory.path().join(name);
+    let broker = Broker::start_with(&file("data"), free_port());
+    let second = format!("localhost:{}", free_port());
+    // The pages' ports may be taken here.
     let here = |text: &str| {
         text.replace("localhost:9092", &broker.address)
             .replace("localhost:8080", &broker.http)
+            .replace("localhost:9192", &second)
     };
-    let run = |command: &str| -> Output {
-        Command::new("bash")
-            .args(["-c", &here(command)])
-            .env("PATH", &path)
-            .env("OTTLA_BOOTSTRAP", &broker.address)
-            .current_dir(directory.path())
-            .output()
-            .unwrap()
-    };
-    std::os::unix::fs::symlink(python(), directory.path().join("py")).unwrap();
-    for step in tour() {
-        let (text, expected) = match step {
-            Step::Shell(command, expected) => (command, expected),
-            Step::Program(name, text) => {
-                std::fs::write(directory.path().join(name), here(&text)).unwrap();
-                continue;
+    std::os::unix::fs::symlink(python(), file("py")).unwrap();
+    let mut script = "trap 'kill $(jobs -p)' EXIT\n".to_owned();
+    for (n, step) in steps.iter().enumerate() {
+        script += &match step {
+            Step::Shell(line, _) => {
+                format!("{{ {line}\n}} >{n}.out 2>{n}.err || exit\n: >{n}.ok\n")
             }
+            Step::Program(name, text) => format!("cat >{name} <<'END'\n{text}END\n"),
         };
-        let output = run(&text);
-        let (said, talk) = (lines(&output.stdout), lines(&output.stderr));
-        let expected: Vec<String> = expected.iter().map(|line| words(line)).collect();
-        assert!(output.status.success(), "{text}\n{said:#?}{talk:#?}");
-        for line in &expected {
-            let found = said.contains(line) || talk.contains(line);
-            assert!(found, "{text}\nwanted: {line}\ngot: {said:#?}{talk:#?}");
+    }
+    let bin = Path::new(OTTLA).parent().unwrap().display();
+    Command::new("timeout")
+        .args(["180", "bash", "-c", &here(&script)])
+        .env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()))
+        .env("OTTLA_BOOTSTRAP", &broker.address)
+        .env("XDG_CONFIG_HOME", directory.path())
+        .current_dir(directory.path())
+        .output()
+        .unwrap();
+    for (n, step) in steps.iter().enumerate() {
+        let Step::Shell(text, expected) = step else {
+            continue;
+        };
+        let [said, talk] = ["out", "err"].map(|ending| lines(&file(&format!("{n}.{ending}"))));
+        assert!(
+            file(&format!("{n}.ok")).exists(),
+            "{text}\n{said:#?}{talk:#?}"
+        );
+        let expected = Vec::from_iter(expected.iter().map(|line| pattern(&here(line))));
+        for wanted in &expected {
+            let found = said.iter().chain(&talk).any(|line| wanted.is_match(line));
+            assert!(found, "{text}\nwanted: {wanted}\ngot: {said:#?}{talk:#?}");
         }
         for line in &said {
-            assert!(expected.contains(line), "{text}\nnot shown: {line}");
+            assert!(
+                expected.iter().any(|shown| shown.is_match(line)),
+                "{text}\nnot shown: {line}"
+            );
         }
     }
 }
 
-fn lines(output: &[u8]) -> Vec<String> {
-    String::from_utf8_lossy(output).lines().map(words).collect()
+fn pattern(line: &str) -> Regex {
+    let pieces = Vec::from_iter(words(line).split("...").map(regex::escape));
+    Regex::new(&format!("^{}$", pieces.join(".*"))).unwrap()
+}
+
+fn lines(file: &Path) -> Vec<String> {
+    let text = std::fs::read_to_string(file).unwrap();
+    text.lines()
+        .map(words)
+        .filter(|line| !line.is_empty())
+        .collect()
 }
 
 /// How wide a column is depends on what else is in it.

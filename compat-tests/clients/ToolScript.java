@@ -1,19 +1,24 @@
 // Runs Kafka's own tools again and again in one JVM, because each start costs seconds.
 //
-// Each line on standard input is one call: `groups` (kafka-consumer-groups), `console`
-// (kafka-console-consumer), `configs` (kafka-configs) or `features` (kafka-features) and its
-// arguments, separated by spaces. What the tool prints, on both of its outputs, comes back followed
-// by a line with nothing but a dot. A call that would end the program ends only itself.
+// Each line on standard input is one call: the name that a tool has in `run`, and its arguments,
+// separated by spaces; ` < FILE` at the end is its input. What the tool prints, on both of its
+// outputs, comes back followed by a line with nothing but a dot. A call that would end the program
+// ends only itself.
 
 import java.io.BufferedReader;
 import java.io.ByteArrayOutputStream;
+import java.io.FileInputStream;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import org.apache.kafka.common.utils.internals.Exit;
+import org.apache.kafka.tools.BrokerApiVersionsCommand;
 import org.apache.kafka.tools.ConfigCommand;
+import org.apache.kafka.tools.ConsoleProducer;
 import org.apache.kafka.tools.FeatureCommand;
+import org.apache.kafka.tools.GetOffsetShell;
+import org.apache.kafka.tools.TopicCommand;
 import org.apache.kafka.tools.consumer.ConsoleConsumer;
 import org.apache.kafka.tools.consumer.group.ConsumerGroupCommand;
 
@@ -32,6 +37,10 @@ public final class ToolScript {
             case "console" -> ConsoleConsumer.main(arguments);
             case "configs" -> ConfigCommand.main(arguments);
             case "features" -> FeatureCommand.main(arguments);
+            case "topics" -> TopicCommand.main(arguments);
+            case "offsets" -> GetOffsetShell.main(arguments);
+            case "versions" -> BrokerApiVersionsCommand.main(arguments);
+            case "producer" -> ConsoleProducer.main(arguments);
             default -> throw new IllegalArgumentException(tool);
         }
     }
@@ -44,7 +53,11 @@ public final class ToolScript {
         System.setOut(out);
         System.setErr(out);
         try {
-            String[] words = line.split(" ");
+            String[] callAndInput = line.split(" < ");
+            if (callAndInput.length > 1) {
+                System.setIn(new FileInputStream(callAndInput[1]));
+            }
+            String[] words = callAndInput[0].split(" ");
             run(words[0], Arrays.copyOfRange(words, 1, words.length));
         } catch (RuntimeException ended) {
             out.println(ended);

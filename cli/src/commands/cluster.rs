@@ -3,7 +3,7 @@
 mod configure;
 mod describe;
 mod health;
-mod log_dirs;
+pub(super) mod log_dirs;
 
 use clap::Subcommand;
 use ottla_cluster_client::fault::Outcome;

@@ -1,25 +1,17 @@
 //! Showing and changing the configuration of one resource: the same for topics and for brokers.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
-use ottla_cluster_client::cluster::{Cluster, said, str_bytes};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::cluster::{Cluster, str_bytes};
+use ottla_cluster_client::configuration::{
+    Changed, Resource, SOURCE_DEFAULT, SOURCE_TOPIC, change, describe, source_name,
+};
+use ottla_cluster_client::fault::{Fault, Outcome};
 use ottla_cluster_client::values::{config_value, key_value};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use serde_json::json;
 
 use crate::output::{OutputFormat, Table, say};
-
-const RESOURCE_TOPIC: i8 = 2;
-const RESOURCE_BROKER: i8 = 4;
-const OPERATION_SET: i8 = 0;
-const OPERATION_DELETE: i8 = 1;
-const SOURCE_TOPIC: i8 = 1;
-const SOURCE_BROKER: i8 = 2;
-const SOURCE_CLUSTER: i8 = 3;
-const SOURCE_DEFAULT: i8 = 5;
 
 #[derive(Debug, Args)]
 pub(crate) struct Changes {
@@ -37,80 +29,26 @@ pub(crate) struct Changes {
     dry_run: bool,
 }
 
-/// Whose configuration.
-pub(crate) enum Resource<'a> {
-    Topic(&'a str),
-    Broker(i32),
-    /// What all brokers share.
-    Cluster,
-}
-
-impl Resource<'_> {
-    fn kind(&self) -> i8 {
-        match self {
-            Resource::Topic(_) => RESOURCE_TOPIC,
-            Resource::Broker(_) | Resource::Cluster => RESOURCE_BROKER,
-        }
-    }
-
-    fn name(&self) -> String {
-        match self {
-            Resource::Topic(name) => (*name).to_owned(),
-            Resource::Broker(id) => id.to_string(),
-            Resource::Cluster => String::new(),
-        }
-    }
-
-    /// Where a value comes from that was set on this resource itself.
-    fn own_source(&self) -> i8 {
-        match self {
-            Resource::Topic(_) => SOURCE_TOPIC,
-            Resource::Broker(_) => SOURCE_BROKER,
-            Resource::Cluster => SOURCE_CLUSTER,
-        }
-    }
-
-    /// Whether a value from `source` is shown without `--all`: all that somebody has set, of a
-    /// topic only what was set on itself.
-    fn is_set(&self, source: i8) -> bool {
-        match self {
-            Resource::Topic(_) => source == SOURCE_TOPIC,
-            Resource::Broker(_) | Resource::Cluster => source != SOURCE_DEFAULT,
-        }
-    }
-
-    fn shown(&self) -> String {
-        match self {
-            Resource::Topic(name) => format!("topic \"{name}\""),
-            Resource::Broker(id) => format!("broker {id}"),
-            Resource::Cluster => "all brokers together".to_owned(),
-        }
-    }
-
-    /// What shows values when none was set.
-    fn more(&self) -> &'static str {
-        match self {
-            Resource::Topic(_) | Resource::Broker(_) => "--all shows the defaults",
-            // Kafka tells no defaults for them.
-            Resource::Cluster => "`ottla cluster config --broker ID` shows what one of them uses",
-        }
-    }
-
-    /// A broker answers for itself, any of them for everything else.
-    fn ask<R>(&self, cluster: &mut Cluster, build: impl FnOnce(i16) -> R) -> Outcome<R::Response>
-    where
-        R: api::Request,
-        R::Response: api::Response,
-    {
-        match self {
-            Resource::Broker(id) => cluster.on_broker(*id, i16::MAX, build),
-            Resource::Topic(_) | Resource::Cluster => cluster.on_controller(build),
-        }
+/// Whether a value from `source` is shown without `--all`: all that somebody has set, of a
+/// topic only what was set on itself.
+fn is_set(resource: &Resource<'_>, source: i8) -> bool {
+    match resource {
+        Resource::Topic(_) => source == SOURCE_TOPIC,
+        Resource::Broker(_) | Resource::Cluster => source != SOURCE_DEFAULT,
     }
 }
 
-/// Keys with their new value; `None` goes back to the default.
-type Changed = BTreeMap<String, Option<String>>;
+/// What shows values when none was set.
+fn more(resource: &Resource<'_>) -> &'static str {
+    match resource {
+        Resource::Topic(_) | Resource::Broker(_) => "--all shows the defaults",
+        // Kafka tells no defaults for them.
+        Resource::Cluster => "`ottla cluster config --broker ID` shows what one of them uses",
+    }
+}
+
+/// One key as a broker describes it.
+pub(crate) type Entry = api::describe_configs_response::DescribeConfigsResourceResult;
 
 pub(crate) fn run(
     resource: &Resource<'_>,
@@ -143,7 +81,7 @@ pub(crate) fn run(
     let table = show(resource, &described, changes.all, &changed);
     if output == OutputFormat::Table {
         if table.is_empty() {
-            let (shown, more) = (resource.shown(), resource.more());
+            let (shown, more) = (resource.shown(), more(resource));
             say(&format!("nothing is set on {shown}; {more}"));
         } else if changes.dry_run {
             say("nothing was changed; this is what would be");
@@ -153,73 +91,14 @@ pub(crate) fn run(
     Ok(())
 }
 
-fn change(
-    resource: &Resource<'_>,
-    changed: &Changed,
-    validate_only: bool,
-    cluster: &mut Cluster,
-) -> Outcome {
-    let response = resource.ask(cluster, |_version| {
-        let configs = changed.iter().map(|(key, value)| {
-            let mut config = api::incremental_alter_configs_request::AlterableConfig::default();
-            config.name = str_bytes(key);
-            config.config_operation = match value {
-                Some(_) => OPERATION_SET,
-                None => OPERATION_DELETE,
-            };
-            config.value = value.as_deref().map(str_bytes);
-            config
-        });
-        let mut altered = api::incremental_alter_configs_request::AlterConfigsResource::default();
-        altered.resource_type = resource.kind();
-        altered.resource_name = str_bytes(&resource.name());
-        altered.configs = configs.collect();
-        let mut request = api::IncrementalAlterConfigsRequest::default();
-        request.resources = vec![altered];
-        request.validate_only = validate_only;
-        request
-    })?;
-    let mut results = response.responses.iter();
-    match results.find(|result| result.error_code != 0) {
-        None => Ok(()),
-        Some(refused) => {
-            let doing = format!("changing {}", resource.shown());
-            let message = said(refused.error_message.as_ref());
-            let mut fault = Fault::broker(&doing, refused.error_code, message);
-            // Also of a key that is read-only, which Kafka calls an invalid request.
-            if fault.exit == Exit::Failed {
-                fault.exit = Exit::Usage;
-            }
-            Err(fault)
-        }
-    }
-}
-
-fn describe(resource: &Resource<'_>, cluster: &mut Cluster) -> Outcome<Vec<DescribeConfigsResult>> {
-    let response = resource.ask(cluster, |version| {
-        let mut described = api::describe_configs_request::DescribeConfigsResource::default();
-        described.resource_type = resource.kind();
-        described.resource_name = str_bytes(&resource.name());
-        described.configuration_keys = None;
-        let mut request = api::DescribeConfigsRequest::default();
-        request.resources = vec![described];
-        request.include_synonyms = true;
-        request.include_documentation = version >= 3;
-        request
-    })?;
-    let mut results = response.results.iter();
-    match results.find(|result| result.error_code != 0) {
-        None => Ok(response.results),
-        Some(refused) => Err(Fault::broker(
-            &format!("describing {}", resource.shown()),
-            refused.error_code,
-            said(refused.error_message.as_ref()),
-        )),
-    }
+/// Every key, in the order in which the broker tells them.
+pub(crate) fn entries(resource: &Resource<'_>, cluster: &mut Cluster) -> Outcome<Vec<Entry>> {
+    let described = describe(resource, cluster)?.into_iter();
+    Ok(described.flat_map(|result| result.configs).collect())
 }
 
 /// Apache Kafka documents a key with up to a page; its first sentence fits in a table.
-fn shorten(config: &mut api::describe_configs_response::DescribeConfigsResourceResult) {
+fn shorten(config: &mut Entry) {
     if let Some(documentation) = &config.documentation {
         let first = documentation
             .split_inclusive(". ")
@@ -263,7 +142,7 @@ fn show(
                     None => now,
                 };
             }
-            None if all || resource.is_set(config.config_source) => {}
+            None if all || is_set(resource, config.config_source) => {}
             None => continue,
         }
         let (value, source) = now;
@@ -289,18 +168,6 @@ fn show(
         ]);
     }
     table
-}
-
-fn source_name(source: i8) -> &'static str {
-    match source {
-        SOURCE_TOPIC => "topic",
-        SOURCE_BROKER => "broker",
-        SOURCE_CLUSTER => "cluster",
-        4 => "broker file",
-        SOURCE_DEFAULT => "default",
-        6 => "logger",
-        _ => "unknown",
-    }
 }
 
 #[cfg(test)]

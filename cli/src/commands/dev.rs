@@ -14,6 +14,7 @@ use ottla_config::load::Sources;
 
 use super::server::{Node, PortFlags, Stop, data_of, refused, start};
 use crate::output::say;
+use crate::profiles;
 use crate::tips::program;
 
 #[derive(Debug, Args)]
@@ -27,7 +28,7 @@ pub(crate) struct DevArgs {
     /// Port of the Kafka protocol [default: 9092]
     #[arg(long)]
     port: Option<u16>,
-    /// Port of HTTP: health and metrics [default: 8080]
+    /// Port of HTTP: console, API, health and metrics [default: 8080]
     #[arg(long)]
     http_port: Option<u16>,
     /// So many brokers, each a process with ports 100 above those of the last, as a cluster
@@ -122,7 +123,9 @@ fn greet(Node { running, http }: &Node, storage: Storage, ready_ms: u128) {
         .collect();
     say(&format!("  Kafka    {}", addresses.join(", ")));
     for address in http.addresses() {
-        say(&format!("  HTTP     http://{address}  /ready  /metrics"));
+        say(&format!(
+            "  HTTP     http://{address}  the console, in a browser; also /ready  /metrics"
+        ));
     }
     let client = client_command(&addresses);
     say(&format!(
@@ -135,8 +138,14 @@ fn greet(Node { running, http }: &Node, storage: Storage, ready_ms: u128) {
 /// How this program is called, and the address if it is not the one that clients ask anyway.
 fn client_command(addresses: &[String]) -> String {
     let program = program();
+    let asks_elsewhere = !matches!(profiles::chosen(None), Ok(None))
+        || ["OTTLA_PROFILE", "OTTLA_BOOTSTRAP"]
+            .iter()
+            .any(|name| std::env::var_os(name).is_some());
     match addresses.first() {
-        Some(address) if !address.ends_with(":9092") => format!("{program} -b {address}"),
+        Some(address) if asks_elsewhere || !address.ends_with(":9092") => {
+            format!("{program} -b {address}")
+        }
         _ => program,
     }
 }

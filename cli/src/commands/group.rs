@@ -4,12 +4,12 @@
 //! Everything here is asked over the Kafka protocol; only why a group last rebalanced is not in it
 //! and comes from an Ottla broker's HTTP listener (see `group/rebalance.rs`).
 
-mod delete;
+pub(super) mod delete;
 mod describe;
-mod list;
+pub(super) mod list;
 mod rebalance;
 mod remove_member;
-mod seek;
+pub(super) mod seek;
 
 use clap::Subcommand;
 use ottla_cluster_client::cluster::Cluster;

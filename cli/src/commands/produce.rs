@@ -4,7 +4,7 @@
 //! not come. The sender is idempotent where the cluster allows it: a retry after a lost reply does
 //! not write a record twice. A line that cannot be produced is named and holds up no other.
 
-mod input;
+pub(super) mod input;
 pub(super) mod sender;
 pub(super) mod tally;
 
@@ -112,10 +112,7 @@ pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
         known.map_err(|why| Fault::new("E1204", Exit::NotFound, why))?;
     }
     let fed = if args.values.is_empty() {
-        if std::io::stdin().is_terminal() {
-            say("one record per line; end with Ctrl-D");
-        }
-        from_input(&shape, &mut sender)
+        from_input(&mut sender, |sender, line| take(&shape, sender, line))
     } else {
         let values = (1..).zip(&args.values);
         let mut lines = values.map(|(number, value)| Line {
@@ -158,14 +155,21 @@ fn end_transaction(sender: &mut Sender, sent: Outcome, output: OutputFormat) -> 
 }
 
 /// A failure behind records that have arrived is one of the rest only.
-fn partly(mut fault: Fault, produced: u64) -> Fault {
+pub(super) fn partly(mut fault: Fault, produced: u64) -> Fault {
     if produced > 0 {
         fault.exit = Exit::Partial;
     }
     fault
 }
 
-fn from_input(shape: &Shape, sender: &mut Sender) -> Outcome {
+/// Gives `take` each line of standard input, and sends what waits whenever the input pauses.
+pub(super) fn from_input(
+    sender: &mut Sender,
+    take: impl Fn(&mut Sender, Line) -> Outcome,
+) -> Outcome {
+    if std::io::stdin().is_terminal() {
+        say("one record per line; end with Ctrl-D");
+    }
     let pieces = input::lines_of_stdin();
     loop {
         let piece = match pieces.recv_timeout(LINGER) {
@@ -182,7 +186,7 @@ fn from_input(shape: &Shape, sender: &mut Sender) -> Outcome {
         match piece {
             Ok(lines) => {
                 let mut lines = lines.into_iter();
-                lines.try_for_each(|line| take(shape, sender, line))?;
+                lines.try_for_each(|line| take(sender, line))?;
             }
             // What came before the input broke off is sent.
             Err(fault) => return sender.flush().and(Err(fault)),
@@ -227,7 +231,7 @@ fn report(sender: &Sender, output: OutputFormat) {
 }
 
 /// "1 record", "2 records".
-fn counted(count: u64, thing: &str) -> String {
+pub(super) fn counted(count: u64, thing: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {thing}{plural}")
 }

@@ -21,6 +21,9 @@ use ottla_storage::layout::{self, LayoutError, OpenError};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use super::apply::at_start::TopicsFile;
+use super::error::add_next_step;
+
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs {
     /// Kafka's server.properties, used as it is
@@ -69,10 +72,11 @@ pub(crate) fn run(args: &ServerArgs) -> Outcome {
 
 /// Who collects a server's log reads there why it ended. At a terminal the end is told as that of
 /// any command.
-fn in_log(format: LogFormat, fault: Fault) -> Fault {
+fn in_log(format: LogFormat, mut fault: Fault) -> Fault {
     if std::io::stderr().is_terminal() {
         return fault;
     }
+    add_next_step(&mut fault);
     let (why, hint) = (fault.why.as_deref(), fault.hint.as_deref());
     logging::on_stderr(format, || {
         tracing::error!(id = fault.id, why, hint, "{}", fault.what);
@@ -148,6 +152,7 @@ pub(super) fn start(
             "the broker starts"
         );
     }
+    let topics = TopicsFile::of(&config)?;
     let hints = Hints::new(&config, flags);
     let images = images(&config, storage);
     let not_started = |error| not_started(&error, &hints);
@@ -155,6 +160,9 @@ pub(super) fn start(
     let http = Http::start(&starting).map_err(|error| no_http(&error, &hints))?;
     let running = starting.start(storage, images, |broker| http.show(broker));
     let running = running.map_err(not_started)?;
+    if let (Some(topics), Some((_, address))) = (topics, running.kafka_addresses().first()) {
+        topics.make_true(*address);
+    }
     Ok(Node { running, http })
 }
 

@@ -1,13 +1,15 @@
 //! `ottla topic`: create, list, describe, delete, alter, trim and configure topics, on any Kafka
 //! cluster; and have them compacted, by an Ottla broker.
 
-mod change;
+pub(super) mod change;
 mod compact;
 mod configure;
+mod copy;
 mod create;
 mod describe;
 mod digest;
-mod replicas;
+pub(super) mod replicas;
+pub(super) mod requests;
 mod trim;
 
 use clap::Subcommand;
@@ -36,6 +38,12 @@ pub(crate) enum TopicCommand {
     /// Delete the oldest records
     #[command(visible_alias = "delete-records")]
     Trim(trim::TrimArgs),
+    /// Write the records of a topic, or some of them, to another one
+    ///
+    /// Keys, values, headers and timestamps are kept; records of aborted transactions are left
+    /// out. Between topics with equally many partitions a record keeps its partition, otherwise
+    /// its key chooses one. A missing target is made with as many partitions as the source.
+    Copy(copy::CopyArgs),
     /// Show or change the configuration of a topic
     Config(configure::ConfigArgs),
     /// Have a compacted topic compacted now (an Ottla broker, over HTTP)
@@ -50,6 +58,7 @@ pub(crate) fn run(command: TopicCommand, client: &ClientArgs) -> Outcome {
         TopicCommand::Delete(args) => change::delete(&args, client),
         TopicCommand::Alter(args) => change::alter(&args, client),
         TopicCommand::Digest(args) => digest::run(&args, client),
+        TopicCommand::Copy(args) => copy::run(&args, client),
         TopicCommand::Trim(args) => trim::run(&args, client),
         TopicCommand::Config(args) => configure::run(&args, client),
         TopicCommand::Compact(args) => compact::run(&args, client),
@@ -67,7 +76,10 @@ fn resolve(cluster: &mut Cluster, names: &[String], regex: bool) -> Outcome<Vec<
 }
 
 /// The topics whose whole name matches one of `expressions`, and whether they are internal.
-fn matching(cluster: &mut Cluster, expressions: &[String]) -> Outcome<Vec<(String, bool)>> {
+pub(super) fn matching(
+    cluster: &mut Cluster,
+    expressions: &[String],
+) -> Outcome<Vec<(String, bool)>> {
     let matches = whole_names(expressions)?;
     let all = cluster.metadata(None, false)?;
     let all = all.topics.iter();

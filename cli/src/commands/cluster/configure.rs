@@ -2,10 +2,11 @@
 //! share.
 
 use clap::Args;
+use ottla_cluster_client::configuration::Resource;
 use ottla_cluster_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
-use crate::commands::configure::{self, Changes, Resource};
+use crate::commands::configure::{self, Changes};
 
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {

@@ -52,7 +52,7 @@ pub(super) fn run(args: &LogDirsArgs, client: &ClientArgs) -> Outcome {
     first_of(failures, brokers.len())
 }
 
-fn ask(cluster: &mut Cluster, broker: i32) -> Outcome<Vec<DescribeLogDirsResult>> {
+pub(crate) fn ask(cluster: &mut Cluster, broker: i32) -> Outcome<Vec<DescribeLogDirsResult>> {
     cluster.existing_broker(broker)?;
     let response = cluster.on_broker(broker, i16::MAX, |_version| {
         api::DescribeLogDirsRequest::default().with_topics(None)

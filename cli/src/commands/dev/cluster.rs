@@ -246,6 +246,7 @@ fn greet(plan: &Plan<'_>, members: &[Member], ready_ms: u128) {
         ));
         addresses.push(format!("localhost:{kafka}"));
     }
+    say("  Console  at each of these HTTP addresses, in a browser");
     let client = format!("{} -b {}", program(), addresses.join(","));
     say(&format!(
         "  Try:     echo hello | {client} produce greetings"

@@ -83,7 +83,7 @@ fn may_be_deleted(cluster: &mut Cluster, group: &str) -> Outcome {
     }
 }
 
-fn delete_one(cluster: &mut Cluster, group: &str) -> Outcome {
+pub(crate) fn delete_one(cluster: &mut Cluster, group: &str) -> Outcome {
     let error = |response: &api::DeleteGroupsResponse| {
         response
             .results
@@ -129,7 +129,11 @@ pub(super) fn delete_offsets(args: &OffsetDeleteArgs, client: &ClientArgs) -> Ou
     let codes = if args.dry_run {
         offsets.keys().map(|at| (at.clone(), 0)).collect()
     } else {
-        ask_to_delete(&mut cluster, group, &offsets)?
+        ask_to_delete(
+            &mut cluster,
+            group,
+            &Vec::from_iter(offsets.keys().cloned()),
+        )?
     };
     let done = if args.dry_run {
         "WOULD BE DELETED"
@@ -158,13 +162,13 @@ pub(super) fn delete_offsets(args: &OffsetDeleteArgs, client: &ClientArgs) -> Ou
 }
 
 /// The error code of each partition.
-fn ask_to_delete(
+pub(crate) fn ask_to_delete(
     cluster: &mut Cluster,
     group: &str,
-    offsets: &BTreeMap<At, i64>,
+    partitions: &[At],
 ) -> Outcome<BTreeMap<At, i16>> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (topic, partition) in offsets.keys() {
+    for (topic, partition) in partitions {
         topics.entry(topic).or_default().push(*partition);
     }
     let response = cluster.on_coordinator(

@@ -16,9 +16,7 @@ use super::rebalance::{self, LastRebalance};
 use super::resolve;
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
-use crate::output::{OutputFormat, Table, put};
-
-const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+use crate::output::{CLEAR_SCREEN, OutputFormat, Table, put};
 
 #[derive(Debug, Args)]
 pub(crate) struct GroupNames {

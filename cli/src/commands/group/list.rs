@@ -9,7 +9,7 @@ use crate::commands::spelled;
 use crate::output::{OutputFormat, Table, say};
 
 /// As the brokers write them; they compare letter by letter.
-const STATES: [&str; 8] = [
+pub(crate) const STATES: [&str; 8] = [
     "Stable",
     "Empty",
     "PreparingRebalance",

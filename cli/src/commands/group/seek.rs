@@ -1,8 +1,7 @@
 //! `ottla group seek`: looks, plans, shows the plan, and commits it unless `--dry-run`.
 
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, Read};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::{ArgGroup, Args};
@@ -13,12 +12,12 @@ use ottla_cluster_client::group::plan::{Move, Target, from_csv};
 use ottla_cluster_client::group::seek::{commit, parse_to, plan};
 use ottla_cluster_client::group::view::GroupView;
 use ottla_cluster_client::values::epoch_ms;
-use ottla_config::text::as_utf8;
 use serde_json::json;
 
 use super::refused;
 use crate::arguments::ClientArgs;
 use crate::commands::scope;
+use crate::files::read_text;
 use crate::output::{OutputFormat, Table, say};
 
 /// Kafka's error for a group that has members.
@@ -65,30 +64,47 @@ pub(super) fn run(args: &SeekArgs, client: &ClientArgs) -> Outcome {
     let scope = scope::parse(&args.topic)?;
     let target = target(args)?;
     let mut cluster = client.connect()?;
-    must_be_empty(&mut cluster, args)?;
-    let current = cluster.committed(&args.group)?;
-    let partitions = match (&target, scope.is_empty()) {
-        (Target::Each(offsets), true) => offsets.keys().cloned().collect(),
-        (Target::Each(offsets), false) => {
-            let mut wanted = scope::partitions(&mut cluster, &scope)?;
-            wanted.retain(|at| offsets.contains_key(at));
-            wanted
-        }
-        (_, true) => current.keys().cloned().collect(),
-        (_, false) => scope::partitions(&mut cluster, &scope)?,
-    };
-    if partitions.is_empty() {
-        let what = format!("group \"{}\" has nothing to move", args.group);
-        return Err(Fault::new("E1213", Exit::NotFound, what)
-            .why("no offset is committed, and no topic was named")
-            .hint("name topics with --topic"));
-    }
-    let moves = plan(&mut cluster, &target, &partitions, &current)?;
+    let moves = planned(&mut cluster, &args.group, &scope, &target)?;
     if !args.dry_run {
         commit(&mut cluster, &args.group, &moves)?;
     }
     show(args, client.output, &moves);
     Ok(())
+}
+
+/// Where the partitions of `scope` would go; an empty one means all that the group has committed.
+pub(crate) fn planned(
+    cluster: &mut Cluster,
+    group: &str,
+    scope: &scope::Scope,
+    target: &Target,
+) -> Outcome<BTreeMap<At, Move>> {
+    let names_partitions = !scope.is_empty() || matches!(target, Target::Each(_));
+    match GroupView::of(cluster, group) {
+        Ok(view) if view.members.is_empty() => {}
+        Ok(_) => return Err(refused(cluster, group, "moving offsets", NON_EMPTY_GROUP)),
+        // A group that does not exist is empty: its first offsets may be set from outside.
+        Err(fault) if fault.id == "E1209" && names_partitions => {}
+        Err(fault) => return Err(fault),
+    }
+    let current = cluster.committed(group)?;
+    let partitions = match (target, scope.is_empty()) {
+        (Target::Each(offsets), true) => offsets.keys().cloned().collect(),
+        (Target::Each(offsets), false) => {
+            let mut wanted = scope::partitions(cluster, scope)?;
+            wanted.retain(|at| offsets.contains_key(at));
+            wanted
+        }
+        (_, true) => current.keys().cloned().collect(),
+        (_, false) => scope::partitions(cluster, scope)?,
+    };
+    if partitions.is_empty() {
+        let what = format!("group \"{group}\" has nothing to move");
+        return Err(Fault::new("E1213", Exit::NotFound, what)
+            .why("no offset is committed, and no topic was named")
+            .hint("name topics with --topic"));
+    }
+    plan(cluster, target, &partitions, &current)
 }
 
 fn target(args: &SeekArgs) -> Outcome<Target> {
@@ -101,48 +117,9 @@ fn target(args: &SeekArgs) -> Outcome<Target> {
         return Ok(Target::TimeMs(epoch_ms(then)));
     }
     if let Some(path) = &args.from_file {
-        return from_csv(&read(path)?, &args.group).map(Target::Each);
+        return from_csv(&read_text(path)?, &args.group).map(Target::Each);
     }
     parse_to(args.to.as_deref().unwrap_or_default(), now)
-}
-
-fn read(path: &Path) -> Outcome<String> {
-    let read = if path == Path::new("-") {
-        let mut bytes = Vec::new();
-        std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)
-    } else {
-        std::fs::read(path)
-    };
-    let what = || format!("cannot read {}", path.display());
-    let bytes = read.map_err(|error| {
-        let exit = match error.kind() {
-            ErrorKind::NotFound => Exit::NotFound,
-            _ => Exit::Failed,
-        };
-        Fault::new("E1002", exit, what()).why(error.to_string())
-    })?;
-    let text = as_utf8(bytes).map_err(|why| Fault::usage(what()).why(why.to_string()))?;
-    String::from_utf8(text).map_err(|_| {
-        Fault::usage(what())
-            .why("it is neither UTF-8 nor UTF-16")
-            .hint("save it as UTF-8")
-    })
-}
-
-/// A group that does not exist is empty: its first offsets may be set from outside.
-fn must_be_empty(cluster: &mut Cluster, args: &SeekArgs) -> Outcome {
-    match GroupView::of(cluster, &args.group) {
-        Ok(view) if view.members.is_empty() => Ok(()),
-        Ok(_) => Err(refused(
-            cluster,
-            &args.group,
-            "moving offsets",
-            NON_EMPTY_GROUP,
-        )),
-        Err(fault) if fault.id == "E1209" && !args.topic.is_empty() => Ok(()),
-        Err(fault) if fault.id == "E1209" && args.from_file.is_some() => Ok(()),
-        Err(fault) => Err(fault),
-    }
 }
 
 fn show(args: &SeekArgs, output: OutputFormat, moves: &BTreeMap<At, Move>) {

@@ -19,9 +19,9 @@ const PIECES_AHEAD: usize = 4;
 
 /// A line without its line end, or why it cannot be read. The first one has number 1.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Line {
-    pub(super) number: u64,
-    pub(super) content: Result<Vec<u8>, String>,
+pub(in crate::commands) struct Line {
+    pub(in crate::commands) number: u64,
+    pub(in crate::commands) content: Result<Vec<u8>, String>,
 }
 
 /// The lines of standard input as they come; the channel closes at the end of the input, or behind

@@ -13,6 +13,9 @@ use ottla_cluster_client::cluster::transactions::Transactions;
 use ottla_cluster_client::cluster::{Cluster, name_of, said, topic_name};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::partitioner::partition_of_key;
+use ottla_cluster_client::producer::{
+    ABOUT_RECORDS, BATCH_SIZE_BYTES, PRODUCE_VERSION_MAX, built, sequence_after,
+};
 use ottla_cluster_client::record::Record;
 use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::error::ErrorCode;
@@ -25,27 +28,15 @@ use super::tally::Tally;
 use super::{Acks, Codec};
 use crate::output::say;
 
-/// A batch is sent when it holds this much, or what the topic takes.
-const BATCH_SIZE_BYTES: usize = 512 * 1024;
 const BATCH_HEADER_BYTES: usize = 61;
 /// At most what a record takes beside its key, value and headers.
 const RECORD_OVERHEAD_BYTES: usize = 36;
 /// At most what a request holds beside its one batch.
 const REQUEST_OVERHEAD_BYTES: usize = 1024;
-/// Topic-name based versions only: this client does not track topic ids.
-const PRODUCE_VERSION_MAX: i16 = 11;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const INIT_PRODUCER_ID: i16 = 22;
 /// A transaction that is open for longer is aborted; the longest that brokers allow by default.
 const TRANSACTION_MS: i32 = 900_000;
-/// Answers that speak of records, not of the partition: the others may still be written.
-const ABOUT_RECORDS: [ErrorCode; 4] = [
-    ErrorCode::MESSAGE_TOO_LARGE,
-    ErrorCode::RECORD_LIST_TOO_LARGE,
-    ErrorCode::INVALID_TIMESTAMP,
-    ErrorCode::INVALID_RECORD,
-];
-
 /// Answers of a partition that nobody can write to now: its leader or its disk is away, and the
 /// batch was not written.
 const AWAY: [ErrorCode; 4] = [
@@ -62,6 +53,19 @@ pub(in crate::commands) struct SenderOptions {
     pub(in crate::commands) create_missing: bool,
     /// Everything is part of a transaction under this id, until [`Sender::end_transaction`].
     pub(in crate::commands) transactional_id: Option<String>,
+}
+
+impl SenderOptions {
+    /// Not compressed, confirmed by all replicas, to a topic that exists.
+    pub(in crate::commands) fn to(topic: &str) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            codec: Codec::None,
+            acks: Acks::All,
+            create_missing: false,
+            transactional_id: None,
+        }
+    }
 }
 
 /// The largest batch that arrives.
@@ -162,7 +166,7 @@ impl Sender {
             sender.producer = Some((started.producer_id, started.epoch));
             sender.transactions = Some(started);
         } else if sender.options.acks == Acks::All && sender.cluster.serves(INIT_PRODUCER_ID) {
-            sender.producer = Some(sender.new_producer_id()?);
+            sender.producer = Some(sender.cluster.new_producer_id()?);
         }
         Ok(sender)
     }
@@ -190,6 +194,10 @@ impl Sender {
         self.written
             .iter()
             .map(|(partition, written)| (*partition, *written))
+    }
+
+    pub(in crate::commands) fn partition_count(&self) -> i32 {
+        self.partition_count
     }
 
     /// Records that have arrived.
@@ -354,8 +362,7 @@ impl Sender {
         written.records += count.unsigned_abs();
         written.last_offset = base_offset.map(|base| base + count - 1);
         let sequence = self.next_sequence.entry(partition).or_default();
-        // After i32::MAX comes 0.
-        *sequence = ((i64::from(*sequence) + count) % (1 << 31)) as i32;
+        *sequence = sequence_after(*sequence, count as usize);
     }
 
     fn build(&self, partition: i32, records: &[Numbered]) -> Outcome<Bytes> {
@@ -391,10 +398,7 @@ impl Sender {
                 &headers,
             );
         }
-        let batch = builder.build().map_err(|error| {
-            Fault::new("E1306", Exit::Failed, "a batch cannot be built").why(error.to_string())
-        })?;
-        Ok(batch.freeze())
+        built(&builder)
     }
 
     /// As far as the cluster tells. A request that is too large for a broker gets no answer at all.
@@ -583,27 +587,6 @@ impl Sender {
         match &fault.hint {
             Some(hint) if hint.starts_with("did you mean") => fault,
             _ => fault.hint(format!("`ottla topic create {name}` makes it")),
-        }
-    }
-
-    /// A broker that has just started may have none to give yet.
-    fn new_producer_id(&mut self) -> Outcome<(ProducerId, i16)> {
-        let patience = self.cluster.timeout();
-        let give_up_at = Instant::now() + patience;
-        loop {
-            let response = self.cluster.any(|_version| {
-                let mut request = api::InitProducerIdRequest::default();
-                request.transactional_id = None;
-                request.transaction_timeout_ms = 60_000;
-                request
-            })?;
-            match response.error_code {
-                0 => return Ok((ProducerId(response.producer_id.0), response.producer_epoch)),
-                code if ErrorCode(code).retriable() && Instant::now() < give_up_at => {
-                    std::thread::sleep(RETRY_BACKOFF);
-                }
-                code => return Err(Fault::broker("asking for a producer id", code, None)),
-            }
         }
     }
 }

@@ -41,6 +41,12 @@ impl Tally {
         }
     }
 
+    /// For records that come from elsewhere than standard input.
+    pub(in crate::commands) fn with_progress(mut self, is_wanted: bool) -> Self {
+        self.shown = (is_wanted && io::stderr().is_terminal()).then(Instant::now);
+        self
+    }
+
     /// Whether there was nothing to tell.
     pub(in crate::commands) fn is_empty(&self) -> bool {
         self.refused == 0 && self.blank == 0

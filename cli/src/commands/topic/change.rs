@@ -1,12 +1,11 @@
 //! `ottla topic delete` and `ottla topic alter`.
 
 use clap::Args;
-use ottla_cluster_client::cluster::{said, topic_name};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_protocol::messages as api;
 use serde_json::json;
 
 use super::matching;
+use super::requests::{add_partitions, delete_all};
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::output::{Table, confirmed, say};
@@ -64,48 +63,19 @@ pub(crate) fn delete(args: &DeleteArgs, client: &ClientArgs) -> Outcome {
     if !args.yes && !confirmed(&question) {
         return Err(Fault::usage("nothing was deleted").hint("add --yes to delete without asking"));
     }
-    let timeout_ms = cluster.timeout_ms();
-    let response = cluster.on_controller(|version| {
-        let mut request = api::DeleteTopicsRequest::default();
-        request.timeout_ms = timeout_ms;
-        if version >= 6 {
-            request.topics = names
-                .iter()
-                .map(|name| {
-                    let mut topic = api::delete_topics_request::DeleteTopicState::default();
-                    topic.name = Some(topic_name(name));
-                    topic
-                })
-                .collect();
-        } else {
-            request.topic_names = names.iter().map(|name| topic_name(name)).collect();
-        }
-        request
-    })?;
     let mut failures = Vec::new();
-    for result in &response.responses {
-        let name = result.name.as_ref().map_or("", |name| name.0.as_str());
-        if result.error_code != 0 {
-            let message = said(result.error_message.as_ref());
-            failures.push(match result.error_code {
-                3 => cluster.unknown_topic(name),
-                code => Fault::broker(&format!("deleting topic \"{name}\""), code, message),
-            });
-        }
-        let status = if result.error_code == 0 {
-            "DELETED"
-        } else {
-            "FAILED"
-        };
+    for (name, outcome) in delete_all(&mut cluster, &names)? {
+        let status = if outcome.is_ok() { "DELETED" } else { "FAILED" };
         table.row(vec![json!(name), json!(status)]);
+        failures.extend(outcome.err());
     }
     table.print(client.output);
-    first_of(failures, response.responses.len())
+    first_of(failures, names.len())
 }
 
 /// Without the internal topics (groups' offsets, transactions' states) that no expression names
 /// letter by letter.
-fn spare_internal(expressions: &[String], found: Vec<(String, bool)>) -> Vec<String> {
+pub(crate) fn spare_internal(expressions: &[String], found: Vec<(String, bool)>) -> Vec<String> {
     let (meant, spared): (Vec<_>, Vec<_>) = found
         .into_iter()
         .partition(|(name, is_internal)| !is_internal || expressions.contains(name));
@@ -128,32 +98,14 @@ pub(crate) fn alter(args: &AlterArgs, client: &ClientArgs) -> Outcome {
     };
     let mut cluster = client.connect()?;
     cluster.existing_topics(std::slice::from_ref(&args.topic))?;
-    let timeout_ms = cluster.timeout_ms();
-    let response = cluster.on_controller(|_version| {
-        let mut topic = api::create_partitions_request::CreatePartitionsTopic::default();
-        topic.name = topic_name(&args.topic);
-        topic.count = partitions;
-        topic.assignments = None;
-        let mut request = api::CreatePartitionsRequest::default();
-        request.topics = vec![topic];
-        request.timeout_ms = timeout_ms;
-        request.validate_only = args.dry_run;
-        request
-    })?;
+    add_partitions(&mut cluster, &args.topic, partitions, args.dry_run)?;
+    let status = if args.dry_run {
+        "WOULD BE ALTERED"
+    } else {
+        "ALTERED"
+    };
     let mut table = Table::new(&["topic", "partitions", "status"]);
-    for result in &response.results {
-        if result.error_code != 0 {
-            let doing = format!("altering topic \"{}\"", args.topic);
-            let message = said(result.error_message.as_ref());
-            return Err(Fault::broker(&doing, result.error_code, message));
-        }
-        let status = if args.dry_run {
-            "WOULD BE ALTERED"
-        } else {
-            "ALTERED"
-        };
-        table.row(vec![json!(args.topic), json!(partitions), json!(status)]);
-    }
+    table.row(vec![json!(args.topic), json!(partitions), json!(status)]);
     table.print(client.output);
     Ok(())
 }

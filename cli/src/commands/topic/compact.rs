@@ -6,7 +6,7 @@ use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
-use crate::http::{listener, path_segment, post_json};
+use crate::http::{listener, path_segment, post_json, without_scheme};
 use crate::output::Table;
 
 const HTTP_HINT: &str = "--http names the address that the broker prints at start";
@@ -23,10 +23,7 @@ pub(crate) struct CompactArgs {
 
 pub(crate) fn run(args: &CompactArgs, client: &ClientArgs) -> Outcome {
     let address = match &args.http {
-        Some(address) => address
-            .trim_start_matches("http://")
-            .trim_end_matches('/')
-            .to_owned(),
+        Some(address) => without_scheme(address).to_owned(),
         None => ask_for_address(client)?,
     };
     let mut table = Table::new(&["topic", "partitions", "status"]);
@@ -73,7 +70,7 @@ fn refused(topic: &str, status: u16, answer: &Value) -> Fault {
     let (id, exit) = match status {
         404 => ("E1204", Exit::NotFound),
         409 => ("E1205", Exit::Conflict),
-        _ => ("E1209", Exit::Failed),
+        _ => ("E1107", Exit::Failed),
     };
     let fault = Fault::new(id, exit, format!("topic \"{topic}\" is not compacted"));
     match answer["detail"].as_str() {

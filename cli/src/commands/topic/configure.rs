@@ -1,10 +1,11 @@
 //! `ottla topic config`: show, set and reset the configuration of one topic.
 
 use clap::Args;
+use ottla_cluster_client::configuration::Resource;
 use ottla_cluster_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
-use crate::commands::configure::{self, Changes, Resource};
+use crate::commands::configure::{self, Changes};
 
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {

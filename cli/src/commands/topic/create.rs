@@ -1,12 +1,13 @@
 //! `ottla topic create`.
 
 use clap::Args;
-use ottla_cluster_client::cluster::{said, str_bytes, topic_name};
+use ottla_cluster_client::cluster::said;
 use ottla_cluster_client::fault::{Fault, Outcome};
 use ottla_cluster_client::values::{config_value, key_value};
 use ottla_protocol::messages as api;
 use serde_json::json;
 
+use super::requests::{create_all, new_topic};
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::output::{OutputFormat, Table, say};
@@ -39,31 +40,12 @@ pub(crate) fn run(args: &CreateArgs, client: &ClientArgs) -> Outcome {
     let mut configs = Vec::new();
     for pair in &args.config {
         let (key, value) = key_value(pair)?;
-        let mut config = api::create_topics_request::CreatableTopicConfig::default();
-        config.name = str_bytes(&key);
-        config.value = Some(str_bytes(&config_value(&key, &value)?));
-        configs.push(config);
+        let value = config_value(&key, &value)?;
+        configs.push((key, value));
     }
-    let mut cluster = client.connect()?;
-    let timeout_ms = cluster.timeout_ms();
-    let response = cluster.on_controller(|_version| {
-        let mut request = api::CreateTopicsRequest::default();
-        request.timeout_ms = timeout_ms;
-        request.validate_only = args.dry_run;
-        request.topics = args
-            .topics
-            .iter()
-            .map(|name| {
-                let mut topic = api::create_topics_request::CreatableTopic::default();
-                topic.name = topic_name(name);
-                topic.num_partitions = args.partitions;
-                topic.replication_factor = args.replication_factor;
-                topic.configs.clone_from(&configs);
-                topic
-            })
-            .collect();
-        request
-    })?;
+    let new = |name: &String| new_topic(name, args.partitions, args.replication_factor, &configs);
+    let topics = args.topics.iter().map(new).collect();
+    let response = create_all(&mut client.connect()?, topics, args.dry_run)?;
     report(args, client.output, &response)
 }
 

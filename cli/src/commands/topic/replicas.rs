@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cluster_client::cluster::{said, topic_name};
+use ottla_cluster_client::cluster::{Cluster, said, topic_name};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::alter_partition_reassignments_request::{
@@ -16,7 +16,37 @@ use crate::arguments::ClientArgs;
 use crate::output::{Table, say};
 
 pub(super) fn change(topic: &str, count: usize, dry_run: bool, client: &ClientArgs) -> Outcome {
-    let mut cluster = client.connect()?;
+    let places = set_count(&mut client.connect()?, topic, count, dry_run)?;
+    let mut table = Table::new(&["topic", "partition", "replicas", "status"]);
+    for (index, place) in places {
+        let status = if dry_run {
+            "WOULD BE ALTERED"
+        } else {
+            "ALTERED"
+        };
+        table.row(vec![
+            json!(topic),
+            json!(index),
+            json!(place),
+            json!(status),
+        ]);
+    }
+    table.print(client.output);
+    if !dry_run {
+        say(&format!(
+            "`ottla topic describe {topic}` shows when new replicas are in sync"
+        ));
+    }
+    Ok(())
+}
+
+/// Each partition with the brokers that it gets.
+pub(crate) fn set_count(
+    cluster: &mut Cluster,
+    topic: &str,
+    count: usize,
+    dry_run: bool,
+) -> Outcome<Vec<(i32, Vec<i32>)>> {
     let existing = cluster.existing_topics(&[topic.to_owned()])?;
     let all = cluster.metadata(None, false)?;
     if count == 0 {
@@ -41,29 +71,9 @@ pub(super) fn change(topic: &str, count: usize, dry_run: bool, client: &ClientAr
     });
     let places: Vec<(i32, Vec<i32>)> = places.collect();
     if !dry_run {
-        reassign(&mut cluster, topic, &places)?;
+        reassign(cluster, topic, &places)?;
     }
-    let mut table = Table::new(&["topic", "partition", "replicas", "status"]);
-    for (index, place) in places {
-        let status = if dry_run {
-            "WOULD BE ALTERED"
-        } else {
-            "ALTERED"
-        };
-        table.row(vec![
-            json!(topic),
-            json!(index),
-            json!(place),
-            json!(status),
-        ]);
-    }
-    table.print(client.output);
-    if !dry_run {
-        say(&format!(
-            "`ottla topic describe {topic}` shows when new replicas are in sync"
-        ));
-    }
-    Ok(())
+    Ok(places)
 }
 
 fn place(
@@ -91,11 +101,7 @@ fn place(
     place
 }
 
-fn reassign(
-    cluster: &mut ottla_cluster_client::cluster::Cluster,
-    topic: &str,
-    places: &[(i32, Vec<i32>)],
-) -> Outcome {
+fn reassign(cluster: &mut Cluster, topic: &str, places: &[(i32, Vec<i32>)]) -> Outcome {
     let partitions = places.iter().map(|(index, place)| {
         ReassignablePartition::default()
             .with_partition_index(*index)

@@ -1,0 +1,164 @@
+//! `ottla apply`: compares a file of topics with the cluster, shows the difference, has the cluster
+//! check all of it, and only then changes anything. No topic is ever deleted.
+
+pub(super) mod at_start;
+mod difference;
+mod file;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::configuration::{Resource, change};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_protocol::error::ErrorCode;
+use serde_json::json;
+
+use super::configure;
+use super::first_of;
+use super::produce::counted;
+use super::topic::{replicas, requests};
+use crate::arguments::ClientArgs;
+use crate::output::{OutputFormat, Table, say};
+use difference::{Difference, Present};
+use file::Topic;
+
+#[derive(Debug, Args)]
+pub(crate) struct ApplyArgs {
+    /// Topics in YAML or JSON; - reads standard input
+    file: PathBuf,
+    /// Show the difference and check it, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(crate) fn run(args: &ApplyArgs, client: &ClientArgs) -> Outcome {
+    let topics = file::read(&args.file)?;
+    let mut cluster = client.connect()?;
+    let mut differences = Vec::new();
+    let mut table = Table::new(&["topic", "setting", "now", "wanted"]);
+    for topic in &topics {
+        differences.extend(compare(&mut cluster, topic)?);
+    }
+    for difference in &differences {
+        for (setting, now, wanted) in difference.rows() {
+            table.row(vec![
+                json!(difference.name),
+                json!(setting),
+                json!(now),
+                json!(wanted),
+            ]);
+        }
+    }
+    let is_for_people = client.output == OutputFormat::Table;
+    if differences.is_empty() && is_for_people {
+        say("nothing to change");
+        return Ok(());
+    }
+    table.print(client.output);
+    let mut failures = |dry_run| -> Vec<Fault> {
+        differences
+            .iter()
+            .filter_map(|one| remove(&mut cluster, one, dry_run).err())
+            .collect()
+    };
+    let refused = failures(true);
+    if is_for_people && (args.dry_run || !refused.is_empty()) {
+        say("nothing was changed");
+    }
+    first_of(refused, 0)?;
+    if !args.dry_run {
+        first_of(failures(false), differences.len())?;
+        if is_for_people {
+            say(&format!(
+                "{} changed",
+                counted(differences.len() as u64, "topic")
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// `None`: the topic is as it is wanted.
+fn compare(cluster: &mut Cluster, wanted: &Topic) -> Outcome<Option<Difference>> {
+    let name = &wanted.name;
+    let mut told = cluster
+        .metadata(Some(std::slice::from_ref(name)), false)?
+        .topics;
+    // What is wrong with a name is said best by the attempt to create it.
+    let missing = [
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode::INVALID_TOPIC_EXCEPTION,
+    ];
+    let Some(topic) = told
+        .pop()
+        .filter(|topic| !missing.contains(&ErrorCode(topic.error_code)))
+    else {
+        return Ok(Difference::between(None, wanted));
+    };
+    if topic.error_code != 0 {
+        return Err(Fault::broker(
+            &format!("topic \"{name}\""),
+            topic.error_code,
+            None,
+        ));
+    }
+    let resource = Resource::Topic(name);
+    let entries = configure::entries(&resource, cluster)?.into_iter();
+    let own = entries.filter(|entry| entry.config_source == resource.own_source());
+    let present = Present {
+        replicas: topic
+            .partitions
+            .iter()
+            .map(|one| one.replica_nodes.len())
+            .collect(),
+        config: own
+            .filter_map(|entry| Some((entry.name.to_string(), entry.value?.to_string())))
+            .collect(),
+    };
+    Ok(Difference::between(Some(present), wanted))
+}
+
+/// Changes the topic so that the difference is gone.
+fn remove(cluster: &mut Cluster, difference: &Difference, dry_run: bool) -> Outcome {
+    let Difference {
+        name,
+        present,
+        partitions,
+        replication_factor,
+        config,
+    } = difference;
+    let in_files_words = |fault: Fault| match fault.id {
+        "E1208" | "E1215" => {
+            fault.hint("lower replication_factor in the file, or start more brokers")
+        }
+        _ => fault,
+    };
+    let Some(present) = present else {
+        let config = config
+            .iter()
+            .filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
+        let (partitions, copies) = (partitions.unwrap_or(-1), replication_factor.unwrap_or(-1));
+        let topic = requests::new_topic(name, partitions, copies, &Vec::from_iter(config));
+        return requests::create(cluster, topic, dry_run).map_err(in_files_words);
+    };
+    if let Some(total) = *partitions {
+        let has = present.replicas.len();
+        if (total as usize) < has {
+            let what = format!("topic \"{name}\" has {has} partitions, more than {total}");
+            return Err(Fault::new("E1214", Exit::Conflict, what)
+                .why("a topic cannot lose partitions")
+                .hint(format!(
+                    "write {has} in the file; `ottla topic copy` fills a smaller topic"
+                )));
+        }
+        requests::add_partitions(cluster, name, total, dry_run)?;
+    }
+    if let Some(count) = *replication_factor {
+        replicas::set_count(cluster, name, count as usize, dry_run).map_err(in_files_words)?;
+    }
+    if !config.is_empty() {
+        change(&Resource::Topic(name), config, dry_run, cluster)?;
+    }
+    Ok(())
+}

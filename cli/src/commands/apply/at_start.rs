@@ -1,0 +1,150 @@
+//! `ottla.topics.file`: a broker makes it true when it starts, as a client of itself.
+//!
+//! A file that cannot be read stops the start. What the cluster refuses of it is logged, and the
+//! broker runs: its data is needed more than the change. A topic that wants more brokers than there
+//! are waits for them and holds up no other.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use ottla_cluster_client::cluster::{ClientOptions, Cluster};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_config::Config;
+
+use super::file::{self, Topic};
+use super::{compare, remove};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// So long the other voters are waited for, so that they get their share of the new partitions.
+const COMPANY_PATIENCE: Duration = Duration::from_secs(10);
+const COMPANY_LOOK: Duration = Duration::from_millis(50);
+/// Another broker may make the same change at the same moment: a refusal counts when it stays.
+const ATTEMPTS: u32 = 3;
+
+pub(crate) struct TopicsFile {
+    /// What is not true yet, and how often it was refused.
+    left: Vec<(Topic, u32)>,
+    node_id: i32,
+    voters: usize,
+}
+
+impl TopicsFile {
+    pub(crate) fn of(config: &Config) -> Outcome<Option<Self>> {
+        let Some(path) = &config.topics_file else {
+            return Ok(None);
+        };
+        let left = file::read(path)?
+            .into_iter()
+            .map(|topic| (topic, 0))
+            .collect();
+        let voters = config
+            .replication
+            .voters
+            .len()
+            .max(config.replication.bootstrap.len());
+        Ok(Some(Self {
+            left,
+            node_id: config.node_id,
+            voters,
+        }))
+    }
+
+    /// Through the listener at `address`. A single broker has tried every topic when this returns.
+    pub(crate) fn make_true(mut self, mut address: SocketAddr) {
+        if address.ip().is_unspecified() {
+            address.set_ip(match address {
+                SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+                SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+            });
+        }
+        let connected = Cluster::connect_inside(
+            self.node_id,
+            ClientOptions {
+                bootstrap: vec![address.to_string()],
+                client_id: "ottla-topics-file".to_owned(),
+                timeout: TIMEOUT,
+                say: |remark| tracing::info!("{remark}"),
+            },
+        );
+        let mut cluster = match connected {
+            Ok(cluster) => cluster,
+            Err(fault) => return given_up(&fault),
+        };
+        if self.voters <= 1 {
+            self.attempt(&mut cluster, true);
+        }
+        std::thread::spawn(move || {
+            if self.voters > 1 {
+                self.wait_for_company(&mut cluster);
+                self.attempt(&mut cluster, true);
+            }
+            while !self.left.is_empty() {
+                std::thread::sleep(RETRY_BACKOFF);
+                self.attempt(&mut cluster, false);
+            }
+        });
+    }
+
+    fn wait_for_company(&self, cluster: &mut Cluster) {
+        let give_up_at = Instant::now() + COMPANY_PATIENCE;
+        while cluster.broker_ids().map_or(0, |ids| ids.len()) < self.voters
+            && Instant::now() < give_up_at
+        {
+            std::thread::sleep(COMPANY_LOOK);
+        }
+    }
+
+    fn attempt(&mut self, cluster: &mut Cluster, is_first: bool) {
+        self.left.retain_mut(|(topic, refusals)| {
+            let Err(fault) = apply(cluster, topic) else {
+                return false;
+            };
+            let wants_brokers = matches!(fault.id, "E1208" | "E1215");
+            if wants_brokers || fault.exit == Exit::Unreachable {
+                if is_first {
+                    let (topic, why, hint) = (&topic.name, fault.why, fault.hint);
+                    tracing::warn!(topic, why, hint, "ottla.topics.file waits for brokers");
+                }
+                return true;
+            }
+            *refusals += 1;
+            if *refusals == ATTEMPTS {
+                given_up(&fault);
+            }
+            *refusals < ATTEMPTS
+        });
+    }
+}
+
+fn apply(cluster: &mut Cluster, topic: &Topic) -> Outcome {
+    if let Some(difference) = compare(cluster, topic)? {
+        remove(cluster, &difference, true)?;
+        remove(cluster, &difference, false)?;
+        for (setting, before, now) in difference.rows() {
+            tracing::info!(
+                topic = topic.name,
+                setting,
+                before,
+                now,
+                "ottla.topics.file is applied"
+            );
+        }
+    }
+    Ok(())
+}
+
+fn given_up(
+    Fault {
+        id,
+        what,
+        why,
+        hint,
+        ..
+    }: &Fault,
+) {
+    let hint = hint
+        .as_deref()
+        .unwrap_or("correct the file; `ottla apply FILE` needs no restart");
+    tracing::error!(id, why, hint, "ottla.topics.file is not applied: {what}");
+}

@@ -1,0 +1,106 @@
+//! The file of topics. A word that is not known in it is refused, as it would be a wish that is
+//! silently not met.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use ottla_cluster_client::configuration::Changed;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::values::config_value;
+use serde::Deserialize;
+use serde_norway::{Mapping, Value};
+
+use crate::files::read_text;
+
+/// What is not named is left as it is. Numbers are above 0.
+pub(super) struct Topic {
+    pub(super) name: String,
+    pub(super) partitions: Option<i32>,
+    pub(super) replication_factor: Option<i16>,
+    pub(super) config: Changed,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "`topics:` with a list below it")]
+struct Document {
+    topics: Vec<Written>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a topic that begins with `name:`")]
+struct Written {
+    name: String,
+    partitions: Option<i32>,
+    #[serde(alias = "replicas")]
+    replication_factor: Option<i16>,
+    #[serde(default, alias = "configs")]
+    config: Mapping,
+}
+
+pub(super) fn read(path: &Path) -> Outcome<Vec<Topic>> {
+    parse(&read_text(path)?).map_err(|why| {
+        let what = format!("{} is refused as a file of topics", path.display());
+        Fault::new("E1008", Exit::Usage, what).why(why)
+    })
+}
+
+fn parse(text: &str) -> Result<Vec<Topic>, String> {
+    let document: Document = serde_norway::from_str(text).map_err(|error| error.to_string())?;
+    let mut seen = BTreeSet::new();
+    let topics = document.topics.iter().map(|written| {
+        let topic = match seen.insert(&written.name) {
+            true => checked(written),
+            false => Err("it is there twice".to_owned()),
+        };
+        topic.map_err(|why| format!("topic \"{}\": {why}", written.name))
+    });
+    topics.collect()
+}
+
+fn checked(written: &Written) -> Result<Topic, String> {
+    let Written {
+        partitions,
+        replication_factor,
+        ..
+    } = *written;
+    if partitions.is_some_and(|count| count < 1)
+        || replication_factor.is_some_and(|count| count < 1)
+    {
+        return Err("partitions and replication_factor are at least 1, or left out".to_owned());
+    }
+    let mut config = Changed::new();
+    for (key, value) in &written.config {
+        let key = key.as_str().ok_or("a key of its config is no text")?;
+        let value = match value {
+            Value::Null => None,
+            value => {
+                let text = as_text(value)
+                    .ok_or_else(|| format!("{key} wants a value or a list of values"))?;
+                Some(config_value(key, &text).map_err(|fault| fault.what)?)
+            }
+        };
+        config.insert(key.to_owned(), value);
+    }
+    Ok(Topic {
+        name: written.name.clone(),
+        partitions,
+        replication_factor,
+        config,
+    })
+}
+
+fn as_text(value: &Value) -> Option<String> {
+    match value {
+        Value::Bool(value) => Some(value.to_string()),
+        Value::Number(value) => Some(value.to_string()),
+        Value::String(value) => Some(value.clone()),
+        Value::Sequence(items) => Some(
+            items
+                .iter()
+                .map(as_text)
+                .collect::<Option<Vec<_>>>()?
+                .join(","),
+        ),
+        Value::Null | Value::Mapping(_) | Value::Tagged(_) => None,
+    }
+}

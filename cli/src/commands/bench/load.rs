@@ -1,0 +1,194 @@
+//! The records that `ottla bench` writes, and when. With a rate each record has its time by the
+//! clock, and its latency counts from then: a cluster that stalls cannot hide it by holding up the
+//! producers.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use clap::{Args, value_parser};
+use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::record::Record;
+use ottla_cluster_client::values::{config_value, duration};
+use rand::distr::Alphanumeric;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::DURATION;
+use super::meter::{LOOK, Meter};
+use crate::arguments::ClientArgs;
+use crate::commands::produce::sender::{Sender, SenderOptions};
+use crate::commands::produce::tally::Tally;
+use crate::commands::produce::{Acks, Codec};
+
+const SIZE_BYTES_MAX: usize = 64 << 20;
+/// Values are cut from so much text, more than a batch holds: a codec finds no value twice.
+const TEXT_BYTES: usize = 1 << 20;
+/// About what a record takes beside its value.
+const RECORD_OVERHEAD_BYTES: usize = 10;
+
+#[derive(Debug, Args)]
+pub(crate) struct LoadArgs {
+    /// Name of the topic; the records stay in it
+    pub(super) topic: String,
+    /// Records a second, of all producers together [default: no limit; for e2e 1000]
+    #[arg(short, long, value_parser = value_parser!(u32).range(1..))]
+    pub(super) rate: Option<u32>,
+    /// Bytes of each value, for example 100 or 1KiB
+    #[arg(short, long, default_value = "100", value_parser = size)]
+    pub(super) size: usize,
+    /// Whose confirmation to wait for
+    #[arg(short, long, value_enum, default_value = "all")]
+    acks: Acks,
+    /// Producers that write at the same time, each with one request on its way
+    #[arg(short, long, visible_alias = "parallel", value_name = "N", default_value_t = 1,
+          value_parser = value_parser!(u16).range(1..=256))]
+    producers: u16,
+    /// At most so many bytes are sent together
+    #[arg(long, value_name = "SIZE", default_value = "256KiB", value_parser = size)]
+    batch_size: usize,
+    /// Compression of the batches; values are random letters and digits
+    #[arg(short = 'z', long, value_enum, default_value = "none")]
+    compression: Codec,
+    /// Stop after so many records
+    #[arg(short = 'n', long, value_name = "COUNT")]
+    records: Option<u64>,
+    /// Stop after this time [default: 10s, unless --records ends it]
+    #[arg(short, long, value_parser = duration)]
+    duration: Option<Duration>,
+}
+
+fn size(text: &str) -> Result<usize, &'static str> {
+    let bytes = config_value(".bytes", text)
+        .ok()
+        .and_then(|bytes| bytes.parse().ok());
+    bytes
+        .filter(|bytes| *bytes <= SIZE_BYTES_MAX)
+        .ok_or("write bytes or a size such as 1KiB, up to 64MiB")
+}
+
+impl LoadArgs {
+    pub(super) fn senders(&self, client: &ClientArgs) -> Outcome<Vec<Sender>> {
+        let sender = |_| {
+            let options = SenderOptions {
+                codec: self.compression,
+                acks: self.acks,
+                create_missing: true,
+                ..SenderOptions::to(&self.topic)
+            };
+            Sender::start(
+                client.connect()?,
+                options,
+                Tally::new(client.output, "record").with_progress(false),
+            )
+        };
+        (0..self.producers).map(sender).collect()
+    }
+}
+
+pub(super) struct Load<'a> {
+    args: &'a LoadArgs,
+    rate: Option<u32>,
+    /// Key of the header that says when a record was due; no other run has the same.
+    stamp: Option<Vec<u8>>,
+    text: Vec<u8>,
+    began: Instant,
+    /// The number of the first record that no producer has taken.
+    next: AtomicU64,
+}
+
+impl<'a> Load<'a> {
+    pub(super) fn begin(args: &'a LoadArgs, rate: Option<u32>, stamp: Option<String>) -> Self {
+        let letters = StdRng::from_os_rng().sample_iter(Alphanumeric);
+        let text = letters.take(TEXT_BYTES + args.size).collect();
+        Self {
+            args,
+            rate,
+            stamp: stamp.map(String::into_bytes),
+            text,
+            began: Instant::now(),
+            next: AtomicU64::new(0),
+        }
+    }
+
+    /// The work of one producer.
+    pub(super) fn send(&self, mut sender: Sender, meter: &Meter, stopped: &AtomicBool) -> Outcome {
+        let LoadArgs {
+            size,
+            batch_size,
+            records,
+            duration,
+            ..
+        } = *self.args;
+        let duration = duration.unwrap_or(if records.is_some() {
+            Duration::MAX
+        } else {
+            DURATION
+        });
+        let records = records.unwrap_or(u64::MAX);
+        // One alone goes first: what a topic refuses is told once, not for a whole batch.
+        let mut batch_records = 1;
+        loop {
+            let now = self.began.elapsed();
+            if now >= duration || self.next.load(Relaxed) >= records || stopped.load(Relaxed) {
+                return Ok(());
+            }
+            let due = |number: u64| {
+                self.rate
+                    .map_or(now, |rate| Duration::from_secs(number) / rate)
+            };
+            let numbers = self.take(now, batch_records, records);
+            if numbers.is_empty() {
+                std::thread::sleep(due(numbers.start).saturating_sub(now).min(LOOK));
+                continue;
+            }
+            for number in numbers.clone() {
+                sender.add(number + 1, self.record(number, due(number)))?;
+            }
+            sender.flush()?;
+            sender.tally.outcome(sender.produced())?;
+            let confirmed = self.began.elapsed();
+            meter.count(numbers.map(|number| (size, Some(confirmed.saturating_sub(due(number))))));
+            batch_records = (batch_size / (size + RECORD_OVERHEAD_BYTES)).max(1) as u64;
+        }
+    }
+
+    /// Up to `most` of the records that are due, for one producer alone.
+    fn take(&self, now: Duration, most: u64, total: u64) -> Range<u64> {
+        let due = self.rate.map_or(total, |rate| {
+            total.min(now.saturating_mul(rate).as_secs() + 1)
+        });
+        let end = |first: u64| due.clamp(first, first + most);
+        let (Ok(first) | Err(first)) = self
+            .next
+            .fetch_update(Relaxed, Relaxed, |first| Some(end(first)));
+        first..end(first)
+    }
+
+    fn record(&self, number: u64, due: Duration) -> Record {
+        let from = (number as usize).wrapping_mul(self.args.size) % TEXT_BYTES;
+        let stamp = |key: &Vec<u8>| {
+            (
+                key.clone(),
+                Some((due.as_micros() as u64).to_be_bytes().into()),
+            )
+        };
+        Record {
+            partition: -1,
+            timestamp_ms: -1,
+            value: Some(self.text[from..][..self.args.size].to_vec()),
+            headers: self.stamp.iter().map(stamp).collect(),
+            ..Record::default()
+        }
+    }
+
+    /// How long ago a record was due; `None`: somebody else wrote it.
+    pub(super) fn age_of(&self, record: &Record) -> Option<Duration> {
+        let (_, due) = record
+            .headers
+            .first()
+            .filter(|(key, _)| Some(key) == self.stamp.as_ref())?;
+        let due = u64::from_be_bytes(due.as_deref()?.try_into().ok()?);
+        self.began.elapsed().checked_sub(Duration::from_micros(due))
+    }
+}

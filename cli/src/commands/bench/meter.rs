@@ -1,0 +1,202 @@
+//! Counts what the threads of `ottla bench` get done, and tells it: each second on standard error,
+//! so that a stall stays on the screen, and in all on standard output.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread::ScopedJoinHandle;
+use std::time::{Duration, Instant};
+
+use hdrhistogram::Histogram;
+use ottla_cluster_client::fault::Outcome;
+use serde_json::json;
+
+use crate::output::{OutputFormat, Table, say};
+
+/// Between two looks at whether something has ended.
+pub(super) const LOOK: Duration = Duration::from_millis(20);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+const LATENCY_MAX_US: u64 = 86_400_000_000;
+
+struct Counts {
+    records: u64,
+    value_bytes: u64,
+    latencies_us: Histogram<u64>,
+}
+
+impl Counts {
+    fn new() -> Self {
+        let latencies_us =
+            Histogram::new_with_max(LATENCY_MAX_US, 3).expect("the bounds are valid");
+        Self {
+            records: 0,
+            value_bytes: 0,
+            latencies_us,
+        }
+    }
+
+    /// Records and megabytes a second.
+    fn rates(&self, time: Duration) -> (u64, f64) {
+        let seconds = time.as_secs_f64().max(f64::EPSILON);
+        (
+            (self.records as f64 / seconds).round() as u64,
+            (self.value_bytes as f64 / seconds / 1e4).round() / 100.0,
+        )
+    }
+
+    fn latency_ms(&self, quantile: f64) -> Option<f64> {
+        let all = &self.latencies_us;
+        (!all.is_empty()).then(|| all.value_at_quantile(quantile) as f64 / 1000.0)
+    }
+}
+
+struct State {
+    all: Counts,
+    /// Since the last line of progress.
+    recent: Counts,
+    /// From the beginning to the last record: leaving a group is no part of a rate.
+    time: Duration,
+}
+
+pub(super) struct Meter {
+    began: OnceLock<Instant>,
+    state: Mutex<State>,
+}
+
+impl Meter {
+    pub(super) fn begin() -> Self {
+        let meter = Self::waiting();
+        meter.start_clock();
+        meter
+    }
+
+    /// Its clock stands until it is started.
+    pub(super) fn waiting() -> Self {
+        let state = Mutex::new(State {
+            all: Counts::new(),
+            recent: Counts::new(),
+            time: Duration::ZERO,
+        });
+        Self {
+            began: OnceLock::new(),
+            state,
+        }
+    }
+
+    pub(super) fn start_clock(&self) {
+        self.began.get_or_init(Instant::now);
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.began.get().map_or(Duration::ZERO, Instant::elapsed)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Of each record the size of its value, and its latency where it has one.
+    pub(super) fn count(&self, records: impl Iterator<Item = (usize, Option<Duration>)>) {
+        let state = &mut *self.state();
+        let now = self.elapsed();
+        for (size_bytes, latency) in records {
+            state.time = now;
+            for counts in [&mut state.all, &mut state.recent] {
+                counts.records += 1;
+                counts.value_bytes += size_bytes as u64;
+                if let Some(latency) = latency {
+                    counts
+                        .latencies_us
+                        .saturating_record(latency.as_micros() as u64);
+                }
+            }
+        }
+    }
+
+    pub(super) fn records(&self) -> u64 {
+        self.state().all.records
+    }
+
+    /// Shows progress while `work` runs, and then the result, also of work that has failed.
+    pub(super) fn watch(
+        &self,
+        output: OutputFormat,
+        work: impl FnOnce() -> Outcome + Send,
+    ) -> Outcome {
+        let outcome = std::thread::scope(|scope| {
+            let work = scope.spawn(work);
+            let (mut shown, mut next) = (Duration::ZERO, PROGRESS_INTERVAL);
+            while !work.is_finished() {
+                std::thread::sleep(LOOK);
+                let now = self.elapsed();
+                if now >= next && output == OutputFormat::Table {
+                    say(&self.progress(now, now - shown));
+                    (shown, next) = (now, Duration::from_secs(now.as_secs()) + PROGRESS_INTERVAL);
+                }
+            }
+            joined(work)
+        });
+        self.result().print(output);
+        outcome
+    }
+
+    fn progress(&self, now: Duration, interval: Duration) -> String {
+        let recent = std::mem::replace(&mut self.state().recent, Counts::new());
+        let (seconds, (records, megabytes)) = (now.as_secs(), recent.rates(interval));
+        let mut line = format!("{seconds:>4} s {records:>9} records/s {megabytes:>8.2} MB/s");
+        for (name, quantile) in [("p50", 0.5), ("p99", 0.99)] {
+            line.extend(
+                recent
+                    .latency_ms(quantile)
+                    .map(|ms| format!("   {name} {ms:>7.2} ms")),
+            );
+        }
+        line
+    }
+
+    fn result(&self) -> Table {
+        let State { all, time, .. } = &*self.state();
+        let (records, megabytes) = all.rates(*time);
+        let mut columns = vec!["records", "seconds", "records_per_s", "mb_per_s"];
+        let mut cells = vec![
+            json!(all.records),
+            json!(time.as_millis() as f64 / 1000.0),
+            json!(records),
+            json!(megabytes),
+        ];
+        for (column, quantile) in [
+            ("p50_ms", 0.5),
+            ("p95_ms", 0.95),
+            ("p99_ms", 0.99),
+            ("max_ms", 1.0),
+        ] {
+            if let Some(ms) = all.latency_ms(quantile) {
+                columns.push(column);
+                cells.push(json!(ms));
+            }
+        }
+        let mut table = Table::new(&columns);
+        table.row(cells);
+        table
+    }
+}
+
+/// A thread for each of `workers`; one that fails sets `stopped` for the others.
+pub(super) fn together<W: Send>(
+    workers: Vec<W>,
+    stopped: &AtomicBool,
+    work: impl Fn(W) -> Outcome + Sync,
+) -> Outcome {
+    let work = |worker| work(worker).inspect_err(|_| stopped.store(true, Ordering::Relaxed));
+    std::thread::scope(|scope| {
+        let threads = workers
+            .into_iter()
+            .map(|worker| scope.spawn(move || work(worker)));
+        Vec::from_iter(threads).into_iter().try_for_each(joined)
+    })
+}
+
+fn joined(thread: ScopedJoinHandle<'_, Outcome>) -> Outcome {
+    thread
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}

@@ -1,0 +1,221 @@
+//! The records that a command wants, read alone or as a member of a group and handed on piece by
+//! piece. A member commits a piece when whoever got it has returned.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use ottla_cluster_client::cluster::offsets::{At, Leaders};
+use ottla_cluster_client::cluster::{Cluster, name_of};
+use ottla_cluster_client::consumer::member::Member;
+use ottla_cluster_client::consumer::place::Place;
+use ottla_cluster_client::consumer::reader::{Reader, Reading, spans};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::record::Record;
+
+use super::filter::Filter;
+use crate::output::say;
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+pub(crate) struct Feed {
+    pub(crate) topics: Vec<String>,
+    /// Empty: all.
+    pub(crate) partitions: Vec<i32>,
+    pub(crate) start: Place,
+    pub(crate) until: Option<Place>,
+    /// An `until` behind the end of a partition is not waited for.
+    pub(crate) only_existing: bool,
+    pub(crate) group: Option<String>,
+    pub(crate) read_committed: bool,
+    /// Of records that pass the filter.
+    pub(crate) count: Option<u64>,
+    pub(crate) filter: Filter,
+}
+
+impl Default for Feed {
+    fn default() -> Self {
+        Self {
+            topics: Vec::new(),
+            partitions: Vec::new(),
+            start: Place::Start,
+            until: None,
+            only_existing: false,
+            group: None,
+            read_committed: false,
+            count: None,
+            filter: Filter::default(),
+        }
+    }
+}
+
+pub(crate) enum Step {
+    /// The member is not in its group yet.
+    Joining,
+    /// Records are about to be asked for.
+    Asking,
+    /// Nothing came for a moment.
+    Idle,
+    /// Those that passed the filter, which may be none.
+    Records(Vec<Record>),
+}
+
+/// A feed whose topics exist. Without a group, it is also settled where each partition begins.
+pub(crate) struct OpenFeed {
+    feed: Feed,
+    reader: Reader,
+    member: Option<Member>,
+    /// The failure that is left at the end, of partitions that were left out.
+    whole: Outcome,
+}
+
+impl Feed {
+    pub(crate) fn open(self, cluster: Cluster) -> Outcome<OpenFeed> {
+        let reading = Reading {
+            read_committed: self.read_committed,
+            has_end: self.until.is_some(),
+            endless: self.until.is_none() && self.count.is_none(),
+            lost: self.group.is_some().then_some(self.start),
+        };
+        let mut reader = Reader::new(cluster, reading);
+        let (member, whole) = match &self.group {
+            None => (None, choose(&self, &mut reader)?),
+            Some(group) => {
+                reader.cluster.existing_topics(&self.topics)?;
+                (
+                    Some(Member::new(group, &self.topics, self.start, self.until)),
+                    Ok(()),
+                )
+            }
+        };
+        Ok(OpenFeed {
+            feed: self,
+            reader,
+            member,
+            whole,
+        })
+    }
+
+    fn stop_offsets(
+        &self,
+        cluster: &mut Cluster,
+        leaders: &Leaders,
+        partitions: &BTreeSet<At>,
+    ) -> Outcome<BTreeMap<At, i64>> {
+        match self.until {
+            None => Ok(partitions.iter().map(|at| (at.clone(), i64::MAX)).collect()),
+            Some(Place::Offset(offset)) if self.only_existing => {
+                let ends = Place::End
+                    .offsets(cluster, leaders, partitions)?
+                    .into_iter();
+                Ok(ends.map(|(at, end)| (at, end.min(offset))).collect())
+            }
+            Some(until) => until.offsets(cluster, leaders, partitions),
+        }
+    }
+}
+
+impl OpenFeed {
+    /// Until there are enough records, the end is reached, or `stopped` is set.
+    pub(crate) fn run(
+        mut self,
+        stopped: &AtomicBool,
+        mut take: impl FnMut(Step) -> Outcome,
+    ) -> Outcome {
+        let read = self.read(stopped, &mut take);
+        let Some(member) = &mut self.member else {
+            return read.and(self.whole);
+        };
+        let settled = member.settle(&mut self.reader.cluster);
+        member.leave(&mut self.reader.cluster);
+        read.and(settled)
+    }
+
+    fn read(&mut self, stopped: &AtomicBool, take: &mut dyn FnMut(Step) -> Outcome) -> Outcome {
+        let reader = &mut self.reader;
+        let mut left = self.feed.count.unwrap_or(u64::MAX);
+        while left > 0 && !stopped.load(Ordering::Relaxed) {
+            if let Some(member) = &mut self.member
+                && !member.attend(reader)?
+            {
+                take(Step::Joining)?;
+                continue;
+            }
+            if reader.reached_end() {
+                break;
+            }
+            take(Step::Asking)?;
+            let records = reader.poll()?;
+            let is_idle = records.is_empty();
+            let mut records = records.into_iter();
+            let wanted = records
+                .by_ref()
+                .filter(|record| self.feed.filter.passes(record));
+            let wanted: Vec<Record> = wanted
+                .take(usize::try_from(left).unwrap_or(usize::MAX))
+                .collect();
+            // What was read and not looked at is still to come.
+            reader.put_back(records.as_slice());
+            let next = reader.next_offsets();
+            left -= wanted.len() as u64;
+            take(if is_idle {
+                Step::Idle
+            } else {
+                Step::Records(wanted)
+            })?;
+            if let Some(member) = &mut self.member {
+                member.commit(&mut reader.cluster, next)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Has `reader` read the partitions that `feed` names. Those that nobody can read now are
+/// named and left out; they are the failure that is left at the end.
+fn choose(feed: &Feed, reader: &mut Reader) -> Outcome<Outcome> {
+    let cluster = &mut reader.cluster;
+    let mut partitions: BTreeSet<At> = BTreeSet::new();
+    for topic in cluster.existing_topics(&feed.topics)? {
+        let name = name_of(&topic).to_owned();
+        let known: BTreeSet<i32> = topic.partitions.iter().map(|p| p.partition_index).collect();
+        if let Some(missing) = feed.partitions.iter().find(|index| !known.contains(index)) {
+            return Err(Fault::no_partition(&name, *missing, known.len()));
+        }
+        let wanted = |index: &i32| feed.partitions.is_empty() || feed.partitions.contains(index);
+        let wanted = known.into_iter().filter(wanted);
+        partitions.extend(wanted.map(|index| (name.clone(), index)));
+    }
+    let topics = feed.topics.iter().cloned().collect();
+    let timeout = cluster.timeout();
+    let give_up_at = Instant::now() + timeout;
+    let (spans, leaders) = loop {
+        let leaders = cluster.leaders(&topics)?;
+        let next = feed.start.offsets(cluster, &leaders, &partitions)?;
+        let stop = feed.stop_offsets(cluster, &leaders, &partitions)?;
+        let spans = spans(&partitions, &leaders, &next, &stop);
+        // A broker that has just started may not lead all of its partitions yet.
+        if spans.len() == partitions.len() || Instant::now() >= give_up_at {
+            break (spans, leaders);
+        }
+        std::thread::sleep(RETRY_BACKOFF);
+    };
+    partitions.retain(|at| !spans.contains_key(at));
+    for (topic, index) in &partitions {
+        say(&format!(
+            "partition {index} of \"{topic}\" cannot be read now; left out"
+        ));
+    }
+    if spans.is_empty() {
+        let what = "no partition can be read now";
+        return Err(Fault::new("E1301", Exit::Unreachable, what));
+    }
+    reader.assign(spans, leaders);
+    Ok(match partitions.is_empty() {
+        true => Ok(()),
+        false => {
+            let what = "not all partitions were read";
+            Err(Fault::new("E1301", Exit::Partial, what).why("no leader answers for the others"))
+        }
+    })
+}

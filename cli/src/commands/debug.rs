@@ -1,0 +1,269 @@
+//! `ottla debug bundle`: one archive with what a cluster says about itself, and without records or
+//! secrets. It is wanted most when something is down, so what cannot be had is named, not fatal.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+
+use clap::{Args, Subcommand};
+use flate2::write::GzEncoder;
+use ottla_cluster_client::cluster::{ClientOptions, Cluster};
+use ottla_cluster_client::configuration::{Resource, source_name};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::health;
+use ottla_cluster_client::values::{epoch_ms, show_time};
+use ottla_protocol::messages::describe_quorum_response::ReplicaState;
+use serde_json::{Map, Value, json};
+
+use super::configure::{Entry, entries};
+use super::topic::matching;
+use crate::arguments::ClientArgs;
+use crate::files::not_made;
+use crate::http;
+use crate::output::{put, say};
+
+/// Files that hold what another command prints with `-o json`.
+const COMMANDS: [(&str, &[&str]); 6] = [
+    ("cluster.json", &["cluster", "describe"]),
+    ("problems.json", &["cluster", "health"]),
+    ("log-dirs.json", &["cluster", "logdirs"]),
+    ("partitions.json", &["topic", "describe", "--regex", ".*"]),
+    ("groups.json", &["group", "describe", "--regex", "(?s).*"]),
+    ("transactions.json", &["transaction", "list"]),
+];
+const ROUTES: [(&str, &str); 3] = [
+    ("health.json", "/health"),
+    ("metrics.txt", "/metrics"),
+    ("logs.txt", "/api/v1/logs"),
+];
+/// Brokers hide the values they know to be secret. Keys that end so are hidden whatever they say.
+const SECRET_ENDINGS: [&str; 7] = [
+    "password",
+    "secret",
+    "token",
+    "credentials",
+    ".key",
+    "jaas.config",
+    "headers",
+];
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum DebugCommand {
+    /// Write an archive of configuration, logs, metrics, quorum, topics and groups
+    ///
+    /// It holds no records and no secret values, but names: of hosts, topics, groups and clients.
+    /// Its contents.txt says what could not be had.
+    Bundle(BundleArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BundleArgs {
+    /// The archive to make [default: ottla-bundle-TIME.tar.gz]
+    file: Option<PathBuf>,
+    /// HTTP addresses of brokers, separated by commas; without them the brokers are asked
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        env = "OTTLA_HTTP",
+        value_delimiter = ','
+    )]
+    http: Vec<String>,
+}
+
+/// The content of a file, or why there is none.
+type Part = Result<Vec<u8>, String>;
+type Parts = Vec<(String, Part)>;
+
+pub(crate) fn run(DebugCommand::Bundle(args): &DebugCommand, client: &ClientArgs) -> Outcome {
+    let (options, now_ms) = (client.options()?, epoch_ms(SystemTime::now()));
+    let mut parts = Parts::new();
+    for address in args
+        .http
+        .iter()
+        .map(|address| http::without_scheme(address))
+    {
+        let folder = address.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+        parts.extend(over_http(
+            &format!("http-{folder}"),
+            &Ok(address.to_owned()),
+            options.timeout,
+        ));
+    }
+    match of_cluster(&options, args.http.is_empty()) {
+        Ok(more) => parts.extend(more),
+        // A broker that is still starting answers over HTTP alone.
+        Err(fault) if parts.iter().any(|(_, part)| part.is_ok()) => {
+            parts.push((
+                "all that is asked over Kafka's protocol".to_owned(),
+                Err(sentence(fault)),
+            ));
+        }
+        Err(fault) => return Err(fault),
+    }
+    let (version, time) = (env!("CARGO_PKG_VERSION"), show_time(now_ms));
+    let mut contents = format!(
+        "ottla {version} asked {} at {time}\n\n",
+        options.bootstrap.join(",")
+    );
+    for (name, part) in &parts {
+        let line = match part {
+            Ok(bytes) => format!("{name}: {} bytes", bytes.len()),
+            Err(why) => format!("{name} is missing: {why}"),
+        };
+        contents.push_str(&format!("{line}\n"));
+        if part.is_err() {
+            say(&line);
+        }
+    }
+    parts.insert(0, ("contents.txt".to_owned(), Ok(contents.into_bytes())));
+    let by_time = || format!("ottla-bundle-{}.tar.gz", time.replace(['-', ':'], "")).into();
+    let path = args.file.clone().unwrap_or_else(by_time);
+    let file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&path);
+    file.and_then(|file| pack(file, &parts, now_ms))
+        .map_err(|error| not_made(&path, &error))?;
+    put(&format!("{}\n", path.display()));
+    Ok(())
+}
+
+fn pack(file: File, parts: &Parts, now_ms: i64) -> io::Result<()> {
+    let mut archive = tar::Builder::new(GzEncoder::new(file, flate2::Compression::default()));
+    for (name, part) in parts {
+        let Ok(bytes) = part else { continue };
+        let mut header = tar::Header::new_gnu();
+        header.set_size(bytes.len() as u64);
+        header.set_mode(0o600);
+        header.set_mtime(now_ms.unsigned_abs() / 1000);
+        archive.append_data(&mut header, format!("ottla-bundle/{name}"), &bytes[..])?;
+    }
+    archive.into_inner()?.finish().map(drop)
+}
+
+fn of_cluster(options: &ClientOptions, finds_http: bool) -> Outcome<Parts> {
+    let cluster = &mut Cluster::connect(options.clone())?;
+    let brokers = cluster.broker_ids()?;
+    let mut parts =
+        Parts::from(COMMANDS.map(|(name, words)| (name.to_owned(), printed(words, options))));
+    parts.push(("quorum.json".to_owned(), quorum(cluster)));
+    parts.push((
+        "topic-configs.json".to_owned(),
+        topic_configs(cluster).map_err(sentence),
+    ));
+    for id in brokers {
+        let config =
+            entries(&Resource::Broker(id), cluster).map(|all| pretty(&without_secrets(&all)));
+        parts.push((format!("broker-{id}/config.json"), config.map_err(sentence)));
+        if finds_http {
+            let address = cluster.address(id).to_owned();
+            let untold = || {
+                "the broker tells no HTTP address to reach from here; --http names one".to_owned()
+            };
+            let found = http::listener(cluster, id, &address).map_err(sentence);
+            let found = found.and_then(|found| found.ok_or_else(untold));
+            parts.extend(over_http(&format!("broker-{id}"), &found, options.timeout));
+        }
+    }
+    Ok(parts)
+}
+
+/// In a process of its own, because commands write to standard output.
+fn printed(words: &[&str], options: &ClientOptions) -> Part {
+    let output = std::env::current_exe().and_then(|program| {
+        Command::new(program)
+            .args(words)
+            .args(["-o", "json", "-b", &options.bootstrap.join(",")])
+            .arg(format!("-Xclient.id={}", options.client_id))
+            .arg(format!(
+                "--timeout={}",
+                humantime::format_duration(options.timeout)
+            ))
+            .env_remove("OTTLA_HTTP")
+            .output()
+    });
+    let output = output.map_err(|error| error.to_string())?;
+    match output.status.code() {
+        _ if !output.stdout.is_empty() => Ok(output.stdout),
+        Some(code) if code == Exit::NotFound as i32 => Ok(pretty(&json!([]))),
+        _ => Err(String::from_utf8_lossy(&output.stderr)
+            .trim()
+            .replace('\n', " ")),
+    }
+}
+
+fn over_http(folder: &str, address: &Result<String, String>, timeout: Duration) -> Parts {
+    let get = |path| match http::get(address.as_ref()?, path, timeout)? {
+        (200, body) => Ok(body),
+        // It says what is wrong.
+        (503, body) if path == "/health" => Ok(body),
+        (status, _) => Err(format!("GET {path} was answered with status {status}")),
+    };
+    ROUTES
+        .map(|(name, path)| (format!("{folder}/{name}"), get(path)))
+        .into()
+}
+
+fn quorum(cluster: &mut Cluster) -> Part {
+    let quorum = health::quorum(cluster).ok_or("no leader of a metadata quorum answers")?;
+    let node = |node: &ReplicaState| {
+        json!({
+            "id": node.replica_id.0,
+            "log_end_offset": node.log_end_offset,
+            "last_fetch": show_time(node.last_fetch_timestamp),
+            "last_caught_up": show_time(node.last_caught_up_timestamp),
+        })
+    };
+    Ok(pretty(&json!({
+        "leader": quorum.leader_id.0,
+        "epoch": quorum.leader_epoch,
+        "high_watermark": quorum.high_watermark,
+        "voters": Vec::from_iter(quorum.current_voters.iter().map(node)),
+        "observers": Vec::from_iter(quorum.observers.iter().map(node)),
+    })))
+}
+
+/// What is set on each topic itself.
+fn topic_configs(cluster: &mut Cluster) -> Outcome<Vec<u8>> {
+    let mut all = Map::new();
+    for (name, _) in matching(cluster, &[".*".to_owned()])? {
+        let resource = Resource::Topic(&name);
+        let mut own = entries(&resource, cluster)?;
+        own.retain(|entry| entry.config_source == resource.own_source());
+        all.insert(name, without_secrets(&own));
+    }
+    Ok(pretty(&all.into()))
+}
+
+fn without_secrets(entries: &[Entry]) -> Value {
+    let shown = entries.iter().map(|entry| {
+        let value = entry.value.as_deref();
+        let may_have_login = |url: &str| url.contains("://") && url.contains(['@', '?']);
+        let is_secret = entry.is_sensitive
+            || SECRET_ENDINGS
+                .iter()
+                .any(|ending| entry.name.ends_with(ending))
+            || value.is_some_and(may_have_login);
+        let value = if is_secret { Some("(hidden)") } else { value };
+        (
+            entry.name.to_string(),
+            json!({ "value": value, "source": source_name(entry.config_source) }),
+        )
+    });
+    shown.collect()
+}
+
+fn pretty(value: &Value) -> Vec<u8> {
+    format!("{value:#}\n").into_bytes()
+}
+
+fn sentence(fault: Fault) -> String {
+    match fault.why {
+        Some(why) => format!("{}: {why}", fault.what),
+        None => fault.what,
+    }
+}

@@ -1,0 +1,318 @@
+//! `ottla doctor`: goes the way of a client one step at a time, so that the step that fails can be
+//! named. Steps that build on a failed one are not tried.
+
+use std::net::ToSocketAddrs;
+use std::sync::atomic::AtomicBool;
+use std::time::Instant;
+
+use clap::Args;
+use ottla_cluster_client::cluster::{ClientOptions, Cluster, Connection};
+use ottla_cluster_client::consumer::place::Place;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::health::troubles;
+use ottla_cluster_client::record::Record;
+use ottla_protocol::messages::MetadataResponse;
+use serde_json::json;
+
+use super::consume::feed::{Feed, Step};
+use super::produce::counted;
+use super::produce::sender::{Sender, SenderOptions};
+use super::produce::tally::Tally;
+use super::topic::requests::{create, delete_all, new_topic};
+use super::{first_of, scratch_name};
+use crate::arguments::{BOOTSTRAP, ClientArgs};
+use crate::http;
+use crate::output::{OutputFormat, Table, put, say};
+
+#[derive(Debug, Args)]
+pub(crate) struct DoctorArgs {
+    /// Brokers to ask first; the same as -b
+    address: Option<String>,
+    /// Write nothing. Otherwise a topic is made, written, read and deleted
+    #[arg(long)]
+    read_only: bool,
+}
+
+struct Doctor {
+    options: ClientOptions,
+    output: OutputFormat,
+    steps: Table,
+    failures: Vec<Fault>,
+}
+
+pub(crate) fn run(args: &DoctorArgs, client: &ClientArgs) -> Outcome {
+    let mut given = client.given()?;
+    given.extend(
+        args.address
+            .clone()
+            .map(|address| (BOOTSTRAP.to_owned(), address)),
+    );
+    let mut doctor = Doctor {
+        options: client.options_of(given)?,
+        output: client.output,
+        steps: Table::new(&["step", "ok", "ms", "detail"]),
+        failures: Vec::new(),
+    };
+    doctor.examine(args.read_only);
+    if client.output != OutputFormat::Table {
+        doctor.steps.print(client.output);
+    } else if doctor.failures.is_empty() {
+        say("nothing is wrong");
+    }
+    first_of(doctor.failures, 0)
+}
+
+impl Doctor {
+    /// `attempt` says what it has found. People see each step at once: the next may take long.
+    fn step(
+        &mut self,
+        name: &str,
+        attempt: impl FnOnce(&ClientOptions) -> Outcome<String>,
+    ) -> bool {
+        let began = Instant::now();
+        let outcome = attempt(&self.options);
+        let (ms, is_ok) = (began.elapsed().as_millis() as u64, outcome.is_ok());
+        let (verdict, detail) = match &outcome {
+            Ok(found) => ("ok", found),
+            Err(fault) => ("FAILED", &fault.what),
+        };
+        if self.output == OutputFormat::Table {
+            put(&format!("{verdict:<6}  {name:<12} {ms:>5} ms  {detail}\n"));
+        }
+        self.steps
+            .row(vec![json!(name), json!(is_ok), json!(ms), json!(detail)]);
+        self.failures.extend(outcome.err());
+        is_ok
+    }
+
+    fn examine(&mut self, read_only: bool) {
+        let mut bootstrap = self.options.bootstrap.clone();
+        bootstrap.retain(|address| {
+            self.step("name", |_| resolve(address))
+                && self.step("tcp", |options| connect(address, options))
+                && self.step("api-versions", |options| versions(address, options))
+        });
+        self.options.bootstrap = bootstrap;
+        let mut told = MetadataResponse::default();
+        let metadata = |options: &ClientOptions| {
+            told = open(options)?.metadata(Some(&[]), false)?;
+            let brokers = counted(told.brokers.len() as u64, "broker");
+            Ok(format!("cluster {} has {brokers}", cluster_id(&told)))
+        };
+        if self.options.bootstrap.is_empty() || !self.step("metadata", metadata) {
+            return;
+        }
+        told.brokers.sort_by_key(|broker| broker.node_id);
+        let mut are_reached = true;
+        for index in 0..told.brokers.len() {
+            are_reached &= self.step("advertised", |options| advertised(&told, index, options));
+        }
+        if !are_reached {
+            return;
+        }
+        self.step("health", health);
+        if !read_only {
+            self.round_trip(told.brokers.len() as i32);
+        }
+    }
+
+    /// With as many partitions as there are brokers, each broker leads one.
+    fn round_trip(&mut self, partitions: i32) {
+        let topic = scratch_name("doctor");
+        let is_made = self.step("create", |options| {
+            let made = create(
+                &mut open(options)?,
+                new_topic(&topic, partitions, -1, &[]),
+                false,
+            );
+            made.map_err(|fault| match fault.id {
+                "E1208" => {
+                    fault.hint("start the missing brokers, or lower default.replication.factor")
+                }
+                _ => fault.hint("--read-only leaves out the steps that write"),
+            })?;
+            Ok(format!("topic {topic}"))
+        });
+        if is_made {
+            if self.step("produce", |options| produce(&topic, partitions, options)) {
+                self.step("consume", |options| consume(&topic, partitions, options));
+            }
+            self.step("delete", |options| delete(&topic, options));
+        }
+        self.step("groups", |options| {
+            let id = open(options)?.coordinator(&topic).map_err(|fault| {
+                fault
+                    .hint("are there as many brokers as offsets.topic.replication.factor asks for?")
+            })?;
+            Ok(format!("broker {id} would coordinate a new group"))
+        });
+    }
+}
+
+fn open(options: &ClientOptions) -> Outcome<Cluster> {
+    Cluster::connect(options.clone())
+}
+
+fn cluster_id(told: &MetadataResponse) -> &str {
+    told.cluster_id.as_deref().unwrap_or("-")
+}
+
+fn resolve(address: &str) -> Outcome<String> {
+    let found = address.to_socket_addrs().map_err(|error| {
+        Fault::new(
+            "E1101",
+            Exit::Unreachable,
+            format!("{address} does not resolve from here"),
+        )
+        .why(error.to_string())
+        .hint("check the spelling; the name of a container is known only inside its network")
+    })?;
+    let found: Vec<String> = found.map(|one| one.ip().to_string()).collect();
+    Ok(format!("{address} is {}", found.join(", ")))
+}
+
+fn connect(address: &str, options: &ClientOptions) -> Outcome<String> {
+    http::connect(address, options.timeout).map_err(|why| {
+        Fault::new(
+            "E1101",
+            Exit::Unreachable,
+            format!("cannot connect to {address}"),
+        )
+        .why(why)
+        .hint(
+            "start the broker; if it runs, compare its key listeners with this address, and \
+                 see that the port is published and passes the firewall",
+        )
+    })?;
+    Ok(format!("{address} accepts connections"))
+}
+
+fn versions(address: &str, options: &ClientOptions) -> Outcome<String> {
+    let opened = Connection::open(address, &options.client_id, options.timeout);
+    let connection =
+        opened.map_err(|fault| match http::get(address, "/live", options.timeout) {
+            Ok(_) => Fault::new("E1104", Exit::Failed, format!("{address} speaks HTTP"))
+                .hint("Kafka's clients need the port of the key listeners, by default 9092"),
+            Err(_) => fault,
+        })?;
+    let served = ottla_protocol::api::all()
+        .iter()
+        .filter(|api| connection.serves(api.key));
+    Ok(format!("{address} serves {} APIs", served.count()))
+}
+
+/// Clients leave the bootstrap address for the ones in the metadata.
+fn advertised(told: &MetadataResponse, index: usize, options: &ClientOptions) -> Outcome<String> {
+    let broker = &told.brokers[index];
+    let (id, address) = (broker.node_id.0, format!("{}:{}", broker.host, broker.port));
+    let wrong = |which: &str, why: Option<String>| {
+        let what = format!("broker {id} advertises {address}, which {which}");
+        let reachable = match told.brokers.len() {
+            1 => options.bootstrap[0].as_str(),
+            _ => "HOST:PORT",
+        };
+        let mut fault = Fault::new("E1108", Exit::Unreachable, what).hint(format!(
+            "if broker {id} runs, set advertised.listeners=PLAINTEXT://{reachable} on it (in a \
+             container: KAFKA_ADVERTISED_LISTENERS), or connect from inside its network"
+        ));
+        fault.why = why;
+        fault
+    };
+    let mut before = told.brokers[..index].iter();
+    if let Some(twin) =
+        before.find(|other| (&other.host, other.port) == (&broker.host, broker.port))
+    {
+        return Err(wrong(
+            &format!("broker {} advertises too", twin.node_id.0),
+            None,
+        ));
+    }
+    resolve(&address).map_err(|fault| wrong("does not resolve from here", fault.why))?;
+    let there = ClientOptions {
+        bootstrap: vec![address.clone()],
+        ..options.clone()
+    };
+    let found = open(&there).and_then(|mut there| there.metadata(Some(&[]), false));
+    let found = found.map_err(|fault| wrong("does not answer from here", fault.why))?;
+    if found.cluster_id != told.cluster_id {
+        let why = format!("cluster {} answers there", cluster_id(&found));
+        return Err(wrong("leads to another cluster from here", Some(why)));
+    }
+    Ok(format!("broker {id} answers at {address}"))
+}
+
+fn health(options: &ClientOptions) -> Outcome<String> {
+    let findings = troubles(&mut open(options)?)?.0;
+    if findings.is_empty() {
+        return Ok("every partition has a leader and all replicas in sync".to_owned());
+    }
+    let lines = findings
+        .iter()
+        .map(|(what, of)| format!("{what} ({})", of.len()));
+    Err(
+        Fault::new("E1217", Exit::Unhealthy, "the cluster is not healthy")
+            .why(Vec::from_iter(lines).join("\n"))
+            .hint("`ottla cluster health` names them"),
+    )
+}
+
+fn produce(topic: &str, partitions: i32, options: &ClientOptions) -> Outcome<String> {
+    let tally = Tally::new(OutputFormat::Table, "record").with_progress(false);
+    let mut sender = Sender::start(open(options)?, SenderOptions::to(topic), tally)?;
+    for partition in 0..partitions {
+        // With a key, for clusters whose topics are compacted by default.
+        let (key, value) = (Some(topic.into()), Some(topic.into()));
+        sender.add(
+            partition as u64 + 1,
+            Record {
+                partition,
+                key,
+                value,
+                timestamp_ms: -1,
+                ..Record::default()
+            },
+        )?;
+    }
+    sender.flush()?;
+    sender.tally.outcome(sender.produced())?;
+    Ok(format!(
+        "{} confirmed with acks=all",
+        counted(sender.produced(), "record")
+    ))
+}
+
+fn consume(topic: &str, partitions: i32, options: &ClientOptions) -> Outcome<String> {
+    let feed = Feed {
+        topics: vec![topic.to_owned()],
+        until: Some(Place::End),
+        ..Feed::default()
+    };
+    let mut same = 0;
+    feed.open(open(options)?)?
+        .run(&AtomicBool::new(false), |step| {
+            if let Step::Records(records) = step {
+                same += records
+                    .iter()
+                    .filter(|one| one.value.as_deref() == Some(topic.as_bytes()))
+                    .count();
+            }
+            Ok(())
+        })?;
+    if same != partitions as usize {
+        return Err(Fault::new(
+            "E1310",
+            Exit::Unhealthy,
+            format!("{same} of {partitions} records came back"),
+        ));
+    }
+    Ok(format!("{} read back", counted(same as u64, "record")))
+}
+
+fn delete(topic: &str, options: &ClientOptions) -> Outcome<String> {
+    let results =
+        open(options).and_then(|mut cluster| delete_all(&mut cluster, &[topic.to_owned()]));
+    let deleted = results.and_then(|all| all.into_iter().try_for_each(|(_, outcome)| outcome));
+    deleted
+        .map_err(|fault| fault.hint(format!("the topic is left: `ottla topic delete {topic}`")))?;
+    Ok(format!("topic {topic}"))
+}

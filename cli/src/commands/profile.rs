@@ -1,0 +1,137 @@
+//! `ottla profile`: shows and changes what `profiles.rs` keeps. No cluster is asked.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use serde_json::json;
+
+use crate::arguments::{BOOTSTRAP, CLIENT_ID, ClientArgs, client_options};
+use crate::output::{OutputFormat, Table, say};
+use crate::profiles::{Profile, Profiles};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ProfileCommand {
+    /// Keep the cluster of -b, and the id of -X client.id, under a name
+    Create {
+        /// Name of the profile
+        name: String,
+    },
+    /// Choose the profile of commands that name no cluster
+    Use {
+        /// Name of the profile
+        #[arg(required_unless_present = "none")]
+        name: Option<String>,
+        /// None: they ask localhost:9092 again
+        #[arg(long, conflicts_with = "name")]
+        none: bool,
+    },
+    /// List profiles, and the files they are in
+    #[command(visible_alias = "ls")]
+    List,
+    /// Forget a profile
+    #[command(visible_alias = "rm")]
+    Delete {
+        /// Name of the profile
+        name: String,
+    },
+}
+
+pub(crate) fn run(command: &ProfileCommand, client: &ClientArgs) -> Outcome {
+    match command {
+        ProfileCommand::Create { name } => create(name, client),
+        ProfileCommand::Use { name, .. } => choose(name.as_deref()),
+        ProfileCommand::List => list(client),
+        ProfileCommand::Delete { name } => delete(name),
+    }
+}
+
+fn create(name: &str, client: &ClientArgs) -> Outcome {
+    let mut given = client.given()?;
+    if !given.contains_key(BOOTSTRAP) {
+        return Err(Fault::usage("a profile needs a cluster").hint("add -b HOST:PORT"));
+    }
+    let bootstrap = client_options(&given, client.timeout)?.bootstrap.join(",");
+    let profile = Profile {
+        bootstrap,
+        client_id: given.remove(CLIENT_ID),
+        file: PathBuf::new(),
+    };
+    let mut own = Profiles::of_user()?;
+    if own.profiles.insert(name.to_owned(), profile).is_some() {
+        return Err(Fault::new(
+            "E1007",
+            Exit::Conflict,
+            format!("profile \"{name}\" exists"),
+        )
+        .hint(format!("`ottla profile delete {name}` makes room")));
+    }
+    own.save()?;
+    say(&format!(
+        "created; `ottla profile use {name}` makes it the current one"
+    ));
+    Ok(())
+}
+
+fn choose(name: Option<&str>) -> Outcome {
+    let mut own = Profiles::of_user()?;
+    let chosen = name
+        .map(|name| take_own(&mut Profiles::of_user()?, name))
+        .transpose()?;
+    own.current = name.map(str::to_owned);
+    own.save()?;
+    say(&match chosen {
+        Some(profile) => format!("commands ask {} now", profile.bootstrap),
+        None => "no profile is current now".to_owned(),
+    });
+    for variable in ["OTTLA_BOOTSTRAP", "OTTLA_PROFILE"] {
+        if std::env::var_os(variable).is_some() {
+            say(&format!("but {variable} is set here, and goes first"));
+        }
+    }
+    if let Some(other) = Profiles::of_project()?.current {
+        say(&format!(
+            "but .ottla.toml chooses \"{other}\" here, and goes first"
+        ));
+    }
+    Ok(())
+}
+
+fn delete(name: &str) -> Outcome {
+    let mut own = Profiles::of_user()?;
+    take_own(&mut own, name)?;
+    own.current.take_if(|current| current == name);
+    own.save()
+}
+
+fn take_own(own: &mut Profiles, name: &str) -> Outcome<Profile> {
+    own.take(name).or_else(|_| {
+        let file = Profiles::of_project()?.take(name)?.file;
+        Err(Fault::new(
+            "E1007",
+            Exit::Usage,
+            format!("profile \"{name}\" is the project's"),
+        )
+        .hint(format!("edit {}", file.display())))
+    })
+}
+
+fn list(client: &ClientArgs) -> Outcome {
+    let all = Profiles::all()?;
+    let current = client.profile.as_ref().or(all.current.as_ref());
+    let mut table = Table::new(&["profile", "current", "bootstrap", "client_id", "file"]);
+    for (name, profile) in &all.profiles {
+        table.row(vec![
+            json!(name),
+            json!(current == Some(name)),
+            json!(profile.bootstrap),
+            json!(profile.client_id),
+            json!(profile.file.to_string_lossy()),
+        ]);
+    }
+    table.print(client.output);
+    if table.is_empty() && client.output == OutputFormat::Table {
+        say("no profiles yet; `ottla profile create NAME -b HOST:PORT` makes one");
+    }
+    Ok(())
+}

@@ -1,0 +1,54 @@
+//! `kafka-broker-api-versions`. "usable" is what this program could ask with; requests that the
+//! broker does not serve, or that have no name here, get no line.
+
+use ottla_cluster_client::fault::Outcome;
+use ottla_protocol::api::facts;
+use ottla_protocol::messages::ApiVersionsRequest;
+use ottla_protocol::messages::api_versions_response::ApiVersion;
+
+use super::{Connect, open};
+use crate::output::put;
+
+pub(super) fn run(connect: &Connect) -> Outcome {
+    // It is a health check, which does not wait for a broker.
+    let mut cluster = open(&connect.properties(&[], &[])?, 0)?;
+    let mut brokers = cluster.metadata(Some(&[]), false)?.brokers;
+    brokers.sort_by_key(|broker| broker.node_id);
+    for broker in brokers {
+        let (id, rack) = (broker.node_id.0, broker.rack.as_deref().unwrap_or("null"));
+        // As in Kafka, a broker that is away does not fail the check of the one that was named.
+        let served = match cluster.on_broker(id, 2, |_version| ApiVersionsRequest::default()) {
+            Ok(mut told) => {
+                told.api_keys.sort_by_key(|api| api.api_key);
+                format!(
+                    "(\n{}\n)",
+                    Vec::from_iter(told.api_keys.iter().filter_map(line)).join(",\n")
+                )
+            }
+            Err(fault) => format!("ERROR: {}", fault.what),
+        };
+        let address = cluster.address(id);
+        put(&format!(
+            "{address} (id: {id} rack: {rack} isFenced: false) -> {served}\n"
+        ));
+    }
+    Ok(())
+}
+
+fn line(api: &ApiVersion) -> Option<String> {
+    let (ours, min, max) = (facts(api.api_key)?, api.min_version, api.max_version);
+    let versions = if min == max {
+        min.to_string()
+    } else {
+        format!("{min} to {max}")
+    };
+    let usable = match max.min(ours.max) {
+        highest if highest < min => "unusable: node too new".to_owned(),
+        highest if highest < ours.min => "unusable: node too old".to_owned(),
+        highest => format!("usable: {highest}"),
+    };
+    Some(format!(
+        "\t{}({}): {versions} [{usable}]",
+        ours.name, ours.key
+    ))
+}

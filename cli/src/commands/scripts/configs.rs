@@ -1,0 +1,196 @@
+//! `kafka-configs`, for topics and brokers.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args};
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::configuration::{Changed, Resource, change};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::values::key_value;
+
+use super::{Connect, not_served, topics_like};
+use crate::arguments::properties;
+use crate::commands::configure::entries;
+use crate::output::put;
+
+/// By their numbers in the protocol.
+const SOURCES: [&str; 6] = [
+    "UNKNOWN",
+    "DYNAMIC_TOPIC_CONFIG",
+    "DYNAMIC_BROKER_CONFIG",
+    "DYNAMIC_DEFAULT_BROKER_CONFIG",
+    "STATIC_BROKER_CONFIG",
+    "DEFAULT_CONFIG",
+];
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("action").required(true)))]
+#[command(group(ArgGroup::new("entity").required(true)))]
+#[command(group(ArgGroup::new("name")))]
+#[command(group(ArgGroup::new("changes").multiple(true).conflicts_with("describe")))]
+pub(super) struct ConfigsArgs {
+    #[command(flatten)]
+    connect: Connect,
+    /// Show what is set
+    #[arg(long, group = "action")]
+    describe: bool,
+    /// Set and delete keys
+    #[arg(long, group = "action", requires_all = ["name", "changes"])]
+    alter: bool,
+    /// Show every key
+    #[arg(long)]
+    all: bool,
+    /// topics or brokers
+    #[arg(long, group = "entity")]
+    entity_type: Option<String>,
+    /// Name of the topic, or id of the broker
+    #[arg(long, group = "name")]
+    entity_name: Option<String>,
+    /// What all brokers share
+    #[arg(long, group = "name")]
+    entity_default: bool,
+    /// Type and name in one
+    #[arg(long, groups = ["entity", "name"])]
+    topic: Option<String>,
+    /// Type and id in one
+    #[arg(long, groups = ["entity", "name"])]
+    broker: Option<String>,
+    /// Type and default in one
+    #[arg(long, groups = ["entity", "name"])]
+    broker_defaults: bool,
+    /// Keys to set: a=1,b=[x,y]
+    #[arg(long, group = "changes")]
+    add_config: Option<String>,
+    /// The same from a properties file
+    #[arg(long, value_name = "FILE", group = "changes")]
+    add_config_file: Option<PathBuf>,
+    /// Keys that go back to their defaults, separated by commas
+    #[arg(long, value_delimiter = ',', group = "changes")]
+    delete_config: Vec<String>,
+}
+
+pub(super) fn run(args: &ConfigsArgs) -> Outcome {
+    let of_topics = match args.entity_type.as_deref() {
+        None => args.topic.is_some(),
+        Some("topics") if args.entity_default => {
+            return Err(not_served("--entity-default of topics"));
+        }
+        Some("topics") => true,
+        Some("brokers") => false,
+        Some(other) => return Err(not_served(&format!("--entity-type {other}"))),
+    };
+    let name = [&args.entity_name, &args.topic, &args.broker]
+        .into_iter()
+        .flatten()
+        .next();
+    let (changed, cluster) = (changed(args)?, &mut args.connect.open()?);
+    let (brokers, topics) = (cluster.broker_ids()?, topics_like(cluster, ".*", true)?);
+    let resources = match (of_topics, name) {
+        (true, Some(name)) => vec![Resource::Topic(name)],
+        (true, None) => topics
+            .iter()
+            .map(|(name, _)| Resource::Topic(name))
+            .collect(),
+        (false, Some(id)) => {
+            let id = id
+                .parse()
+                .map_err(|_| Fault::usage(format!("\"{id}\" is no id of a broker")))?;
+            cluster.existing_broker(id)?;
+            vec![Resource::Broker(id)]
+        }
+        _ if args.entity_default || args.broker_defaults => vec![Resource::Cluster],
+        _ => brokers
+            .into_iter()
+            .map(Resource::Broker)
+            .chain([Resource::Cluster])
+            .collect(),
+    };
+    for resource in &resources {
+        if args.describe {
+            put(&described(cluster, resource, args.all)?);
+        } else {
+            change(resource, &changed, false, cluster)?;
+            let default = if matches!(resource, Resource::Cluster) {
+                "default "
+            } else {
+                ""
+            };
+            put(&format!(
+                "Completed updating {default}config for {}.\n",
+                whose(resource)
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn whose(resource: &Resource<'_>) -> String {
+    match resource {
+        Resource::Topic(name) => format!("topic {name}"),
+        Resource::Broker(id) => format!("broker {id}"),
+        Resource::Cluster => "brokers in the cluster".to_owned(),
+    }
+}
+
+fn changed(args: &ConfigsArgs) -> Outcome<Changed> {
+    let mut set = properties(args.add_config_file.as_deref(), &[], ("", &[]))?;
+    let mut is_in_list = false;
+    let is_between_pairs = |letter| {
+        is_in_list = letter == '[' || is_in_list && letter != ']';
+        letter == ',' && !is_in_list
+    };
+    for pair in args
+        .add_config
+        .as_deref()
+        .unwrap_or_default()
+        .split_terminator(is_between_pairs)
+    {
+        let (key, value) = key_value(pair)?;
+        set.insert(key, value.trim().trim_matches(['[', ']']).to_owned());
+    }
+    let deleted = args
+        .delete_config
+        .iter()
+        .map(|key| (key.trim().to_owned(), None));
+    Ok(deleted
+        .chain(set.into_iter().map(|(key, value)| (key, Some(value))))
+        .collect())
+}
+
+fn described(cluster: &mut Cluster, resource: &Resource<'_>, all: bool) -> Outcome<String> {
+    let mut entries = match (entries(resource, cluster), resource) {
+        (Err(fault), Resource::Topic(name)) if fault.exit == Exit::NotFound && !all => {
+            return Ok(format!(
+                "The topic '{name}' doesn't exist and doesn't have dynamic config.\n"
+            ));
+        }
+        (entries, _) => entries?,
+    };
+    entries.retain(|entry| all || entry.config_source == resource.own_source());
+    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    let which = match resource {
+        Resource::Cluster => "Default",
+        _ if all => "All",
+        _ => "Dynamic",
+    };
+    let mut text = format!("{which} configs for {} are:\n", whose(resource));
+    for entry in entries {
+        let synonyms = entry.synonyms.iter().map(|one| {
+            let source = SOURCES.get(one.source as usize).unwrap_or(&SOURCES[0]);
+            format!(
+                "{source}:{}={}",
+                one.name,
+                one.value.as_deref().unwrap_or("null")
+            )
+        });
+        let (value, synonyms) = (
+            entry.value.as_deref().unwrap_or("null"),
+            Vec::from_iter(synonyms).join(", "),
+        );
+        text.push_str(&format!(
+            "  {}={value} sensitive={} synonyms={{{synonyms}}}\n",
+            entry.name, entry.is_sensitive
+        ));
+    }
+    Ok(text)
+}

@@ -1,0 +1,229 @@
+//! `kafka-console-consumer`. Without `--group` it joins none, and the topics and partitions are
+//! those that exist when it begins.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant, SystemTime};
+
+use clap::{ArgGroup, Args, ValueEnum};
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::consumer::place::Place;
+use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::record::Record;
+use ottla_protocol::error::ErrorCode;
+
+use super::{
+    Connect, PATIENCE_MS, RETRY_BACKOFF, line_properties, not_served, open, topics_like, value,
+};
+use crate::arguments::Properties;
+use crate::commands::consume::Isolation;
+use crate::commands::consume::feed::{Feed, Step};
+use crate::interrupt::stop_signal;
+use crate::output::{not_written, put_bytes, say};
+
+const AS_TEXT: &str = "org.apache.kafka.common.serialization.StringDeserializer";
+const FORMATTER: [(&str, &str); 12] = [
+    ("print.timestamp", "false"),
+    ("print.partition", "false"),
+    ("print.offset", "false"),
+    ("print.headers", "false"),
+    ("print.key", "false"),
+    ("print.value", "true"),
+    ("key.separator", "\t"),
+    ("line.separator", "\n"),
+    ("headers.separator", ","),
+    ("null.literal", "null"),
+    ("key.deserializer", AS_TEXT),
+    ("value.deserializer", AS_TEXT),
+];
+const CLIENT: [&str; 4] = [
+    "group.id",
+    "auto.offset.reset",
+    "isolation.level",
+    "enable.auto.commit",
+];
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("topics").required(true)))]
+pub(super) struct ConsumerArgs {
+    #[command(flatten)]
+    connect: Connect,
+    /// Name of the topic
+    #[arg(long, group = "topics")]
+    topic: Option<String>,
+    /// A regular expression of topics
+    #[arg(long, alias = "whitelist", group = "topics")]
+    include: Option<String>,
+    /// Where nothing is committed, begin at the start and not at the end
+    #[arg(long)]
+    from_beginning: bool,
+    /// Only this one
+    #[arg(long, conflicts_with_all = ["include", "group"])]
+    partition: Option<i32>,
+    /// Where to begin in it: a number, earliest or latest
+    #[arg(long, requires = "partition", conflicts_with = "from_beginning")]
+    offset: Option<String>,
+    /// Read as a member of this group
+    #[arg(long)]
+    group: Option<String>,
+    /// End after so many records
+    #[arg(long)]
+    max_messages: Option<u64>,
+    /// End when nothing has come for so long
+    #[arg(long)]
+    timeout_ms: Option<u64>,
+    /// read_uncommitted or read_committed
+    #[arg(long)]
+    isolation_level: Option<String>,
+    /// print.timestamp, print.partition, print.offset, print.headers, print.key, print.value,
+    /// key.separator, line.separator, headers.separator, null.literal
+    #[arg(long, visible_alias = "property", value_name = "KEY=VALUE")]
+    formatter_property: Vec<String>,
+    /// group.id, auto.offset.reset, isolation.level, client.id
+    #[arg(long, visible_alias = "consumer-property", value_name = "KEY=VALUE")]
+    command_property: Vec<String>,
+}
+
+pub(super) fn run(args: &ConsumerArgs) -> Outcome {
+    let mut form = Form::of(&args.formatter_property)?;
+    let client = args.connect.properties(&args.command_property, &CLIENT)?;
+    let mut feed = feed(args, &client)?;
+    let mut cluster = open(&client, PATIENCE_MS)?;
+    let patience = args.timeout_ms.map_or(Duration::MAX, Duration::from_millis);
+    let (mut last_at, mut count) = (Instant::now(), 0);
+    feed.topics = topics(args, &mut cluster)?;
+    if feed.topics.is_empty() {
+        say("there is no such topic yet; waiting for it");
+    }
+    while feed.topics.is_empty() && last_at.elapsed() < patience {
+        std::thread::sleep(RETRY_BACKOFF);
+        feed.topics = topics(args, &mut cluster)?;
+        // All of its records have come since this began.
+        if feed.start == Place::End {
+            feed.start = Place::Start;
+        }
+    }
+    let mut outcome = Ok(());
+    if !feed.topics.is_empty() {
+        form.time_kinds = cluster.topics_config(&feed.topics, "message.timestamp.type");
+        let (feed, stopped) = (feed.open(cluster)?, stop_signal("ending")?);
+        outcome = feed.run(&stopped, |step| {
+            if let Step::Records(records) = step {
+                if !put_bytes(&Vec::from_iter(
+                    records.iter().flat_map(|record| form.line(record)),
+                )) {
+                    return Err(not_written("it is closed or full"));
+                }
+                (last_at, count) = (Instant::now(), count + records.len());
+            } else if !matches!(step, Step::Asking) && last_at.elapsed() >= patience {
+                stopped.store(true, Ordering::Relaxed);
+            }
+            Ok(())
+        });
+    }
+    say(&format!("Processed a total of {count} messages"));
+    outcome
+}
+
+/// Still without its topics.
+fn feed(args: &ConsumerArgs, client: &Properties) -> Outcome<Feed> {
+    let either =
+        |flag: &Option<String>, key: &str| flag.as_ref().or_else(|| client.get(key)).cloned();
+    let group = either(&args.group, "group.id");
+    if group.is_some() && (args.partition.is_some() || !value(client, "enable.auto.commit", true)?)
+    {
+        return Err(not_served(
+            "a group with --partition or enable.auto.commit=false",
+        ));
+    }
+    let isolation = either(&args.isolation_level, "isolation.level").map(|level| {
+        Isolation::from_str(&level, true)
+            .map_err(|_| not_served(&format!("isolation level {level}")))
+    });
+    Ok(Feed {
+        partitions: Vec::from_iter(args.partition),
+        start: match either(&args.offset, "auto.offset.reset") {
+            _ if args.from_beginning => Place::Start,
+            Some(place) => Place::parse(&place, SystemTime::now())?,
+            None => Place::End,
+        },
+        group,
+        read_committed: isolation.transpose()? == Some(Isolation::ReadCommitted),
+        count: args.max_messages,
+        ..Feed::default()
+    })
+}
+
+/// Asking for a topic by name makes it, where the cluster allows that.
+fn topics(args: &ConsumerArgs, cluster: &mut Cluster) -> Outcome<Vec<String>> {
+    if let Some(pattern) = &args.include {
+        return Ok(topics_like(cluster, pattern, false)?
+            .into_iter()
+            .map(|(name, _)| name)
+            .collect());
+    }
+    let told = cluster.metadata(Some(args.topic.as_slice()), true)?.topics;
+    let may_come = told
+        .iter()
+        .any(|topic| ErrorCode(topic.error_code).retriable());
+    Ok(Vec::from_iter(args.topic.clone().filter(|_| !may_come)))
+}
+
+struct Form {
+    /// Those of the `print.` properties that are on, in the order of a line.
+    fields: Vec<&'static str>,
+    marks: Properties,
+    /// CreateTime or LogAppendTime, by topic.
+    time_kinds: BTreeMap<String, String>,
+}
+
+impl Form {
+    fn of(pairs: &[String]) -> Outcome<Self> {
+        let (marks, mut fields) = (line_properties(pairs, &FORMATTER)?, Vec::new());
+        for (key, default) in FORMATTER {
+            if default == AS_TEXT && marks[key] != AS_TEXT {
+                return Err(not_served(&format!("{key}={}", marks[key])));
+            }
+            if key.starts_with("print.") && value(&marks, key, false)? {
+                fields.push(key);
+            }
+        }
+        Ok(Self {
+            fields,
+            marks,
+            time_kinds: BTreeMap::new(),
+        })
+    }
+
+    fn line(&self, record: &Record) -> Vec<u8> {
+        let mark = |key: &str| self.marks[key].as_bytes();
+        let or_null =
+            |bytes: &Option<Vec<u8>>| bytes.clone().unwrap_or_else(|| mark("null.literal").into());
+        let fields = self.fields.iter().map(|field| match *field {
+            "print.timestamp" => {
+                let kind = self
+                    .time_kinds
+                    .get(&record.topic)
+                    .map_or("CreateTime", String::as_str);
+                format!("{kind}:{}", record.timestamp_ms).into_bytes()
+            }
+            "print.partition" => format!("Partition:{}", record.partition).into(),
+            "print.offset" => format!("Offset:{}", record.offset).into(),
+            "print.headers" if record.headers.is_empty() => "NO_HEADERS".into(),
+            "print.headers" => {
+                let pairs = record
+                    .headers
+                    .iter()
+                    .map(|(key, value)| [key.clone(), or_null(value)].join(&b':'));
+                Vec::from_iter(pairs).join(mark("headers.separator"))
+            }
+            "print.key" => or_null(&record.key),
+            _ => or_null(&record.value),
+        });
+        let mut line = Vec::from_iter(fields).join(mark("key.separator"));
+        if !self.fields.is_empty() {
+            line.extend(mark("line.separator"));
+        }
+        line
+    }
+}

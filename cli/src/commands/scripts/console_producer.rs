@@ -1,0 +1,194 @@
+//! `kafka-console-producer`. As there, a line without its separators ends it.
+
+use clap::{Args, ValueEnum};
+use memchr::memmem;
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::record::Record;
+
+use super::{Connect, PATIENCE_MS, line_properties, not_served, open, value};
+use crate::arguments::Properties;
+use crate::commands::produce::sender::{Sender, SenderOptions};
+use crate::commands::produce::tally::Tally;
+use crate::commands::produce::{Acks, Codec, from_input};
+use crate::output::OutputFormat;
+
+const READER: [(&str, &str); 8] = [
+    ("parse.key", "false"),
+    ("parse.headers", "false"),
+    ("ignore.error", "false"),
+    ("key.separator", "\t"),
+    ("headers.delimiter", "\t"),
+    ("headers.separator", ","),
+    ("headers.key.separator", ":"),
+    // No line has this in it.
+    ("null.marker", "\n"),
+];
+
+#[derive(Debug, Args)]
+pub(super) struct ProducerArgs {
+    #[command(flatten)]
+    connect: Connect,
+    /// Name of the topic
+    #[arg(long)]
+    topic: String,
+    /// parse.key, key.separator, parse.headers, headers.delimiter, headers.separator,
+    /// headers.key.separator, null.marker, ignore.error
+    #[arg(long, visible_alias = "property", value_name = "KEY=VALUE")]
+    reader_property: Vec<String>,
+    /// acks, compression.type, client.id
+    #[arg(long, visible_alias = "producer-property", value_name = "KEY=VALUE")]
+    command_property: Vec<String>,
+    /// none, gzip, snappy, lz4 or zstd
+    #[arg(long, num_args = 0..=1, default_missing_value = "gzip")]
+    compression_codec: Option<String>,
+    /// 0, 1, or all or -1
+    #[arg(long, allow_hyphen_values = true)]
+    request_required_acks: Option<String>,
+    /// Have each line confirmed before the next
+    #[arg(long)]
+    sync: bool,
+}
+
+pub(super) fn run(args: &ProducerArgs) -> Outcome {
+    let lines = Lines::of(&args.reader_property)?;
+    let client = args
+        .connect
+        .properties(&args.command_property, &["acks", "compression.type"])?;
+    let acks = args
+        .request_required_acks
+        .as_ref()
+        .or_else(|| client.get("acks"));
+    let acks = acks
+        .filter(|acks| *acks != "-1")
+        .map_or("all", String::as_str);
+    let codec = args
+        .compression_codec
+        .as_ref()
+        .or_else(|| client.get("compression.type"));
+    let codec = codec.map_or("none", String::as_str);
+    let options = SenderOptions {
+        acks: Acks::from_str(acks, true).map_err(|_| not_served(&format!("acks={acks}")))?,
+        codec: Codec::from_str(codec, true).map_err(|_| not_served(&format!("codec {codec}")))?,
+        create_missing: true,
+        ..SenderOptions::to(&args.topic)
+    };
+    let tally = Tally::new(OutputFormat::Table, "line").with_progress(false);
+    let mut sender = Sender::start(open(&client, PATIENCE_MS)?, options, tally)?;
+    from_input(&mut sender, |sender, line| {
+        match line.content.and_then(|content| lines.record(&content)) {
+            Ok(record) => sender.add(line.number, record)?,
+            Err(why) => {
+                sender.flush()?;
+                let what = format!("line {} and those behind it were not produced", line.number);
+                return Err(Fault::usage(what)
+                    .why(why)
+                    .hint("correct the line, or add --reader-property ignore.error=true"));
+            }
+        }
+        if args.sync { sender.flush() } else { Ok(()) }
+    })?;
+    sender.flush()?;
+    sender.tally.outcome(sender.produced())
+}
+
+/// How a line becomes a record: headers, key, value.
+struct Lines {
+    has_headers: bool,
+    has_key: bool,
+    is_lenient: bool,
+    marks: Properties,
+}
+
+impl Lines {
+    fn of(pairs: &[String]) -> Outcome<Self> {
+        let marks = line_properties(pairs, &READER)?;
+        if marks["headers.separator"].is_empty() {
+            return Err(not_served("an empty headers.separator"));
+        }
+        Ok(Self {
+            has_headers: value(&marks, "parse.headers", false)?,
+            has_key: value(&marks, "parse.key", false)?,
+            is_lenient: value(&marks, "ignore.error", false)?,
+            marks,
+        })
+    }
+
+    fn record(&self, mut rest: &[u8]) -> Result<Record, String> {
+        let mut record = Record {
+            partition: -1,
+            timestamp_ms: -1,
+            ..Record::default()
+        };
+        if self.has_headers
+            && let Some(all) = self.field(&mut rest, "headers.delimiter")?
+        {
+            let mut all = &all[..];
+            while !all.is_empty() {
+                let mut pair = self
+                    .cut(&mut all, "headers.separator")
+                    .unwrap_or_else(|| std::mem::take(&mut all));
+                record
+                    .headers
+                    .push(match self.field(&mut pair, "headers.key.separator")? {
+                        Some(key) => (key, self.nullable(pair)),
+                        None => (pair.to_vec(), None),
+                    });
+            }
+        }
+        if self.has_key {
+            record.key = self.field(&mut rest, "key.separator")?;
+        }
+        record.value = self.nullable(rest);
+        Ok(record)
+    }
+
+    /// What stands before the separator that the property `mark` names; `rest` goes on behind it.
+    fn cut<'a>(&self, rest: &mut &'a [u8], mark: &str) -> Option<&'a [u8]> {
+        let mark = self.marks[mark].as_bytes();
+        let (before, behind) = rest.split_at(memmem::find(rest, mark)?);
+        *rest = &behind[mark.len()..];
+        Some(before)
+    }
+
+    fn field(&self, rest: &mut &[u8], mark: &str) -> Result<Option<Vec<u8>>, String> {
+        match self.cut(rest, mark) {
+            None if !self.is_lenient => Err(format!("it has no {mark} {:?}", self.marks[mark])),
+            field => Ok(field.and_then(|field| self.nullable(field))),
+        }
+    }
+
+    fn nullable(&self, field: &[u8]) -> Option<Vec<u8>> {
+        (field != self.marks["null.marker"].as_bytes()).then(|| field.to_vec())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn a_line_that_is_read_has_lost_nothing_but_separators() {
+        let pairs = ["parse.key=true", "parse.headers=true", "ignore.error=true"];
+        let lines = Lines::of(&pairs.map(str::to_owned)).unwrap();
+        let letters =
+            |bytes: Vec<u8>| Vec::from_iter(bytes.into_iter().filter(|byte| *byte >= b'a'));
+        let mut chance = StdRng::seed_from_u64(1);
+        for length in (0..20).cycle().take(5_000) {
+            let line =
+                Vec::from_iter((0..length).map(|_| b"ab\xff\t,:"[chance.random_range(0..6)]));
+            let record = lines.record(&line).unwrap();
+            let headers = record
+                .headers
+                .into_iter()
+                .flat_map(|(key, value)| [Some(key), value]);
+            let parts = headers
+                .chain([record.key, record.value])
+                .flatten()
+                .flatten();
+            assert_eq!(letters(parts.collect()), letters(line));
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! `kafka-get-offsets`.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use clap::Args;
+use ottla_cluster_client::cluster::name_of;
+use ottla_cluster_client::cluster::offsets::{EARLIEST, LATEST};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+
+use super::{Connect, not_served};
+use crate::commands::{first_of, whole_names};
+use crate::output::put;
+
+const MAX_TIMESTAMP: i64 = -3;
+
+#[derive(Debug, Args)]
+pub(super) struct OffsetsArgs {
+    #[command(flatten)]
+    connect: Connect,
+    /// A name or a regular expression
+    #[arg(long, default_value = ".*")]
+    topic: String,
+    /// Only these, separated by commas
+    #[arg(long, value_delimiter = ',')]
+    partitions: Vec<i32>,
+    /// Topics with a partition or a range whose end is left out: a:0,b.*:2-5,c
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["topic", "partitions"])]
+    topic_partitions: Vec<String>,
+    /// latest or -1, earliest or -2, max-timestamp or -3, or milliseconds since 1970
+    #[arg(long, default_value = "latest", allow_hyphen_values = true)]
+    time: String,
+    /// Without those of groups and transactions
+    #[arg(long)]
+    exclude_internal_topics: bool,
+}
+
+pub(super) fn run(args: &OffsetsArgs) -> Outcome {
+    let time = time(&args.time)?;
+    let mut rules = Vec::new();
+    for rule in &args.topic_partitions {
+        let (topic, numbers) = rule.split_once(':').unwrap_or((rule, ""));
+        let numbers = range(numbers)
+            .ok_or_else(|| Fault::usage(format!("\"{rule}\" does not name partitions")))?;
+        rules.push((
+            whole_names(&[if topic.is_empty() { ".*" } else { topic }.to_owned()])?,
+            numbers,
+        ));
+    }
+    if rules.is_empty() {
+        rules.push((whole_names(&[args.topic.replace(',', "|")])?, 0..i32::MAX));
+    }
+    let mut cluster = args.connect.open()?;
+    let mut wanted = BTreeSet::new();
+    for topic in cluster.metadata(None, false)?.topics {
+        if !(topic.is_internal && args.exclude_internal_topics) {
+            wanted.extend(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|one| (name_of(&topic).to_owned(), one.partition_index)),
+            );
+        }
+    }
+    wanted.retain(|(topic, index)| {
+        rules
+            .iter()
+            .any(|(is_named, numbers)| is_named(topic) && numbers.contains(index))
+            && (args.partitions.is_empty() || args.partitions.contains(index))
+    });
+    if wanted.is_empty() {
+        return Err(Fault::new("E1204", Exit::NotFound, "no partition matches"));
+    }
+    let leaders = cluster.leaders(&wanted.iter().map(|at| at.0.clone()).collect())?;
+    let found = cluster.list_offsets_at(&leaders, &wanted, time)?;
+    let mut lines = Vec::from_iter(found.iter().filter(|(_, offset)| **offset >= 0));
+    // Kafka sorts them as text: 10 comes before 2.
+    lines.sort_by_cached_key(|((topic, index), _)| format!("{topic}-{index}"));
+    for ((topic, index), offset) in lines {
+        put(&format!("{topic}:{index}:{offset}\n"));
+    }
+    let silent = wanted
+        .iter()
+        .filter(|at| !found.contains_key(at))
+        .map(|(topic, index)| {
+            Fault::new(
+                "E1301",
+                Exit::Unreachable,
+                format!("no leader answers for {topic}:{index}"),
+            )
+        });
+    first_of(silent.collect(), wanted.len())
+}
+
+fn time(text: &str) -> Outcome<i64> {
+    Ok(match (text, text.parse()) {
+        ("latest", _) => LATEST,
+        ("earliest", _) => EARLIEST,
+        ("max-timestamp", _) => MAX_TIMESTAMP,
+        (_, Ok(time @ MAX_TIMESTAMP..)) => time,
+        (other, _) => return Err(not_served(&format!("--time {other}"))),
+    })
+}
+
+fn range(text: &str) -> Option<Range<i32>> {
+    let bound = |text: &str, open| {
+        if text.is_empty() {
+            Some(open)
+        } else {
+            text.parse().ok()
+        }
+    };
+    Some(match text.split_once('-') {
+        Some((from, to)) => bound(from, 0)?..bound(to, i32::MAX)?,
+        None => bound(text, 0)?..bound(text, i32::MAX)?.saturating_add(1),
+    })
+}

@@ -1,0 +1,113 @@
+//! `kafka-storage`, as far as start scripts use it. A broker needs no formatting, so `format` only
+//! writes the cluster's id into the directory of the metadata; the first start does the rest.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_config::load::Sources;
+use ottla_protocol::types::BrokerId;
+use ottla_storage::disk::Budget;
+use ottla_storage::layout::{self, DirectoryId, LayoutError, NewIds, Wanted};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use crate::commands::server::refused;
+use crate::output::put;
+
+#[derive(Debug, Args)]
+pub(super) struct StorageArgs {
+    #[arg(value_parser = ["random-uuid", "format"])]
+    action: String,
+    /// Id of the cluster
+    #[arg(
+        short = 't',
+        long,
+        required_if_eq("action", "format"),
+        allow_hyphen_values = true
+    )]
+    cluster_id: Option<String>,
+    /// The broker's server.properties
+    #[arg(short, long, value_name = "FILE", required_if_eq("action", "format"))]
+    config: Option<PathBuf>,
+    /// A directory that has this id already is fine
+    #[arg(short = 'g', long)]
+    ignore_formatted: bool,
+    /// Changes nothing: who votes follows from the configuration
+    #[arg(short, long, visible_alias = "no-initial-controllers")]
+    standalone: bool,
+}
+
+pub(super) fn run(args: &StorageArgs) -> Outcome {
+    if let ("format", Some(id), Some(file)) = (args.action.as_str(), &args.cluster_id, &args.config)
+    {
+        return format(id, file, args.ignore_formatted);
+    }
+    put(&format!("{}\n", random_id()));
+    Ok(())
+}
+
+fn random_id() -> DirectoryId {
+    let mut bytes: [u8; 16] = StdRng::from_os_rng().random();
+    // Its text must not begin with a dash, which would be taken for a flag.
+    bytes[0] &= 0x7f;
+    DirectoryId(uuid::Builder::from_random_bytes(bytes).into_uuid())
+}
+
+fn format(cluster_id: &str, file: &Path, ignore_formatted: bool) -> Outcome {
+    if cluster_id.is_empty()
+        || cluster_id.starts_with("--")
+        || cluster_id.contains(char::is_whitespace)
+    {
+        return Err(
+            Fault::usage(format!("\"{cluster_id}\" is no id of a cluster"))
+                .hint("kafka-storage random-uuid makes one"),
+        );
+    }
+    // Nothing listens here; the start judges the listeners.
+    let loaded = Sources::from_system(Some(file), &[]).and_then(|sources| {
+        Sources {
+            insecure: true,
+            ..sources
+        }
+        .load()
+    });
+    let config = loaded.map_err(|error| refused(&error))?.config;
+    let dir = config
+        .metadata_dir()
+        .ok_or_else(|| Fault::usage("log.dirs names no directory"))?;
+    let wanted = Wanted {
+        node_id: BrokerId(config.node_id),
+        cluster_id: Some(cluster_id.to_owned()),
+        // New metadata beside old data would begin another cluster.
+        may_be_new: !config.log_dirs.iter().any(|dir| layout::is_somebodys(dir)),
+    };
+    let new = NewIds {
+        cluster_id: cluster_id.to_owned(),
+        directory_id: random_id(),
+    };
+    let shown = dir.display();
+    let opened = layout::open(dir, &Budget::for_process(), &wanted, &new).map_err(|error| {
+        let fault =
+            |id| Fault::new(id, Exit::Failed, "nothing was formatted").why(error.to_string());
+        match error.source {
+            LayoutError::KafkaDirectory => {
+                fault("E1507").hint(format!("`ottla storage adopt {shown}`"))
+            }
+            LayoutError::OtherCluster { .. } | LayoutError::OtherNode { .. } => {
+                fault("E1507").hint("use the ids that it has, or another directory")
+            }
+            LayoutError::Locked(_) => fault("E1502"),
+            _ => fault("E1503"),
+        }
+    })?;
+    if !opened.fresh && !ignore_formatted {
+        let what = format!("Log directory {shown} is already formatted");
+        return Err(Fault::new("E1507", Exit::Conflict, what).hint("add --ignore-formatted"));
+    }
+    put(&match opened.fresh {
+        true => format!("Formatting metadata directory {shown}.\n"),
+        false => "All of the log directories are already formatted.\n".to_owned(),
+    });
+    Ok(())
+}

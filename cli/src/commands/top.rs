@@ -1,0 +1,171 @@
+//! `ottla top`: one screen of a cluster, drawn again and again. It reads no keys, so the terminal
+//! is never left in another mode.
+
+mod look;
+
+use std::cmp::Reverse;
+use std::io::IsTerminal;
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::values::{duration, epoch_ms, show_time};
+use serde_json::{Value, json};
+
+use crate::arguments::ClientArgs;
+use crate::output::{CLEAR_SCREEN, OutputFormat, Table, put, say};
+use look::{Ends, Load, Look};
+
+/// Rates need two looks; the first screen does not wait longer for them.
+const FIRST_INTERVAL_MAX: Duration = Duration::from_millis(500);
+/// The headline, and for each table its heads, a blank line and what it leaves out.
+const FRAME_LINES: usize = 10;
+
+#[derive(Debug, Args)]
+pub(crate) struct TopArgs {
+    /// Between two looks
+    #[arg(short, long, default_value = "2s", value_parser = duration)]
+    interval: Duration,
+    /// End after so many looks [default: on a terminal never, else 1]
+    #[arg(short = 'n', long, value_name = "COUNT",
+          value_parser = clap::value_parser!(u64).range(1..))]
+    looks: Option<u64>,
+}
+
+pub(crate) fn run(args: &TopArgs, client: &ClientArgs) -> Outcome {
+    if client.output == OutputFormat::Csv {
+        return Err(Fault::usage("three tables do not fit in one CSV").hint("use -o json"));
+    }
+    let is_screen = std::io::stdout().is_terminal() && client.output == OutputFormat::Table;
+    let looks = args.looks.unwrap_or(if is_screen { u64::MAX } else { 1 });
+    let mut cluster = client.connect()?;
+    let all = cluster.metadata(None, false)?;
+    let mut ends = Ends::of(&mut cluster, &all);
+    for number in 1..=looks {
+        std::thread::sleep(if number == 1 {
+            args.interval.min(FIRST_INTERVAL_MAX)
+        } else {
+            args.interval
+        });
+        let look = Look::at(&mut cluster, &mut ends);
+        if is_screen {
+            put(CLEAR_SCREEN);
+        }
+        let text = match look {
+            Ok(look) if client.output == OutputFormat::Table => screen(&look),
+            Ok(look) => format!("{}\n", document(&look)),
+            Err(fault) if number == looks => return Err(fault),
+            // Who watches a cluster wants to see it come back.
+            Err(fault) => {
+                say(&format!("{}; trying again", fault.what));
+                continue;
+            }
+        };
+        if !put(&text) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn screen(look: &Look) -> String {
+    let height = terminal_size::terminal_size_of(std::io::stdout());
+    let height = height.map_or(usize::MAX, |(_, height)| height.0.into());
+    let room = height
+        .saturating_sub(FRAME_LINES + look.brokers.len() + look.problems.len())
+        .max(2);
+    let topic_rows = (room - look.groups.len().min(room / 2)).min(look.topics.len());
+    let health = if look.problems.is_empty() {
+        "healthy"
+    } else {
+        "NOT HEALTHY"
+    };
+    let time = show_time(epoch_ms(SystemTime::now()));
+    let mut text = format!("CLUSTER {}  {health}  {time}\n", look.cluster_id);
+    for problem in &look.problems {
+        text.push_str(&format!(" ! {problem}\n"));
+    }
+    for (table, left_out) in [
+        (brokers(look, size_for_people), 0),
+        (
+            topics(look, topic_rows, size_for_people),
+            look.topics.len() - topic_rows,
+        ),
+        (
+            groups(look, room - topic_rows),
+            look.groups.len().saturating_sub(room - topic_rows),
+        ),
+    ] {
+        text.push_str(&format!("\n{}", table.text(OutputFormat::Table)));
+        if left_out > 0 {
+            text.push_str(&format!(" and {left_out} more\n"));
+        }
+    }
+    text
+}
+
+fn document(look: &Look) -> Value {
+    let rows = |table: Table| Vec::from_iter(table.objects());
+    json!({
+        "cluster_id": look.cluster_id,
+        "problems": look.problems,
+        "brokers": rows(brokers(look, Value::from)),
+        "topics": rows(topics(look, usize::MAX, Value::from)),
+        "groups": rows(groups(look, usize::MAX)),
+    })
+}
+
+fn size_for_people(bytes: i64) -> Value {
+    let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    match bytes.max(1).ilog(1024) {
+        0 => json!(format!("{bytes} B")),
+        power => json!(format!(
+            "{:.1} {}",
+            bytes as f64 / 1024_f64.powi(power as i32),
+            units[power as usize]
+        )),
+    }
+}
+
+fn cells(load: &Load, size: fn(i64) -> Value) -> Vec<Value> {
+    vec![
+        json!(load.partitions),
+        json!(load.records_per_second.round() as u64),
+        size(load.size_bytes),
+    ]
+}
+
+fn brokers(look: &Look, size: fn(i64) -> Value) -> Table {
+    let mut table = Table::new(&["broker", "address", "leads", "records_per_s", "size"]);
+    for (id, (address, load)) in &look.brokers {
+        table.row([vec![json!(id), json!(address)], cells(load, size)].concat());
+    }
+    table
+}
+
+fn topics(look: &Look, rows: usize, size: fn(i64) -> Value) -> Table {
+    let mut topics = Vec::from_iter(&look.topics);
+    topics
+        .sort_by_key(|(_, load)| Reverse((load.records_per_second.ceil() as u64, load.size_bytes)));
+    let mut table = Table::new(&["topic", "partitions", "records_per_s", "size"]);
+    for (name, load) in topics.into_iter().take(rows) {
+        table.row([vec![json!(name)], cells(load, size)].concat());
+    }
+    table
+}
+
+fn groups(look: &Look, rows: usize) -> Table {
+    let mut groups = Vec::from_iter(&look.groups);
+    groups.sort_by_key(|group| Reverse(group.lag));
+    let mut table = Table::new(&["group", "state", "members", "lag", "lag_seconds"]);
+    for group in groups.into_iter().take(rows) {
+        table.row(vec![
+            json!(group.name),
+            json!(group.state),
+            json!(group.members),
+            json!(group.lag),
+            json!(group.lag_seconds),
+        ]);
+    }
+    table
+}

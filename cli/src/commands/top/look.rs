@@ -1,0 +1,148 @@
+//! What `ottla top` shows, asked over Kafka's protocol alone. A rate is how fast end offsets move.
+//! A broker that does not answer is named, and the rest is shown.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use ottla_cluster_client::cluster::offsets::{At, LATEST, Leaders};
+use ottla_cluster_client::cluster::{Cluster, name_of};
+use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::group::lag;
+use ottla_cluster_client::group::view::GroupView;
+use ottla_cluster_client::health::troubles;
+use ottla_protocol::messages::MetadataResponse;
+
+use crate::commands::cluster::log_dirs;
+
+/// Where each partition ended, and when.
+pub(super) struct Ends(BTreeMap<At, (i64, Instant)>);
+
+/// Of a topic, or of what a broker leads. The size counts every replica.
+#[derive(Default)]
+pub(super) struct Load {
+    pub(super) partitions: usize,
+    pub(super) records_per_second: f64,
+    pub(super) size_bytes: i64,
+}
+
+pub(super) struct Group {
+    pub(super) name: String,
+    pub(super) state: Option<String>,
+    pub(super) members: Option<usize>,
+    pub(super) lag: Option<i64>,
+    pub(super) lag_seconds: Option<f64>,
+}
+
+#[derive(Default)]
+pub(super) struct Look {
+    pub(super) cluster_id: String,
+    pub(super) problems: Vec<String>,
+    /// With their addresses.
+    pub(super) brokers: BTreeMap<i32, (String, Load)>,
+    /// Without the internal ones.
+    pub(super) topics: BTreeMap<String, Load>,
+    pub(super) groups: Vec<Group>,
+}
+
+fn leaders(all: &MetadataResponse) -> impl Iterator<Item = (At, i32)> {
+    all.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|one| {
+            (
+                (name_of(topic).to_owned(), one.partition_index),
+                one.leader_id.0,
+            )
+        })
+    })
+}
+
+impl Ends {
+    pub(super) fn of(cluster: &mut Cluster, all: &MetadataResponse) -> Self {
+        let mut ends = BTreeMap::new();
+        for broker in &all.brokers {
+            let led: Leaders = leaders(all)
+                .filter(|(_, id)| *id == broker.node_id.0)
+                .collect();
+            let told = cluster.list_offsets_at(&led, &led.keys().cloned().collect(), LATEST);
+            let now = Instant::now();
+            ends.extend(told.into_iter().flatten().map(|(at, end)| (at, (end, now))));
+        }
+        Self(ends)
+    }
+
+    fn rate_since(&self, before: &Ends, at: &At) -> Option<f64> {
+        let ((end, now), (earlier, then)) = (self.0.get(at)?, before.0.get(at)?);
+        Some(end.saturating_sub(*earlier).max(0) as f64 / now.duration_since(*then).as_secs_f64())
+    }
+}
+
+impl Look {
+    /// `ends` are those of the last look, and become those of this one.
+    pub(super) fn at(cluster: &mut Cluster, ends: &mut Ends) -> Outcome<Self> {
+        let all = cluster.metadata(None, false)?;
+        let before = std::mem::replace(ends, Ends::of(cluster, &all));
+        let mut look = Self {
+            cluster_id: all.cluster_id.as_deref().unwrap_or("-").to_owned(),
+            ..Self::default()
+        };
+        for topic in all.topics.iter().filter(|topic| !topic.is_internal) {
+            look.topics
+                .insert(name_of(topic).to_owned(), Load::default());
+        }
+        for id in all.brokers.iter().map(|broker| broker.node_id.0) {
+            look.brokers
+                .insert(id, (cluster.address(id).to_owned(), Load::default()));
+            if let Err(fault) = look.add_sizes(cluster, id) {
+                look.problems.push(fault.what);
+            }
+        }
+        for (at, leader) in leaders(&all) {
+            for load in look.loads(&at.0, leader) {
+                load.partitions += 1;
+                load.records_per_second += ends.rate_since(&before, &at).unwrap_or(0.0);
+            }
+        }
+        if let Err(fault) = look.add_groups(cluster) {
+            look.problems
+                .push(format!("groups are not shown: {}", fault.what));
+        }
+        let findings = troubles(cluster)?.0.into_iter();
+        look.problems
+            .extend(findings.map(|(what, of)| format!("{what} ({})", of.len())));
+        Ok(look)
+    }
+
+    fn loads(&mut self, topic: &str, broker: i32) -> impl Iterator<Item = &mut Load> {
+        let of_broker = self.brokers.get_mut(&broker).map(|(_, load)| load);
+        of_broker.into_iter().chain(self.topics.get_mut(topic))
+    }
+
+    fn add_sizes(&mut self, cluster: &mut Cluster, broker: i32) -> Outcome {
+        for topic in log_dirs::ask(cluster, broker)?
+            .iter()
+            .flat_map(|dir| &dir.topics)
+        {
+            for load in self.loads(topic.name.0.as_str(), broker) {
+                let sizes = topic.partitions.iter().map(|one| one.partition_size);
+                load.size_bytes = sizes.fold(load.size_bytes, i64::saturating_add);
+            }
+        }
+        Ok(())
+    }
+
+    /// A group of another kind, or one that has just gone, has no figures.
+    fn add_groups(&mut self, cluster: &mut Cluster) -> Outcome {
+        for listed in cluster.list_groups(&[], &[])? {
+            let view = GroupView::of(cluster, &listed.group).ok();
+            let rows = view.as_ref().and_then(|view| lag::rows(cluster, view).ok());
+            self.groups.push(Group {
+                name: listed.group,
+                state: listed.state,
+                members: view.map(|view| view.members.len()),
+                lag: rows.as_deref().map(lag::total),
+                lag_seconds: rows.as_deref().and_then(lag::max_seconds),
+            });
+        }
+        Ok(())
+    }
+}

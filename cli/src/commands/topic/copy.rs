@@ -1,0 +1,245 @@
+//! `ottla topic copy`: a stretch of one topic again in another, as for a replay or to send dead
+//! letters back. Only what is there at the beginning is copied, so it always ends.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::SystemTime;
+
+use clap::Args;
+use ottla_cluster_client::consumer::place::Place;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::record::Record;
+use ottla_cluster_client::values::time_ms;
+use serde_json::json;
+
+use super::requests::{create, new_topic};
+use crate::arguments::ClientArgs;
+use crate::commands::consume::feed::{Feed, Step};
+use crate::commands::consume::filter::Filter;
+use crate::commands::produce::sender::{Sender, SenderOptions};
+use crate::commands::produce::tally::Tally;
+use crate::commands::produce::{Codec, counted, partly};
+use crate::interrupt::stop_signal;
+use crate::output::{OutputFormat, Table, say};
+
+/// So many reads in a row without a record are more than the markers of transactions.
+const IDLE_TOLD_AT: u32 = 4;
+
+#[derive(Debug, Args)]
+pub(crate) struct CopyArgs {
+    /// Name of the topic to read
+    source: String,
+    /// Name of the topic to write
+    target: String,
+    /// Where to begin: start, an offset, -N for the last N of each partition, or a time such as
+    /// 2026-11-24T09:00 (UTC), -2h or @1700000000
+    #[arg(
+        long,
+        value_name = "WHERE",
+        default_value = "start",
+        allow_hyphen_values = true
+    )]
+    from: String,
+    /// Where to stop, in the same words: the first record that is not wanted
+    #[arg(
+        long,
+        value_name = "WHERE",
+        default_value = "end",
+        allow_hyphen_values = true
+    )]
+    to: String,
+    /// Only these partitions of the source, separated by commas
+    #[arg(short, long, value_delimiter = ',')]
+    partitions: Vec<i32>,
+    #[command(flatten)]
+    filter: Filter,
+    /// Give the copies the time of now, from which retention then counts
+    #[arg(long)]
+    new_timestamps: bool,
+    /// Compression of the batches
+    #[arg(short = 'z', long, value_enum, default_value = "none")]
+    compression: Codec,
+    /// Count what would be copied
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Of one partition of the source.
+struct Copied {
+    first_offset: i64,
+    last_offset: i64,
+    records: u64,
+    refused: u64,
+}
+
+struct Copier<'a> {
+    args: &'a CopyArgs,
+    source_partitions: i32,
+    /// `None` in a dry run.
+    sender: Option<Sender>,
+    copied: BTreeMap<i32, Copied>,
+    idle: u32,
+}
+
+pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
+    if args.source == args.target {
+        return Err(Fault::usage("source and target are the same topic")
+            .hint("name another topic as the target"));
+    }
+    let feed = Feed {
+        topics: vec![args.source.clone()],
+        partitions: args.partitions.clone(),
+        start: place(&args.from)?,
+        until: Some(place(&args.to)?),
+        only_existing: true,
+        read_committed: true,
+        filter: args.filter.clone(),
+        ..Feed::default()
+    };
+    let mut cluster = client.connect()?;
+    let source = cluster.existing_topics(&feed.topics)?;
+    let source_partitions = source
+        .iter()
+        .map(|topic| topic.partitions.len() as i32)
+        .sum();
+    let feed = feed.open(cluster)?;
+    let sender = (!args.dry_run).then(|| sender(args, source_partitions, client));
+    let mut copier = Copier {
+        args,
+        source_partitions,
+        sender: sender.transpose()?,
+        copied: BTreeMap::new(),
+        idle: 0,
+    };
+    let stopped = stop_signal("sending what was read")?;
+    let outcome = feed.run(&stopped, |step| copier.take(step));
+    let total = copier.report(client.output);
+    outcome.map_err(|fault| partly(fault, total))?;
+    if stopped.load(Ordering::Relaxed) {
+        return Err(Fault::new(
+            "E1311",
+            Exit::Partial,
+            "the copy was stopped before its end",
+        ));
+    }
+    copier
+        .sender
+        .map_or(Ok(()), |sender| sender.tally.outcome(total))
+}
+
+/// As for `ottla consume`, but a time that is no plain number needs no `@`.
+fn place(text: &str) -> Outcome<Place> {
+    let now = SystemTime::now();
+    Place::parse(text, now).or_else(|fault| time_ms(text, now).map(Place::TimeMs).or(Err(fault)))
+}
+
+fn sender(args: &CopyArgs, partitions: i32, client: &ClientArgs) -> Outcome<Sender> {
+    let (mut cluster, target) = (client.connect()?, &args.target);
+    let found = cluster.existing_topics(std::slice::from_ref(target));
+    if found.is_err_and(|fault| fault.exit == Exit::NotFound) {
+        create(&mut cluster, new_topic(target, partitions, -1, &[]), false)?;
+        say(&format!(
+            "topic \"{target}\" was created, with the default configuration"
+        ));
+    }
+    let options = SenderOptions {
+        codec: args.compression,
+        ..SenderOptions::to(target)
+    };
+    Sender::start(
+        cluster,
+        options,
+        Tally::new(client.output, "offset").with_progress(true),
+    )
+}
+
+impl Copier<'_> {
+    fn take(&mut self, step: Step) -> Outcome {
+        if matches!(step, Step::Idle) {
+            self.idle += 1;
+            if self.idle == IDLE_TOLD_AT {
+                say(
+                    "waiting for the rest; `ottla transaction list` shows whether an open transaction holds it back",
+                );
+            }
+        }
+        let Step::Records(records) = step else {
+            return Ok(());
+        };
+        self.idle = 0;
+        for run in records.chunk_by(|a, b| a.partition == b.partition) {
+            let arrived = self.send(run)?;
+            let (first, last) = (&run[0], &run[run.len() - 1]);
+            let none = Copied {
+                first_offset: first.offset,
+                last_offset: 0,
+                records: 0,
+                refused: 0,
+            };
+            let copied = self.copied.entry(first.partition).or_insert(none);
+            copied.last_offset = last.offset;
+            copied.records += arrived;
+            copied.refused += run.len() as u64 - arrived;
+        }
+        Ok(())
+    }
+
+    /// How many have arrived.
+    fn send(&mut self, run: &[Record]) -> Outcome<u64> {
+        let Some(sender) = &mut self.sender else {
+            return Ok(run.len() as u64);
+        };
+        let (before, partitions) = (sender.produced(), sender.partition_count());
+        for mut record in run.iter().cloned() {
+            record.partition = match record.key {
+                Some(_) if partitions != self.source_partitions => -1,
+                // What was in one partition stays in its order.
+                _ => record.partition % partitions,
+            };
+            if self.args.new_timestamps {
+                record.timestamp_ms = -1;
+            }
+            sender.add(record.offset.unsigned_abs(), record)?;
+        }
+        sender.flush()?;
+        Ok(sender.produced() - before)
+    }
+
+    /// Returns the number of all records that were copied.
+    fn report(&self, output: OutputFormat) -> u64 {
+        if let Some(sender) = &self.sender {
+            sender.tally.clear();
+        }
+        let mut table = Table::new(&[
+            "partition",
+            "first_offset",
+            "last_offset",
+            "records",
+            "refused",
+        ]);
+        for (partition, one) in &self.copied {
+            table.row(vec![
+                json!(partition),
+                json!(one.first_offset),
+                json!(one.last_offset),
+                json!(one.records),
+                json!(one.refused),
+            ]);
+        }
+        table.print(output);
+        let total = self.copied.values().map(|one| one.records).sum();
+        if output == OutputFormat::Table {
+            let done = if self.args.dry_run {
+                "would be copied"
+            } else {
+                "copied"
+            };
+            say(&format!(
+                "{} {done} to {}",
+                counted(total, "record"),
+                self.args.target
+            ));
+        }
+        total
+    }
+}

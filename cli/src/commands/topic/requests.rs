@@ -1,0 +1,138 @@
+//! The requests that create, grow and delete topics, for every command that does so. Nothing is
+//! printed here.
+
+use std::time::{Duration, Instant};
+
+use ottla_cluster_client::cluster::{Cluster, said, str_bytes, topic_name};
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_protocol::messages as api;
+use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// -1 is the broker's default, of either number.
+pub(crate) fn new_topic(
+    name: &str,
+    partitions: i32,
+    replication_factor: i16,
+    configs: &[(String, String)],
+) -> CreatableTopic {
+    let configs = configs.iter().map(|(key, value)| {
+        CreatableTopicConfig::default()
+            .with_name(str_bytes(key))
+            .with_value(Some(str_bytes(value)))
+    });
+    CreatableTopic::default()
+        .with_name(topic_name(name))
+        .with_num_partitions(partitions)
+        .with_replication_factor(replication_factor)
+        .with_configs(configs.collect())
+}
+
+pub(super) fn create_all(
+    cluster: &mut Cluster,
+    topics: Vec<CreatableTopic>,
+    dry_run: bool,
+) -> Outcome<api::CreateTopicsResponse> {
+    let request = api::CreateTopicsRequest::default()
+        .with_timeout_ms(cluster.timeout_ms())
+        .with_validate_only(dry_run)
+        .with_topics(topics);
+    cluster.on_controller(|_version| request)
+}
+
+pub(crate) fn create(cluster: &mut Cluster, topic: CreatableTopic, dry_run: bool) -> Outcome {
+    let name = topic.name.0.to_string();
+    for result in create_all(cluster, vec![topic], dry_run)?.topics {
+        accepted(
+            "creating",
+            &name,
+            result.error_code,
+            result.error_message.as_ref(),
+        )?;
+    }
+    if dry_run {
+        Ok(())
+    } else {
+        wait_until_told(cluster, &name, 1)
+    }
+}
+
+/// Up to `total`.
+pub(crate) fn add_partitions(
+    cluster: &mut Cluster,
+    name: &str,
+    total: i32,
+    dry_run: bool,
+) -> Outcome {
+    let topic = CreatePartitionsTopic::default()
+        .with_name(topic_name(name))
+        .with_count(total)
+        .with_assignments(None);
+    let request = api::CreatePartitionsRequest::default()
+        .with_timeout_ms(cluster.timeout_ms())
+        .with_validate_only(dry_run)
+        .with_topics(vec![topic]);
+    for result in cluster.on_controller(|_version| request)?.results {
+        accepted(
+            "altering",
+            name,
+            result.error_code,
+            result.error_message.as_ref(),
+        )?;
+    }
+    if dry_run {
+        Ok(())
+    } else {
+        wait_until_told(cluster, name, total)
+    }
+}
+
+/// What came of each.
+pub(crate) fn delete_all(
+    cluster: &mut Cluster,
+    names: &[String],
+) -> Outcome<Vec<(String, Outcome)>> {
+    let request = api::DeleteTopicsRequest::default().with_timeout_ms(cluster.timeout_ms());
+    let names = names.iter().map(|name| topic_name(name));
+    let named = |name| DeleteTopicState::default().with_name(Some(name));
+    let response = cluster.on_controller(|version| match version {
+        6.. => request.with_topics(names.map(named).collect()),
+        _ => request.with_topic_names(names.collect()),
+    })?;
+    let results = response.responses.iter().map(|result| {
+        let name = result.name.as_ref().map_or("", |name| name.0.as_str());
+        let outcome = match result.error_code {
+            3 => Err(cluster.unknown_topic(name)),
+            code => accepted("deleting", name, code, result.error_message.as_ref()),
+        };
+        (name.to_owned(), outcome)
+    });
+    Ok(results.collect())
+}
+
+fn accepted(doing: &str, topic: &str, code: i16, message: Option<&api::StrBytes>) -> Outcome {
+    match code {
+        0 => Ok(()),
+        code => Err(Fault::broker(
+            &format!("{doing} topic \"{topic}\""),
+            code,
+            said(message),
+        )),
+    }
+}
+
+/// Apache Kafka confirms a change before its brokers know of it; the next step needs them to.
+fn wait_until_told(cluster: &mut Cluster, name: &str, partitions: i32) -> Outcome {
+    let give_up_at = Instant::now() + cluster.timeout();
+    loop {
+        let topics = cluster.metadata(Some(&[name.to_owned()]), false)?.topics;
+        let mut told = topics.iter().flat_map(|topic| &topic.partitions);
+        if told.any(|one| one.partition_index == partitions - 1) || Instant::now() >= give_up_at {
+            return Ok(());
+        }
+        std::thread::sleep(RETRY_BACKOFF);
+    }
+}

@@ -1,0 +1,48 @@
+//! Files that people name to a command: read as text, however an editor has saved them.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::path::Path;
+
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_config::text::as_utf8;
+
+/// Far more than a list of topics or offsets takes: a larger file was named by mistake.
+const TEXT_BYTES_MAX: u64 = 64 << 20;
+
+/// `-` is standard input.
+pub(crate) fn read_text(path: &Path) -> Outcome<String> {
+    let mut bytes = Vec::new();
+    let mut read = |from: &mut dyn Read| from.take(TEXT_BYTES_MAX).read_to_end(&mut bytes);
+    let read = match path == Path::new("-") {
+        true => read(&mut io::stdin()),
+        false => File::open(path).and_then(|mut file| read(&mut file)),
+    };
+    let what = || format!("cannot read {}", path.display());
+    let size_bytes = read.map_err(|error| {
+        let exit = match error.kind() {
+            ErrorKind::NotFound => Exit::NotFound,
+            _ => Exit::Failed,
+        };
+        Fault::new("E1002", exit, what()).why(error.to_string())
+    })?;
+    if size_bytes as u64 == TEXT_BYTES_MAX {
+        return Err(Fault::new("E1002", Exit::Usage, what()).why("it has 64 MiB or more"));
+    }
+    let text = as_utf8(bytes).map_err(|why| Fault::usage(what()).why(why.to_string()))?;
+    String::from_utf8(text).map_err(|_| {
+        Fault::usage(what())
+            .why("it is neither UTF-8 nor UTF-16")
+            .hint("save it as UTF-8")
+    })
+}
+
+pub(crate) fn not_made(path: &Path, error: &io::Error) -> Fault {
+    let fault = |exit| Fault::new("E1006", exit, format!("cannot write {}", path.display()));
+    match error.kind() {
+        ErrorKind::AlreadyExists => fault(Exit::Conflict)
+            .why("something else has that name")
+            .hint("move it away, or choose another place"),
+        _ => fault(Exit::Failed).why(error.to_string()),
+    }
+}

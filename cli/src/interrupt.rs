@@ -1,0 +1,52 @@
+//! Ctrl-C for commands that have something to do before they end.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::timeout;
+
+use crate::output::say;
+
+const TOLD_AFTER: Duration = Duration::from_secs(1);
+
+/// Set by Ctrl-C or SIGTERM; the second one ends at once. `doing` is said when the end takes long.
+pub(crate) fn stop_signal(doing: &'static str) -> Outcome<Arc<AtomicBool>> {
+    let stopped = Arc::new(AtomicBool::new(false));
+    let told = Arc::clone(&stopped);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let (runtime, mut interrupt, mut terminate) = runtime
+        .and_then(|runtime| {
+            let guard = runtime.enter();
+            let interrupt = signal(SignalKind::interrupt())?;
+            let terminate = signal(SignalKind::terminate())?;
+            drop(guard);
+            Ok((runtime, interrupt, terminate))
+        })
+        .map_err(|error| {
+            let what = "cannot listen for signals";
+            Fault::new("E1005", Exit::Failed, what).why(error.to_string())
+        })?;
+    let mut next_signal = async move || {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    };
+    std::thread::spawn(move || {
+        runtime.block_on(async {
+            next_signal().await;
+            told.store(true, Ordering::Relaxed);
+            if timeout(TOLD_AFTER, next_signal()).await.is_err() {
+                say(&format!("{doing}; Ctrl-C again ends at once"));
+                next_signal().await;
+            }
+            std::process::exit(130);
+        });
+    });
+    Ok(stopped)
+}

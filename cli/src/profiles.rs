@@ -1,0 +1,123 @@
+//! Clusters under names, in two files of the same form: the user's, and above it the project's
+//! `.ottla.toml`. Only the user's is ever written.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use serde::{Deserialize, Serialize};
+
+use crate::files::{not_made, read_text};
+
+const PROJECT_FILE: &str = ".ottla.toml";
+const HEAD: &str = "# `ottla profile` rewrites this file, and keeps no comments.\n";
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Profile {
+    pub(crate) bootstrap: String,
+    pub(crate) client_id: Option<String>,
+    /// Where it was read.
+    #[serde(skip)]
+    pub(crate) file: PathBuf,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Profiles {
+    /// The one that is used when none is named.
+    pub(crate) current: Option<String>,
+    #[serde(default)]
+    pub(crate) profiles: BTreeMap<String, Profile>,
+}
+
+/// The profile of this name, or else the current one.
+pub(crate) fn chosen(name: Option<&str>) -> Outcome<Option<Profile>> {
+    let mut all = Profiles::all()?;
+    let current = all.current.take();
+    name.or(current.as_deref())
+        .map(|name| all.take(name))
+        .transpose()
+}
+
+impl Profiles {
+    pub(crate) fn all() -> Outcome<Self> {
+        let (mut all, project) = (Self::of_user()?, Self::of_project()?);
+        all.current = project.current.or(all.current);
+        all.profiles.extend(project.profiles);
+        Ok(all)
+    }
+
+    pub(crate) fn of_user() -> Outcome<Self> {
+        Self::read(user_file())
+    }
+
+    pub(crate) fn of_project() -> Outcome<Self> {
+        Self::read(project_file())
+    }
+
+    fn read(path: Option<PathBuf>) -> Outcome<Self> {
+        let Some(path) = path.filter(|path| path.exists()) else {
+            return Ok(Self::default());
+        };
+        let mut read: Self = toml::from_str(&read_text(&path)?).map_err(|error| {
+            let what = format!("{} is no file of profiles", path.display());
+            Fault::new("E1007", Exit::Usage, what)
+                .why(error.to_string().trim_end())
+                .hint("correct the file, or name the cluster with -b")
+        })?;
+        for profile in read.profiles.values_mut() {
+            profile.file.clone_from(&path);
+        }
+        Ok(read)
+    }
+
+    pub(crate) fn take(&mut self, name: &str) -> Outcome<Profile> {
+        let missing = || {
+            Fault::new(
+                "E1007",
+                Exit::NotFound,
+                format!("profile \"{name}\" does not exist"),
+            )
+        };
+        self.profiles.remove(name).ok_or_else(missing)
+    }
+
+    /// Replaces the user's file whole, so that a command that starts meanwhile finds its cluster.
+    pub(crate) fn save(&self) -> Outcome {
+        let path = user_file().ok_or_else(|| {
+            Fault::new("E1006", Exit::Failed, "there is no folder for profiles")
+                .hint("set HOME or XDG_CONFIG_HOME")
+        })?;
+        // A link into somebody's collection of such files stays one.
+        let path = path.canonicalize().unwrap_or(path);
+        let beside = path.with_extension(std::process::id().to_string());
+        let write = || {
+            let text = toml::to_string(self).map_err(std::io::Error::other)?;
+            path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+            std::fs::write(&beside, format!("{HEAD}{text}"))?;
+            std::fs::rename(&beside, &path)
+        };
+        write().map_err(|error| not_made(&path, &error))
+    }
+}
+
+fn user_file() -> Option<PathBuf> {
+    let named = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from);
+    let folder = named.filter(|folder| folder.is_absolute());
+    let folder = folder.or_else(|| Some(std::env::home_dir()?.join(".config")))?;
+    Some(folder.join("ottla").join("config.toml"))
+}
+
+/// From here up to the root of the repository. Outside of one only here: a folder further up may
+/// be anybody's.
+fn project_file() -> Option<PathBuf> {
+    let here = std::env::current_dir().ok()?;
+    let is_root = |folder: &Path| folder.join(".git").exists();
+    let steps = here.ancestors().position(is_root).unwrap_or(0);
+    let mut files = here
+        .ancestors()
+        .take(steps + 1)
+        .map(|folder| folder.join(PROJECT_FILE));
+    files.find(|file| file.exists())
+}

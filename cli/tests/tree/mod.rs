@@ -1,0 +1,33 @@
+//! Every command of the binary, found by walking through its help.
+
+use std::process::Command;
+
+/// What a command prints, without blanks at the ends of its lines.
+pub(crate) fn printed(arguments: &str) -> String {
+    let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
+        .args(arguments.split_whitespace())
+        .env_clear()
+        .env("COLUMNS", "100")
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{arguments}: {output:?}");
+    let text = String::from_utf8(output.stdout).unwrap();
+    text.lines()
+        .map(|line| format!("{}\n", line.trim_end()))
+        .collect()
+}
+
+/// Those below `command` that have none below themselves, such as "topic create".
+pub(crate) fn commands(command: &str) -> Vec<String> {
+    let help = printed(&format!("{command} --help"));
+    let is_list = |part: &&str| part.starts_with("Commands:") || part.starts_with("With the flags");
+    let lines = help.split("\n\n").filter(is_list).flat_map(str::lines);
+    let names = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    let names = names.filter(|name| !["", "help"].contains(name));
+    let below = Vec::from_iter(names.flat_map(|name| commands(format!("{command} {name}").trim())));
+    if below.is_empty() {
+        vec![command.to_owned()]
+    } else {
+        below
+    }
+}
