@@ -196,6 +196,8 @@ pub const APIS: &[Api] = &[
         ConsumerGroupDescribeRequest, 0 - 1,
         groups => groups::consumer_group_describe::handle
     ),
+    row!(GetTelemetrySubscriptionsRequest, 0 - 0, cluster => cluster::telemetry::subscriptions),
+    row!(PushTelemetryRequest, 0 - 0, cluster => cluster::telemetry::push),
     row!(ListConfigResourcesRequest, 0 - 1, configs => configs::list_config_resources::handle),
     row!(
         DescribeTopicPartitionsRequest, 0 - 0,

@@ -29,12 +29,15 @@ use crate::coordinators::Coordinators;
 use crate::couriers::Couriers;
 use crate::fetch_session::FetchSessions;
 use crate::observe::clients::Clients;
+use crate::observe::leaders::Leaders;
 use crate::openers::Openers;
 use crate::producer_ids::ProducerIds;
 use crate::request_memory::RequestMemory;
 use crate::seldom::Seldom;
 use crate::strangers::Strangers;
 use crate::suspects::Suspects;
+use crate::telemetry::Subscriptions;
+use crate::traces::Traces;
 use crate::transactions::Transactions;
 
 /// Called once with the controller's answer, after the change is durable and visible in the
@@ -68,6 +71,9 @@ pub struct Broker {
     pub transactions: Transactions,
     pub couriers: Couriers,
     pub clients: Clients,
+    pub subscriptions: Subscriptions,
+    pub traces: Traces,
+    pub leaders: Leaders,
     /// What requests that are still arriving may take.
     pub request_memory: Arc<RequestMemory>,
     /// Clients that speak another protocol, so that the log can say so now and then.
@@ -183,6 +189,10 @@ impl Broker {
             transactions: Transactions::new(&*seams.clock),
             couriers: Couriers::default(),
             clients: Clients::default(),
+            subscriptions: Subscriptions::default(),
+            // Ids of traces are public: they must tell nothing of the other random numbers.
+            traces: Traces::new(&config, StdRng::seed_from_u64(!seams.seed).random()),
+            leaders: Leaders::default(),
             strangers: Strangers::default(),
             refused: Seldom::default(),
             request_memory: RequestMemory::new(config.queued_max_request_bytes),

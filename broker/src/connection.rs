@@ -28,6 +28,7 @@ use crate::handlers::records::produce::gather::Gather;
 use crate::observe::clients::Client;
 use crate::reply::{Answer, CloseReason, Parked, Reply};
 use crate::strangers::Stranger;
+use crate::traces::RequestId;
 use input::Input;
 use patience::{Doing, Patience};
 
@@ -43,6 +44,7 @@ pub const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 
 /// A begun request, in its place in the order of answers.
 struct InFlight {
+    id: RequestId,
     api: Option<&'static Api>,
     started: Instant,
     answer: Pending,
@@ -190,7 +192,6 @@ impl Connection {
                     self.broker
                         .metrics
                         .received_bytes(frame.len() + FRAME_LEN_BYTES);
-                    self.client.note_request(frame.len() + FRAME_LEN_BYTES);
                     self.begin(frame, now);
                     if self.in_flight.len() >= IN_FLIGHT_MAX {
                         self.append_gathered();
@@ -227,6 +228,9 @@ impl Connection {
     }
 
     fn begin(&mut self, frame: BytesMut, now: Instant) {
+        let number = self.client.note_request(frame.len() + FRAME_LEN_BYTES);
+        let id = self.broker.traces.request(self.client.connection, number);
+        let _entered = id.enter();
         let caller = Caller {
             broker: &self.broker,
             client: &self.client,
@@ -243,6 +247,7 @@ impl Connection {
             }
         };
         self.in_flight.push_back(InFlight {
+            id,
             api,
             started: now,
             answer,
@@ -286,6 +291,7 @@ impl Connection {
             if !over && !parked.waiter().fired() {
                 continue;
             }
+            let _entered = request.id.enter();
             if let Some(answer) = parked.resume(now) {
                 request.answer = Pending::Ready(answer);
             }

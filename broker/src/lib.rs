@@ -34,4 +34,6 @@ pub mod start;
 mod steady_clock;
 pub mod strangers;
 pub mod suspects;
+pub mod telemetry;
+pub mod traces;
 pub mod transactions;

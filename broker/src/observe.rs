@@ -3,16 +3,16 @@
 
 pub mod clients;
 pub mod groups;
-pub mod report;
-pub mod unread;
+pub mod leaders;
+mod unread;
 
 use std::sync::Arc;
 
-use ottla_controller::MetadataImage;
 use ottla_controller::image::{BrokerImage, PartitionImage, TopicImage};
+use ottla_controller::{MetadataDelta, MetadataImage};
 use ottla_coordinator::transactions::State;
 use ottla_metrics::{
-    BrokerSample, GroupsSample, LogDirSample, LogSample, Observation, PartitionSample,
+    BrokerSample, GroupsSample, LogDirSample, LogSample, Observation, PartitionSample, QuorumSample,
 };
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::partition::Partition;
@@ -42,6 +42,9 @@ pub fn observe(broker: &Broker) -> Observation {
             .collect(),
         brokers: brokers(&image),
         is_active_controller: broker.controller.quorum().leader == Some(broker.node_id),
+        quorum: quorum(broker),
+        software: broker.clients.by_software(),
+        recent_requests: broker.metrics.recent_requests(broker.clock.now()),
         fetch_sessions: broker.sessions.len(),
         // Asked for apart: not everybody who looks wants them.
         groups: GroupsSample::default(),
@@ -59,6 +62,40 @@ pub fn observe(broker: &Broker) -> Observation {
         cleaner: broker.replicas.cleaner.sample(),
         scrub: broker.replicas.scrubber.sample(),
         damaged: broker.replicas.scrubber.worries(),
+    }
+}
+
+fn quorum(broker: &Broker) -> QuorumSample {
+    let quorum = broker.controller.quorum();
+    let votes = quorum.voters.iter().any(|one| one.id == broker.node_id);
+    let applied_end = broker.metadata.image().applied.0 + 1;
+    QuorumSample {
+        state: match quorum.leader {
+            None => "unattached",
+            Some(leader) if leader == broker.node_id => "leader",
+            Some(_) if votes => "follower",
+            Some(_) => "observer",
+        },
+        term: quorum.leader_epoch,
+        unapplied: (quorum.high_watermark.0 - applied_end).max(0),
+    }
+}
+
+/// Counts how the replicas in sync change, of the partitions that this broker leads in `next`.
+pub(crate) fn count_isr_changes(broker: &Broker, next: &MetadataImage, delta: &MetadataDelta) {
+    let last = broker.metadata.image();
+    for (id, indexes) in &delta.partitions_changed {
+        let Some((last, next)) = last.topics.by_id(*id).zip(next.topics.by_id(*id)) else {
+            continue;
+        };
+        let pairs = indexes
+            .iter()
+            .filter_map(|index| last.partition(*index).zip(next.partition(*index)));
+        for (last, next) in pairs.filter(|(_, next)| next.leader == broker.node_id) {
+            let shrank = last.isr.iter().any(|id| !next.isr.contains(id));
+            let grew = next.isr.iter().any(|id| !last.isr.contains(id));
+            broker.metrics.isr_changed(shrank, grew);
+        }
     }
 }
 

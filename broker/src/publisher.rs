@@ -134,6 +134,7 @@ impl Publisher {
             };
             match step {
                 Step::Applied { image, delta } => {
+                    crate::observe::count_isr_changes(broker, &image, &delta);
                     assignments::apply(&broker.replicas, &image, &delta, now);
                     let suspects = broker.controller.suspects();
                     suspects.judged(&image, &delta.brokers_changed, now);

@@ -10,6 +10,7 @@
 //! can be watched from outside. Stopping goes the other way round and ends with the clean-shutdown
 //! marker. Dropping a [`Running`] without `stop` leaves the directory as a crash would.
 
+mod collector;
 mod company;
 mod couriers;
 mod crews;
@@ -17,6 +18,7 @@ mod descriptors;
 mod directories;
 mod ending;
 mod followers;
+mod leaders;
 mod threads;
 
 use std::io;
@@ -44,6 +46,7 @@ use crate::boot::{self, BootError};
 use crate::broker::Broker;
 use crate::controller_driver::Mailbox;
 use crate::net::{self, Admission, BindError, Bound};
+use collector::CollectorThread;
 use company::Neighbours;
 use crews::{Crews, io_share};
 use descriptors::Descriptors;
@@ -146,6 +149,7 @@ pub struct Running {
     runtime: Option<Runtime>,
     readiness: Arc<Readiness>,
     mailbox: Arc<Mailbox>,
+    _collector: Option<CollectorThread>,
     /// The way to other nodes ends after the controller.
     _company: Option<Neighbours>,
     /// Declared last: the directories are unlocked when nothing can write to them any more.
@@ -224,6 +228,7 @@ impl Starting {
         crews.after_recovery(&broker)?;
         readiness.enter(Phase::Ready);
         Ok(Running {
+            _collector: CollectorThread::start(&broker).map_err(StartError::Threads)?,
             broker,
             kafka,
             shutdown,
@@ -484,6 +489,7 @@ fn blocking(broker: &Broker) -> usize {
 fn network(broker: &Arc<Broker>, crews: &mut Crews) -> Result<Runtime, StartError> {
     let runtime = data_runtime(workers(broker), blocking(broker)).map_err(StartError::Threads)?;
     serve_cold_reads(broker, &runtime);
+    leaders::serve(broker);
     crews.keep_awake(broker, &runtime)?;
     Ok(runtime)
 }

@@ -4,7 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_broker::api::APIS;
+use ottla_broker::api::{APIS, Api};
+use ottla_broker::handlers::cluster::telemetry;
 
 const FACTS: &str = include_str!("data/kafka_4_4_api_versions.tsv");
 
@@ -39,7 +40,9 @@ fn facts() -> BTreeMap<i16, (String, i16, i16)> {
 fn every_api_is_told_with_kafkas_name_and_versions() {
     let facts = facts();
     let lower: BTreeMap<i16, i16> = LOWER.iter().map(|(key, max, _)| (*key, *max)).collect();
-    for api in APIS {
+    // Neither tells of telemetry before an operator has asked for it.
+    let is_always_told = |api: &&Api| !telemetry::KEYS.contains(&api.key);
+    for api in APIS.iter().filter(is_always_told) {
         let (name, min, max) = facts.get(&api.key).expect("Kafka serves it too");
         let max = lower.get(&api.key).unwrap_or(max);
         let told = (api.name, api.advertise.min, api.advertise.max);

@@ -90,7 +90,6 @@ mod why {
     pub(super) const CHECKPOINTS: &str = "start offsets are written together with recovery points";
     pub(super) const DECOMPRESSED: &str =
         "records are not bounded one by one; ottla.decompression.max.bytes bounds their batch";
-    pub(super) const TELEMETRY: &str = "client telemetry is not served yet";
 }
 
 pub(super) fn all_broker_keys() -> impl Iterator<Item = &'static Key> {

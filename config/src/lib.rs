@@ -11,6 +11,7 @@
 pub mod alter;
 mod build;
 pub mod check;
+pub mod client_metrics;
 pub mod cordon;
 pub mod describe;
 pub mod disk_marks;
@@ -229,6 +230,10 @@ pub struct Config {
     /// Above this many partitions, `/metrics` gives partition series only when asked for them.
     pub metrics_group_limit: usize,
     pub metrics_partition_limit: usize,
+    pub telemetry_max_bytes: i32,
+    /// Where spans are posted, path included.
+    pub traces_endpoint: Option<String>,
+    pub traces_sample_ratio: f64,
 
     /// What was set, by whom: the static layer of DescribeConfigs.
     pub static_values: StaticValues,
@@ -364,6 +369,9 @@ impl Config {
             log_level: String::new(),
             metrics_group_limit: 0,
             metrics_partition_limit: 0,
+            telemetry_max_bytes: 0,
+            traces_endpoint: None,
+            traces_sample_ratio: 0.0,
             static_values: StaticValues::default(),
         }
     }

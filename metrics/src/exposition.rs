@@ -91,9 +91,23 @@ impl Gathered<'_> {
 
     pub(super) fn sizes_without_detail(&self) -> impl Iterator<Item = (&str, u64)> {
         let size = |one: &PartitionSample| one.log.as_ref().map_or(0, |log| log.size_bytes);
-        self.partitions_by_topic()
-            .filter(|_| !self.in_detail)
+        self.partitions_without_detail()
             .map(move |(topic, partitions)| (topic, partitions.iter().map(size).sum()))
+    }
+
+    pub(super) fn partitions_without_detail(
+        &self,
+    ) -> impl Iterator<Item = (&str, &[PartitionSample])> {
+        self.partitions_by_topic().filter(|_| !self.in_detail)
+    }
+
+    /// Whether this node is the one that tells of a partition what all of them know, so that a sum
+    /// over the cluster has it once: its leader, and without one the active controller.
+    pub(super) fn speaks_for(&self, partition: &PartitionSample) -> bool {
+        match partition.leader {
+            ..0 => self.observation.is_active_controller,
+            leader => leader == self.observation.node_id,
+        }
     }
 
     /// Relies on the partitions being sorted by topic.

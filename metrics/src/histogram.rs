@@ -57,6 +57,26 @@ impl HistogramSnapshot {
         self.sum_micros as f64 / 1e6
     }
 
+    pub(crate) fn subtract(&mut self, earlier: &HistogramSnapshot) {
+        for (count, earlier) in self.counts.iter_mut().zip(earlier.counts) {
+            *count = count.saturating_sub(earlier);
+        }
+        self.sum_micros = self.sum_micros.saturating_sub(earlier.sum_micros);
+    }
+
+    /// As if the values of each bucket were spread evenly over it. `None`: there are no values.
+    pub(crate) fn quantile_ms(&self, quantile: f64) -> Option<f64> {
+        let (mut rank, mut lower) = (quantile * self.count() as f64, 0.0);
+        for (limit, count) in LIMITS_MICROS.into_iter().zip(self.counts) {
+            let (upper, count) = (limit as f64 / 1e3, count as f64);
+            if rank < count {
+                return Some(lower + (upper - lower) * rank / count);
+            }
+            (rank, lower) = (rank - count, upper);
+        }
+        (self.count() > 0).then_some(lower)
+    }
+
     /// Upper limit in seconds and number of values of every bucket, not cumulated; the last is
     /// infinite.
     pub fn buckets(&self) -> Vec<(f64, u64)> {

@@ -12,24 +12,26 @@ mod exposition;
 pub mod groups;
 pub mod histogram;
 mod observation;
+mod recent;
 mod table;
 
 pub use exposition::{Detail, TextFormat, plain, render};
 pub use observation::{
     BrokerSample, CleanerSample, GroupBounds, GroupSample, GroupsSample, LogDirSample, LogSample,
-    Observation, OffsetSample, PartitionSample, ProcessSample, ScrubSample,
+    Observation, OffsetSample, PartitionSample, ProcessSample, QuorumSample, ScrubSample,
 };
 pub use table::{METRICS, Metric, MetricKind};
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_storage::log::Reason;
 use parking_lot::Mutex;
 
 use groups::{GroupCounters, GroupCounts};
 use histogram::{Histogram, HistogramSnapshot};
+use recent::{Latencies, Recent};
 
 /// API keys are small numbers; a key beyond is counted with its connection's close reason only.
 const API_KEYS_MAX: usize = 128;
@@ -52,6 +54,12 @@ pub struct Metrics {
     zeros_bytes: AtomicU64,
     opened: Histogram,
     slowed: AtomicU64,
+    replicated_bytes: AtomicU64,
+    isr_shrinks: AtomicU64,
+    isr_expands: AtomicU64,
+    spans_sent: AtomicU64,
+    spans_dropped: AtomicU64,
+    recent: Mutex<Recent>,
     pub groups: GroupCounters,
     /// Segments and bytes that retention gave up, by reason.
     expired: Mutex<BTreeMap<Reason, (u64, u64)>>,
@@ -73,6 +81,12 @@ impl Default for Metrics {
             zeros_bytes: AtomicU64::new(0),
             opened: Histogram::default(),
             slowed: AtomicU64::new(0),
+            replicated_bytes: AtomicU64::new(0),
+            isr_shrinks: AtomicU64::new(0),
+            isr_expands: AtomicU64::new(0),
+            spans_sent: AtomicU64::new(0),
+            spans_dropped: AtomicU64::new(0),
+            recent: Mutex::default(),
             groups: GroupCounters::default(),
             expired: Mutex::default(),
         }
@@ -162,18 +176,42 @@ impl Metrics {
         }
     }
 
+    /// Batches were handed to a follower.
+    pub fn replicated_bytes(&self, bytes: u64) {
+        add(&self.replicated_bytes, bytes);
+    }
+
+    /// A partition that is led here has lost replicas in sync, or gained some.
+    pub fn isr_changed(&self, shrank: bool, grew: bool) {
+        add(&self.isr_shrinks, shrank.into());
+        add(&self.isr_expands, grew.into());
+    }
+
+    pub fn spans_sent(&self, count: usize) {
+        add(&self.spans_sent, count as u64);
+    }
+
+    pub fn spans_dropped(&self, count: usize) {
+        add(&self.spans_dropped, count as u64);
+    }
+
+    /// How long requests took lately.
+    pub fn recent_requests(&self, now: Instant) -> Latencies {
+        self.recent.lock().of(self.requests().collect(), now)
+    }
+
+    /// By API key; only those that were asked.
+    fn requests(&self) -> impl Iterator<Item = (i16, HistogramSnapshot)> {
+        let all = (0..).zip(self.requests.iter().map(Histogram::snapshot));
+        all.filter(|(_, histogram)| histogram.count() > 0)
+    }
+
     /// All counters at one moment; what is shown under several names is read here once.
     pub fn snapshot(&self) -> MetricsSnapshot {
-        let requests = self.requests.iter().enumerate();
         // Closed before opened: a connection in between then counts as open, never as minus one.
         let connections_closed = self.connections_closed.lock().clone();
         MetricsSnapshot {
-            requests: requests
-                .map(|(key, histogram)| {
-                    (i16::try_from(key).unwrap_or(i16::MAX), histogram.snapshot())
-                })
-                .filter(|(_, histogram)| histogram.count() > 0)
-                .collect(),
+            requests: self.requests().collect(),
             request_errors: self.request_errors.lock().clone(),
             connections_closed,
             connections_opened: self.connections_opened.load(Ordering::Relaxed),
@@ -186,6 +224,11 @@ impl Metrics {
             zeros_bytes: self.zeros_bytes.load(Ordering::Relaxed),
             opened: self.opened.snapshot(),
             slowed: self.slowed.load(Ordering::Relaxed),
+            replicated_bytes: self.replicated_bytes.load(Ordering::Relaxed),
+            isr_shrinks: self.isr_shrinks.load(Ordering::Relaxed),
+            isr_expands: self.isr_expands.load(Ordering::Relaxed),
+            spans_sent: self.spans_sent.load(Ordering::Relaxed),
+            spans_dropped: self.spans_dropped.load(Ordering::Relaxed),
             groups: self.groups.snapshot(),
             expired: self.expired.lock().clone(),
         }
@@ -209,6 +252,11 @@ pub struct MetricsSnapshot {
     pub zeros_bytes: u64,
     pub opened: HistogramSnapshot,
     pub slowed: u64,
+    pub replicated_bytes: u64,
+    pub isr_shrinks: u64,
+    pub isr_expands: u64,
+    pub spans_sent: u64,
+    pub spans_dropped: u64,
     pub groups: GroupCounts,
     pub expired: BTreeMap<Reason, (u64, u64)>,
 }

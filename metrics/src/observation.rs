@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::PartitionCounts;
+use super::recent::Latencies;
 
 /// One partition as this broker knows it, hosted here or not.
 #[derive(Clone, Debug)]
@@ -71,7 +72,7 @@ pub struct OffsetSample {
     pub partition: i32,
     /// -1: nothing is committed.
     pub committed: i64,
-    /// `None`: nothing is committed, or the partition is led elsewhere.
+    /// `None`: nothing is committed, or the partition's leader does not answer.
     pub lag: Option<i64>,
     pub lag_seconds: Option<f64>,
 }
@@ -103,6 +104,15 @@ pub struct BrokerSample {
     /// host:port of its first listener.
     pub address: String,
     pub alive: bool,
+}
+
+/// This node's part in the metadata log.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct QuorumSample {
+    pub state: &'static str,
+    pub term: u64,
+    /// Entries that are committed and not in force here.
+    pub unapplied: i64,
 }
 
 /// What compaction has done so far.
@@ -145,6 +155,10 @@ pub struct Observation {
     pub brokers: Vec<BrokerSample>,
     /// The cluster has an active controller, and it is this node.
     pub is_active_controller: bool,
+    pub quorum: QuorumSample,
+    /// Connections by the name and the version of their software.
+    pub software: BTreeMap<(String, String), usize>,
+    pub recent_requests: Latencies,
     pub fetch_sessions: usize,
     pub groups: GroupsSample,
     /// Bytes of recent batches held in memory.

@@ -96,18 +96,44 @@ fn per_offset(
     }
 }
 
-/// One sample per group and topic: the sum over what is committed.
+/// One sample per group and topic, from the offsets that are committed; `more` are further labels.
 fn per_group_topic(
     gathered: &Gathered<'_>,
     samples: &mut Samples,
-    value: fn(&OffsetSample) -> Option<i64>,
+    more: &[&str],
+    value: fn(&[&OffsetSample]) -> Option<f64>,
 ) {
     for group in &gathered.observation.groups.shown {
         let same_topic = |one: &OffsetSample, next: &OffsetSample| one.topic == next.topic;
         for of_topic in group.offsets.chunk_by(same_topic) {
-            let sum: i64 = of_topic.iter().filter_map(value).sum();
-            samples.add(&[&group.group, &of_topic[0].topic], sum as f64);
+            let committed: Vec<_> = of_topic.iter().filter(|one| one.committed >= 0).collect();
+            if let Some(value) = value(&committed) {
+                samples.add(
+                    &[&[&*group.group, &*of_topic[0].topic], more].concat(),
+                    value,
+                );
+            }
         }
+    }
+}
+
+/// `None` while one partition's lag is unknown: a part would look like a group that catches up.
+fn lag_sum(offsets: &[&OffsetSample]) -> Option<f64> {
+    offsets
+        .iter()
+        .try_fold(0.0, |sum, one| Some(sum + one.lag? as f64))
+}
+
+/// One sample per offset, or one per topic when there are too many.
+fn per_offset_or_topic(
+    gathered: &Gathered<'_>,
+    samples: &mut Samples,
+    of_one: fn(&OffsetSample) -> Option<f64>,
+    of_all: fn(&[&OffsetSample]) -> Option<f64>,
+) {
+    match gathered.observation.groups.in_detail {
+        true => per_offset(gathered, samples, of_one),
+        false => per_group_topic(gathered, samples, &["all"], of_all),
     }
 }
 
@@ -133,13 +159,24 @@ fn per_group(gathered: &Gathered<'_>, samples: &mut Samples, value: fn(&GroupSam
 fn per_partition(
     gathered: &Gathered<'_>,
     samples: &mut Samples,
-    value: fn(&PartitionSample) -> Option<f64>,
+    value: impl Fn(&PartitionSample) -> Option<f64>,
 ) {
     for sample in gathered.partitions_in_detail() {
         if let Some(value) = value(sample) {
             samples.add(&[&sample.topic, &sample.partition.to_string()], value);
         }
     }
+}
+
+/// The same, from one node of the cluster only.
+fn per_led_partition(
+    gathered: &Gathered<'_>,
+    samples: &mut Samples,
+    value: fn(&PartitionSample) -> Option<f64>,
+) {
+    per_partition(gathered, samples, |one| {
+        value(one).filter(|_| gathered.speaks_for(one))
+    });
 }
 
 fn log_value(sample: &PartitionSample, value: fn(&LogSample) -> i64) -> Option<f64> {
@@ -152,7 +189,7 @@ fn per_topic(gathered: &Gathered<'_>, samples: &mut Samples, value: fn(&Partitio
     }
 }
 
-fn partitions_where(gathered: &Gathered<'_>, matches: fn(&PartitionSample) -> bool) -> f64 {
+fn partitions_where(gathered: &Gathered<'_>, matches: impl Fn(&PartitionSample) -> bool) -> f64 {
     gathered
         .observation
         .partitions
@@ -195,7 +232,7 @@ pub const METRICS: &[Metric] = &[
         "commitlog_messages_consumed_total",
         "records",
         &["topic", "group"],
-        "Records handed to consumers, by offsets. The group is empty for reads outside of groups.",
+        "Records handed to consumers, by offsets. The group is empty: a Fetch does not name one.",
         |gathered, samples| {
             for (topic, counts) in gathered.counts_by_topic() {
                 samples.add_count(&[topic, ""], counts.messages_out);
@@ -223,8 +260,11 @@ pub const METRICS: &[Metric] = &[
         "commitlog_consumer_lag",
         "records",
         GROUP_OFFSET,
-        "Records between what a group has committed and the high watermark.",
-        |gathered, samples| per_offset(gathered, samples, |one| one.lag.map(|lag| lag as f64)),
+        "Records between what a group has committed and the high watermark. With many offsets, \
+        summed per topic under partition \"all\".",
+        |gathered, samples| {
+            per_offset_or_topic(gathered, samples, |one| Some(one.lag? as f64), lag_sum)
+        },
     ),
     // kafka_exporter's names.
     row(
@@ -274,7 +314,7 @@ pub const METRICS: &[Metric] = &[
         PARTITION,
         "High watermark of a partition.",
         |gathered, samples| {
-            per_partition(gathered, samples, |sample| {
+            per_led_partition(gathered, samples, |sample| {
                 log_value(sample, |log| log.high_watermark)
             });
         },
@@ -286,7 +326,7 @@ pub const METRICS: &[Metric] = &[
         PARTITION,
         "First offset of a partition.",
         |gathered, samples| {
-            per_partition(gathered, samples, |sample| {
+            per_led_partition(gathered, samples, |sample| {
                 log_value(sample, |log| log.log_start_offset)
             });
         },
@@ -298,7 +338,7 @@ pub const METRICS: &[Metric] = &[
         PARTITION,
         "Replicas in sync.",
         |gathered, samples| {
-            per_partition(gathered, samples, |sample| {
+            per_led_partition(gathered, samples, |sample| {
                 Some(sample.in_sync_replicas as f64)
             });
         },
@@ -320,7 +360,7 @@ pub const METRICS: &[Metric] = &[
         PARTITION,
         "1 if a partition is led by its preferred replica.",
         |gathered, samples| {
-            per_partition(gathered, samples, |sample| {
+            per_led_partition(gathered, samples, |sample| {
                 Some(f64::from(u8::from(
                     sample.leader == sample.preferred_leader,
                 )))
@@ -334,7 +374,7 @@ pub const METRICS: &[Metric] = &[
         PARTITION,
         "Replicas of a partition.",
         |gathered, samples| {
-            per_partition(gathered, samples, |sample| Some(sample.replicas as f64));
+            per_led_partition(gathered, samples, |sample| Some(sample.replicas as f64));
         },
     ),
     row(
@@ -344,7 +384,7 @@ pub const METRICS: &[Metric] = &[
         PARTITION,
         "1 if a partition has replicas that are not in sync.",
         |gathered, samples| {
-            per_partition(gathered, samples, |sample| {
+            per_led_partition(gathered, samples, |sample| {
                 Some(f64::from(u8::from(is_under_replicated(sample))))
             });
         },
@@ -354,13 +394,24 @@ pub const METRICS: &[Metric] = &[
         "commitlog_replication_lag_ms",
         "ms",
         &["topic", "partition", "broker"],
-        "For how long a follower has not had everything that this broker, the leader, has.",
+        "For how long a follower has not had everything that this broker, the leader, has. With \
+        many partitions, the largest per topic under partition \"all\".",
         |gathered, samples| {
             for sample in gathered.partitions_in_detail() {
                 let partition = sample.partition.to_string();
                 for (broker, lag_ms) in &sample.followers {
                     let labels: [&str; 3] = [&sample.topic, &partition, &broker.to_string()];
                     samples.add(&labels, *lag_ms as f64);
+                }
+            }
+            for (topic, partitions) in gathered.partitions_without_detail() {
+                let mut largest = BTreeMap::<i32, u64>::new();
+                for (broker, lag_ms) in partitions.iter().flat_map(|one| &one.followers) {
+                    let so_far = largest.entry(*broker).or_default();
+                    *so_far = *lag_ms.max(so_far);
+                }
+                for (broker, lag_ms) in largest {
+                    samples.add(&[topic, "all", &broker.to_string()], lag_ms as f64);
                 }
             }
         },
@@ -394,8 +445,8 @@ pub const METRICS: &[Metric] = &[
         EXPORTER_GROUP_TOPIC,
         "Sum of what a group has committed in a topic.",
         |gathered, samples| {
-            per_group_topic(gathered, samples, |one| {
-                (one.committed >= 0).then_some(one.committed)
+            per_group_topic(gathered, samples, NONE, |all| {
+                Some(all.iter().fold(0.0, |sum, one| sum + one.committed as f64))
             });
         },
     ),
@@ -405,7 +456,7 @@ pub const METRICS: &[Metric] = &[
         "records",
         EXPORTER_GROUP_TOPIC,
         "Sum of a group's lag in a topic.",
-        |gathered, samples| per_group_topic(gathered, samples, |one| one.lag),
+        |gathered, samples| per_group_topic(gathered, samples, NONE, lag_sum),
     ),
     row(
         Gauge,
@@ -501,17 +552,22 @@ pub const METRICS: &[Metric] = &[
         "kafka_server_replicamanager_underreplicatedpartitions",
         "partitions",
         NONE,
-        "Partitions with replicas that are not in sync.",
-        |gathered, samples| samples.add(&[], partitions_where(gathered, is_under_replicated)),
+        "Partitions led by this broker with replicas that are not in sync.",
+        |gathered, samples| {
+            let under = |one: &_| gathered.speaks_for(one) && is_under_replicated(one);
+            samples.add(&[], partitions_where(gathered, under));
+        },
     ),
     row(
         Gauge,
         "kafka_server_replicamanager_underminisrpartitioncount",
         "partitions",
         NONE,
-        "Partitions with fewer replicas in sync than min.insync.replicas asks for.",
+        "Partitions led by this broker with fewer replicas in sync than min.insync.replicas.",
         |gathered, samples| {
-            let under = |one: &PartitionSample| one.in_sync_replicas < one.min_insync_replicas;
+            let under = |one: &PartitionSample| {
+                gathered.speaks_for(one) && one.in_sync_replicas < one.min_insync_replicas
+            };
             samples.add(&[], partitions_where(gathered, under));
         },
     ),
@@ -720,7 +776,94 @@ pub const METRICS: &[Metric] = &[
             });
         },
     ),
+    row(
+        Counter,
+        "kafka_server_brokertopicmetrics_replicationbytesout_total",
+        "bytes",
+        NONE,
+        "Bytes of batches handed to followers.",
+        |gathered, samples| samples.add_count(&[], gathered.counters.replicated_bytes),
+    ),
+    row(
+        Counter,
+        "kafka_server_replicamanager_isrshrinks_total",
+        "changes",
+        NONE,
+        "Times that a partition led by this broker lost replicas in sync.",
+        |gathered, samples| samples.add_count(&[], gathered.counters.isr_shrinks),
+    ),
+    row(
+        Counter,
+        "kafka_server_replicamanager_isrexpands_total",
+        "changes",
+        NONE,
+        "Times that a partition led by this broker gained replicas in sync.",
+        |gathered, samples| samples.add_count(&[], gathered.counters.isr_expands),
+    ),
+    row(
+        Untyped,
+        "kafka_network_requestmetrics_totaltimems",
+        "ms",
+        &["request", "quantile"],
+        "Quantiles of ottla_request_latency_seconds over about the last minute.",
+        |gathered, samples| {
+            for (key, histogram) in &gathered.observation.recent_requests {
+                for (label, quantile) in [("0.50", 0.5), ("0.95", 0.95), ("0.99", 0.99)] {
+                    if let Some(ms) = histogram.quantile_ms(quantile) {
+                        samples.add(&[super::exposition::api_name(*key), label], ms);
+                    }
+                }
+            }
+        },
+    ),
+    row(
+        Gauge,
+        "kafka_server_raft_metrics_current_state_info",
+        "",
+        &["state"],
+        "Always 1: what this node is to the metadata: leader, follower, observer or unattached.",
+        |gathered, samples| samples.add(&[gathered.observation.quorum.state], 1.0),
+    ),
+    row(
+        Gauge,
+        "kafka_server_raft_metrics_current_epoch",
+        "term",
+        NONE,
+        "Term of the metadata log; every election raises it.",
+        |gathered, samples| samples.add(&[], gathered.observation.quorum.term as f64),
+    ),
     // Our own.
+    row(
+        Gauge,
+        "ottla_metadata_lag_records",
+        "records",
+        NONE,
+        "Changes of the metadata that are committed and not in force on this node yet.",
+        |gathered, samples| samples.add(&[], gathered.observation.quorum.unapplied as f64),
+    ),
+    row(
+        Gauge,
+        "ottla_client_connections",
+        "connections",
+        &["software", "version"],
+        "Open connections by what clients call their software: the 32 most common, then other.",
+        |gathered, samples| {
+            for ((name, version), count) in &gathered.observation.software {
+                samples.add(&[name, version], *count as f64);
+            }
+        },
+    ),
+    row(
+        Counter,
+        "ottla_trace_spans_total",
+        "spans",
+        &["outcome"],
+        "Spans that were sent to the collector, or dropped because it was slow or gone.",
+        |gathered, samples| {
+            samples.add_count(&["sent"], gathered.counters.spans_sent);
+            samples.add_count(&["dropped"], gathered.counters.spans_dropped);
+        },
+    ),
     row(
         Gauge,
         "ottla_build_info",
@@ -1035,8 +1178,20 @@ pub const METRICS: &[Metric] = &[
         "ottla_consumer_lag_seconds",
         "seconds",
         GROUP_OFFSET,
-        "Age of the oldest batch that a group has not read all of; 0 when it has read everything.",
-        |gathered, samples| per_offset(gathered, samples, |one| one.lag_seconds),
+        "Age of the oldest batch that a group has not read all of; 0 when it has read everything. \
+        With many offsets, the largest per topic under partition \"all\".",
+        |gathered, samples| {
+            per_offset_or_topic(
+                gathered,
+                samples,
+                |one| one.lag_seconds,
+                |all| {
+                    all.iter()
+                        .filter_map(|one| one.lag_seconds)
+                        .reduce(f64::max)
+                },
+            )
+        },
     ),
     row(
         Gauge,

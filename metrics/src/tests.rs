@@ -86,6 +86,7 @@ fn observation() -> Observation {
         oldest_transaction_ms: 1_500,
         image_lag_records: 12,
         image_failures: 13,
+        ..Observation::default()
     }
 }
 
@@ -151,7 +152,13 @@ fn offsets_of_too_many_groups_are_only_summed() {
     observation.groups.in_detail = false;
     let snapshot = Metrics::new().snapshot();
     let text = render(&snapshot, &observation, None, Detail::Partition);
-    assert!(!text.contains("commitlog_consumer_lag{"));
+    let all = r#"{group="g",topic="b",partition="all"}"#;
+    assert_eq!(text.matches("commitlog_consumer_lag{").count(), 2);
+    assert_eq!(value(&text, &format!("commitlog_consumer_lag{all}")), "7.0");
+    assert_eq!(
+        value(&text, &format!("ottla_consumer_lag_seconds{all}")),
+        "3.5"
+    );
     assert_eq!(
         value(
             &text,
@@ -163,6 +170,20 @@ fn offsets_of_too_many_groups_are_only_summed() {
         value(&text, r#"ottla_metrics_left_out{what="group_offsets"}"#),
         "3.0"
     );
+}
+
+#[test]
+fn with_many_partitions_each_follower_has_its_largest_lag_in_a_topic() {
+    let mut observation = observation();
+    observation.partitions[0].followers = vec![(2, 90)];
+    let text = render(
+        &MetricsSnapshot::default(),
+        &observation,
+        None,
+        Detail::UpTo(1),
+    );
+    let series = r#"commitlog_replication_lag_ms{topic="a",partition="all",broker="2"}"#;
+    assert_eq!(value(&text, series), "90.0");
 }
 
 fn answer(detail: Detail) -> String {

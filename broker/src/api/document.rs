@@ -17,6 +17,8 @@ and bodies carry tagged fields.
 
 An API that this broker does not have yet is not in the table, unless its whole truth is that there
 is nothing (no transactions, no quotas, no access control lists): then it is answered with that.
+GetTelemetrySubscriptions and PushTelemetry are told only while there is a
+[subscription](../monitoring.md#metrics-of-clients).
 
 This page is generated from the table in `broker/src/api.rs`.
 

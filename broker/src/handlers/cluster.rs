@@ -6,5 +6,6 @@ pub mod describe_quorum;
 pub mod elect_leaders;
 pub mod partition_reassignments;
 pub mod raft_voters;
+pub mod telemetry;
 pub mod unregister_broker;
 pub mod update_features;

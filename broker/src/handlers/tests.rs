@@ -85,6 +85,8 @@ fn every_answer_fits_every_version_it_is_served_in() {
         ListTransactionsRequest
         ConsumerGroupHeartbeatRequest
         ConsumerGroupDescribeRequest
+        GetTelemetrySubscriptionsRequest
+        PushTelemetryRequest
         ListConfigResourcesRequest
         DescribeTopicPartitionsRequest
         AddRaftVoterRequest
@@ -100,7 +102,7 @@ fn every_answer_fits_every_version_it_is_served_in() {
 
 /// APIs that Kafka 4.4 serves and this broker does not yet: clients change what they do when they
 /// see them.
-const SWITCHES: &[i16] = &[71, 72, 76, 77, 78, 79, 88, 89, 93];
+const SWITCHES: &[i16] = &[76, 77, 78, 79, 88, 89, 93];
 
 #[test]
 fn nothing_that_switches_clients_is_served() {

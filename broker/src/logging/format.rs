@@ -1,5 +1,5 @@
 //! The two shapes of a log line. JSON: one object per line with `ts`, `level`, `target`, `msg`,
-//! `node_id` and the event's own fields beside them. Text: the compact form of
+//! `node_id`, the ids of the request at hand and the event's own fields. Text: the compact form of
 //! `tracing-subscriber`, at a terminal without date and module. Both say how many lines of the same
 //! place were left out, and both are one line whatever is said.
 
@@ -16,6 +16,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 use super::recent;
 use super::repeats::Repeats;
+use crate::traces::{RequestId, SpanIds};
 
 pub(super) struct JsonLines {
     pub(super) node_id: Option<i32>,
@@ -42,6 +43,12 @@ where
         line.insert("target".to_owned(), Value::from(metadata.target()));
         if let Some(node_id) = self.node_id {
             line.insert("node_id".to_owned(), Value::from(node_id));
+        }
+        if let Some(request) = RequestId::current() {
+            let SpanIds { trace, span } = request.ids();
+            line.insert("trace_id".to_owned(), format!("{trace:032x}").into());
+            line.insert("span_id".to_owned(), format!("{span:016x}").into());
+            line.insert("connection".to_owned(), request.connection.into());
         }
         let left_out = self.repeats.take_untold(metadata);
         if left_out > 0 {

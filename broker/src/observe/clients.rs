@@ -17,6 +17,10 @@ use crate::known_clients;
 
 /// So much is kept of a text that a client has chosen.
 const TEXT_BYTES_MAX: usize = 256;
+/// The pushed metrics of all clients together.
+const METRICS_BYTES_MAX: usize = 64 << 20;
+/// So many pairs of software and version become labels; the rarer ones are counted as `other`.
+const SOFTWARE_MAX: usize = 32;
 
 /// One open connection. Texts are the client's claims, and empty where it has made none.
 #[derive(Clone, Debug, Serialize)]
@@ -42,6 +46,12 @@ pub struct ClientMetric {
     pub value: f64,
 }
 
+impl ClientMetric {
+    pub(crate) fn size_bytes(&self) -> usize {
+        size_of::<ClientMetric>() + self.name.len()
+    }
+}
+
 /// The open connections of this broker, the oldest first.
 pub fn clients(broker: &Broker) -> Vec<ClientReport> {
     let open = broker.clients.all();
@@ -52,6 +62,7 @@ pub fn clients(broker: &Broker) -> Vec<ClientReport> {
 #[derive(Default)]
 pub struct Clients {
     next_number: AtomicU64,
+    metrics_bytes: Mutex<usize>,
     open: Mutex<BTreeMap<u64, Arc<Client>>>,
 }
 
@@ -72,6 +83,37 @@ impl Clients {
 
     pub(crate) fn leave(&self, client: &Client) {
         self.open.lock().remove(&client.connection);
+        self.keep_metrics(client, Vec::new());
+    }
+
+    /// In the place of what it has pushed before; nothing, if others have taken all the room.
+    pub(crate) fn keep_metrics(&self, client: &Client, metrics: Vec<ClientMetric>) {
+        let size = |all: &[ClientMetric]| all.iter().map(ClientMetric::size_bytes).sum::<usize>();
+        let (mut kept, mut used) = (client.metrics.lock(), self.metrics_bytes.lock());
+        *used -= size(&std::mem::take(&mut *kept));
+        if *used + size(&metrics) <= METRICS_BYTES_MAX {
+            *used += size(&metrics);
+            *kept = metrics;
+        }
+    }
+
+    /// Connections by the name and the version of their software.
+    pub(super) fn by_software(&self) -> BTreeMap<(String, String), usize> {
+        let open = self.all();
+        let mut all: Vec<_> = open.iter().map(|client| client.software()).collect();
+        all.sort_unstable();
+        let mut alike: Vec<_> = all.chunk_by(PartialEq::eq).collect();
+        alike.sort_by_key(|same| std::cmp::Reverse(same.len()));
+        let mut counts = BTreeMap::new();
+        for (rank, same) in alike.into_iter().enumerate() {
+            let (name, version) = match same[0] {
+                _ if rank >= SOFTWARE_MAX => ("other", ""),
+                ("", _) => ("unknown", ""),
+                named => named,
+            };
+            *counts.entry((name.into(), version.into())).or_default() += same.len();
+        }
+        counts
     }
 
     fn all(&self) -> Vec<Arc<Client>> {
@@ -119,9 +161,11 @@ impl Client {
         }
     }
 
-    pub(crate) fn note_request(&self, bytes: usize) {
+    /// Answers how many requests there have been.
+    pub(crate) fn note_request(&self, bytes: usize) -> u64 {
         add(&self.requests, 1);
         add(&self.received_bytes, bytes);
+        self.requests.load(Ordering::Relaxed)
     }
 
     pub(crate) fn note_sent(&self, bytes: usize) {

@@ -1,8 +1,8 @@
-//! Groups as `/metrics` and an administrator see them: states, members, offsets and lag.
+//! Groups as `/metrics` sees them: states, members, offsets and lag.
 //!
 //! Nothing is kept: a look visits the coordinators of this broker one after another and holds each
-//! for a moment per group. Lag is counted by one rule (`unread.rs`); partitions that other brokers
-//! lead have none here.
+//! for a moment per group. Lag is counted by one rule (`unread.rs`), by the leader of each
+//! partition (`leaders.rs`): a look waits for disks and for other brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +14,8 @@ use ottla_coordinator::command::{
 use ottla_metrics::{GroupBounds, GroupSample, GroupsSample, OffsetSample};
 use ottla_protocol::consumer_protocol::{self, Assignment};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::types::Offset;
 
-use super::unread;
+use super::leaders;
 use crate::broker::Broker;
 
 /// The protocol type whose subscriptions and assignments are understood.
@@ -25,29 +24,23 @@ const STABLE: &str = "Stable";
 const EMPTY: &str = "Empty";
 
 /// One group as its coordinator has it.
-pub(super) struct Look {
-    pub(super) kind: &'static str,
-    pub(super) state: &'static str,
-    pub(super) protocol_type: String,
-    pub(super) protocol: String,
-    pub(super) members: Vec<Member>,
+struct Look {
+    state: &'static str,
+    protocol_type: String,
+    members: Vec<Member>,
     /// What is committed, ordered by topic and partition.
-    pub(super) offsets: BTreeMap<(String, i32), i64>,
+    offsets: BTreeMap<(String, i32), i64>,
 }
 
-pub(super) struct Member {
-    pub(super) member_id: String,
-    pub(super) instance_id: Option<String>,
-    pub(super) client_id: String,
-    pub(super) host: String,
+struct Member {
     /// Topics by name; those that a regular expression matches are not among them.
-    pub(super) subscribed: Vec<String>,
-    pub(super) assigned: Assignment,
+    subscribed: Vec<String>,
+    assigned: Assignment,
 }
 
 impl Look {
     /// The partitions that somebody has committed for or reads.
-    pub(super) fn partitions(&self) -> BTreeSet<(String, i32)> {
+    fn partitions(&self) -> BTreeSet<(String, i32)> {
         let mut partitions: BTreeSet<(String, i32)> = self.offsets.keys().cloned().collect();
         for member in &self.members {
             for (topic, of_topic) in &member.assigned {
@@ -79,7 +72,7 @@ enum Described {
 }
 
 /// `None`: there is no such group. An error: its coordinator is not here.
-pub(super) fn look(broker: &Broker, group: &str) -> Result<Option<Look>, ErrorCode> {
+fn look(broker: &Broker, group: &str) -> Result<Option<Look>, ErrorCode> {
     let shard = broker.coordinators.of(group)?;
     let asked = FetchOffsets {
         group: group.to_owned(),
@@ -105,10 +98,8 @@ pub(super) fn look(broker: &Broker, group: &str) -> Result<Option<Look>, ErrorCo
     Ok(Some(match described {
         Described::Classic(group) => of_classic(group, offsets),
         Described::Consumer(consumer) => Look {
-            kind: "consumer",
             state: consumer.state,
             protocol_type: CONSUMER.to_owned(),
-            protocol: consumer.assignor,
             members: consumer.members.into_iter().map(consumer_member).collect(),
             offsets,
         },
@@ -121,19 +112,13 @@ fn of_classic(group: DescribedGroup, offsets: BTreeMap<(String, i32), i64>) -> L
         let subscribed = consumer_protocol::subscription(&member.metadata);
         let assigned = consumer_protocol::assignment(&member.assignment);
         Member {
-            member_id: member.member_id,
-            instance_id: member.instance_id,
-            client_id: member.client.id,
-            host: member.client.host,
             subscribed: subscribed.filter(|_| is_consumer).unwrap_or_default(),
             assigned: assigned.filter(|_| is_consumer).unwrap_or_default(),
         }
     };
     Look {
-        kind: "classic",
         state: group.state,
         protocol_type: group.protocol_type,
-        protocol: group.protocol,
         members: group.members.into_iter().map(member).collect(),
         offsets,
     }
@@ -146,10 +131,6 @@ fn consumer_member(member: DescribedConsumerMember) -> Member {
         partitions.extend(topic.partitions);
     }
     Member {
-        member_id: member.member_id,
-        instance_id: member.instance_id,
-        client_id: member.client.id,
-        host: member.client.host,
         subscribed: member.subscribed_topic_names,
         assigned,
     }
@@ -191,59 +172,37 @@ pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
         sample.shown.push(GroupSample {
             members: look.members.len(),
             unowned,
-            offsets: offsets(broker, &look),
+            offsets: offsets(&look),
             group: name,
         });
     }
     let series: usize = sample.shown.iter().map(|group| group.offsets.len()).sum();
     sample.in_detail = series <= bounds.offsets;
-    if sample.in_detail {
-        tell_seconds(broker, &mut sample);
-    }
+    tell_lag(broker, &mut sample);
     sample
 }
 
-fn offsets(broker: &Broker, look: &Look) -> Vec<OffsetSample> {
-    let partitions = look.partitions().into_iter();
-    let sampled = partitions.map(|(topic, partition)| {
-        let key = (topic, partition);
-        let committed = look.offsets.get(&key).copied();
-        let log = broker
-            .replicas
-            .partitions
-            .get(&key.0, partition)
-            .zip(committed);
-        OffsetSample {
-            lag: log.and_then(|(log, committed)| unread::lag_in(&log, committed)),
-            committed: committed.unwrap_or(-1),
-            lag_seconds: None,
-            topic: key.0,
-            partition,
-        }
+fn offsets(look: &Look) -> Vec<OffsetSample> {
+    let sampled = look.partitions().into_iter().map(|key| OffsetSample {
+        committed: look.offsets.get(&key).copied().unwrap_or(-1),
+        topic: key.0,
+        partition: key.1,
+        lag: None,
+        lag_seconds: None,
     });
     sampled.collect()
 }
 
-/// A batch of a partition is looked at once, however many groups stand there.
-fn tell_seconds(broker: &Broker, sample: &mut GroupsSample) {
+/// A position is looked at once, however many groups stand there.
+fn tell_lag(broker: &Broker, sample: &mut GroupsSample) {
+    let position = |one: &OffsetSample| (one.topic.clone(), one.partition, one.committed);
+    let offsets = sample.shown.iter().flat_map(|group| &group.offsets);
+    let committed = offsets.filter(|offset| offset.committed >= 0);
+    let answers = leaders::unread(broker, committed.map(position).collect());
     let now_ms = broker.clock.wall_ms();
-    let mut known: BTreeMap<(String, i32, i64), Option<i64>> = BTreeMap::new();
-    let groups = sample.shown.iter_mut();
-    for offset in groups.flat_map(|group| &mut group.offsets) {
-        offset.lag_seconds = match offset.lag {
-            None => None,
-            Some(0) => Some(0.0),
-            Some(_) => {
-                let at = (offset.topic.clone(), offset.partition, offset.committed);
-                let written = known.entry(at).or_insert_with(|| {
-                    let partition = broker
-                        .replicas
-                        .partitions
-                        .get(&offset.topic, offset.partition)?;
-                    unread::batch_time(&partition, Offset(offset.committed))
-                });
-                written.map(|written_ms| unread::seconds_since(written_ms, now_ms))
-            }
-        };
+    for offset in sample.shown.iter_mut().flat_map(|group| &mut group.offsets) {
+        if let Some(unread) = answers.get(&position(offset)) {
+            (offset.lag, offset.lag_seconds) = (Some(unread.lag), unread.seconds(now_ms));
+        }
     }
 }

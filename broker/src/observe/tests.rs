@@ -10,7 +10,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{BatchBuilder, Offset, ProducerId};
 
-use super::{groups, report};
+use super::groups;
 use crate::handlers::testing::TestBroker;
 
 fn text(text: &str) -> StrBytes {
@@ -70,23 +70,19 @@ fn groups_beyond_the_bound_are_counted_and_left_out() {
         (some.shown.len(), some.left_out, some.in_detail),
         (2, 1, false)
     );
-    assert_eq!(
-        some.shown[0].offsets[0].lag_seconds, None,
-        "nobody is shown it"
-    );
+    assert!(some.shown[0].offsets[0].lag_seconds >= Some(seconds));
     assert_eq!(broker.broker.metrics.snapshot().groups.commits, 6);
 }
 
-/// The lag of partition 0 in metrics and in the report.
-fn lags(broker: &TestBroker) -> (Option<i64>, Option<f64>, i64) {
+/// The lag of partition 0 in records and in seconds.
+fn lags(broker: &TestBroker) -> (Option<i64>, Option<f64>) {
     let bounds = GroupBounds {
         groups: 9,
         offsets: 99,
     };
     let sample = groups::sample(&broker.broker, bounds);
-    let report = report::report(&broker.broker, "g0").unwrap().unwrap();
     let offset = &sample.shown[0].offsets[0];
-    (offset.lag, offset.lag_seconds, report.lag)
+    (offset.lag, offset.lag_seconds)
 }
 
 #[test]
@@ -94,9 +90,9 @@ fn lag_counts_what_is_left_to_read_and_is_none_where_nothing_is() {
     let broker = broker();
     let partition = broker.broker.replicas.partitions.get("a", 0).unwrap();
     partition.delete_records(Some(Offset(6))).unwrap();
-    assert_eq!((lags(&broker).0, lags(&broker).2), (Some(2), 2));
+    assert_eq!(lags(&broker).0, Some(2));
     partition.delete_records(None).unwrap();
-    assert_eq!(lags(&broker), (Some(0), Some(0.0), 0));
+    assert_eq!(lags(&broker), (Some(0), Some(0.0)));
     // The end of a transaction is an offset that no consumer is told of.
     let mut marker = BatchBuilder::new()
         .transactional(true)
@@ -107,24 +103,8 @@ fn lag_counts_what_is_left_to_read_and_is_none_where_nothing_is() {
     let appended = partition.append_own(marker.build().unwrap(), times);
     assert_eq!(appended.unwrap().promise.end, Offset(9));
     broker.sync("a", 0);
-    assert_eq!(lags(&broker), (Some(0), Some(0.0), 0));
+    assert_eq!(lags(&broker), (Some(0), Some(0.0)));
     broker.append("a", 0, &[b"x"]);
     broker.sync("a", 0);
-    assert_eq!((lags(&broker).0, lags(&broker).2), (Some(2), 2));
-}
-
-#[test]
-fn a_report_has_the_age_of_the_first_unread_record() {
-    let broker = broker();
-    let report = report::report(&broker.broker, "g0").unwrap().unwrap();
-    assert_eq!(
-        (report.state, report.kind, report.lag),
-        ("Empty", "classic", 5)
-    );
-    let now_seconds = broker.broker.clock.wall_ms() as f64 / 1000.0;
-    let seconds = report.offsets[0].lag_seconds.unwrap();
-    assert!((now_seconds - seconds).abs() < 60.0, "{seconds}");
-    assert_eq!(report.offsets[1].lag_seconds, Some(0.0));
-    assert!(report.last_rebalance.is_none());
-    assert!(report::report(&broker.broker, "none").unwrap().is_none());
+    assert_eq!(lags(&broker).0, Some(2));
 }

@@ -2,30 +2,63 @@
 //! a fetch finds it: the partition is locked for the look at its index, what is on the disk is read
 //! without.
 
-use ottla_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordBatchView};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ottla_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordBatchView, TimestampType};
 use ottla_protocol::lag::lag;
 use ottla_protocol::record::{RecordLimits, Records};
-use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::disk::{RecordData, read_exact_at};
 
-use ottla_replica::partition::{Isolation, Partition, PartitionRead, ReadFrom};
+use ottla_replica::partition::{Isolation, Partition, PartitionRead, ReadFrom, Reading};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::broker::Broker;
 
 /// Batches without records (markers, or compacted away) that are passed over.
 const EMPTY_BATCHES_MAX: usize = 16;
 
-/// The lag in a partition, which ends at its high watermark.
-pub(super) fn lag_in(partition: &Partition, committed: i64) -> Option<i64> {
-    let marks = partition.marks().ok()?;
-    let (start, end) = (marks.log_start_offset.0, marks.high_watermark.0);
-    let has_record = |from| {
-        // Nearly always the last offset is a record's, and answers for whoever is before it.
-        let last = header(partition, Offset(end - 1));
-        let is_full = |last: BatchHeader| {
-            !last.is_control() && last.record_count == last.last_offset_delta.saturating_add(1)
+/// Rounds of waiting for the disk, while the log's files change, before a read is given up.
+const ATTEMPTS_MAX: usize = 4;
+/// Compaction may take a batch away, so its time is read anew after so long.
+const TIMES_KEPT: Duration = Duration::from_secs(300);
+const TIMES_MAX: usize = 100_000;
+
+/// What lies behind a committed offset.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Unread {
+    pub(super) lag: i64,
+    written_ms: Option<i64>,
+}
+
+impl Unread {
+    /// `None`: the partition is offline or not led here.
+    pub(super) fn of(broker: &Broker, partition: &Partition, committed: i64) -> Option<Unread> {
+        let marks = partition.marks_at(LeaderEpoch::NONE).ok()?;
+        let (start, end) = (marks.log_start_offset.0, marks.high_watermark.0);
+        let mut written_ms = None;
+        let has_record = |from| {
+            let times = &broker.leaders.batch_times;
+            let first = times.first(partition, Offset(from), broker.clock.now());
+            if let First::At(time @ 0..) = first {
+                written_ms = Some(time);
+            }
+            first != First::None
         };
-        last.is_some_and(is_full) || first_record(partition, Offset(from)) != First::None
-    };
-    Some(lag(committed, start, end, has_record))
+        let lag = lag(committed, start, end, has_record);
+        Some(Unread { lag, written_ms })
+    }
+
+    /// The age of the oldest unread batch; one from the future is not behind. `None`: it has no
+    /// time.
+    pub(super) fn seconds(&self, now_ms: i64) -> Option<f64> {
+        match self.lag {
+            0 => Some(0.0),
+            _ => Some(now_ms.saturating_sub(self.written_ms?).max(0) as f64 / 1000.0),
+        }
+    }
 }
 
 fn read(partition: &Partition, offset: Offset) -> Option<PartitionRead> {
@@ -38,7 +71,14 @@ fn read(partition: &Partition, offset: Offset) -> Option<PartitionRead> {
         current_leader_epoch: LeaderEpoch::NONE,
         last_fetched_epoch: LeaderEpoch::NONE,
     };
-    partition.read(&from).ok()
+    let mut warmed = None;
+    for _ in 0..ATTEMPTS_MAX {
+        match partition.read_resident(&from, warmed).ok()? {
+            Reading::Found(read) => return Some(read),
+            Reading::Cold(part) => warmed = Some(partition.warm(part)),
+        }
+    }
+    None
 }
 
 /// Of the batch at `offset`, or of the next one.
@@ -53,22 +93,6 @@ fn header(partition: &Partition, offset: Offset) -> Option<BatchHeader> {
     }
 }
 
-/// When the batch at `offset` was written, by its header: at most the batch's own span before the
-/// record there. `None`: there is none, or it carries no time.
-pub(super) fn batch_time(partition: &Partition, offset: Offset) -> Option<i64> {
-    let header = header(partition, offset)?;
-    let is_append_time = header.attributes & LOG_APPEND_TIME != 0;
-    let time = if is_append_time {
-        header.max_timestamp
-    } else {
-        header.base_timestamp
-    };
-    (time >= 0).then_some(time)
-}
-
-/// The bit of a batch whose records were stamped by the broker.
-const LOG_APPEND_TIME: i16 = 0b1000;
-
 /// The first record at or after some offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum First {
@@ -79,16 +103,48 @@ enum First {
     Unknown,
 }
 
-/// When the first record at or after `offset` was written. `None`: there is none, or it carries no
-/// time. Reads the whole batch.
-pub(super) fn record_time(partition: &Partition, offset: Offset) -> Option<i64> {
-    match first_record(partition, offset) {
-        First::At(time) if time >= 0 => Some(time),
-        _ => None,
+/// The times of batches at which groups stood lately. Without them, a group that stands still in
+/// 10,000 partitions would have every scrape open as many files, and close those of producers.
+#[derive(Default)]
+pub(super) struct BatchTimes(Mutex<Known>);
+
+#[derive(Default)]
+struct Known {
+    times: BTreeMap<(TopicId, i32, Offset), i64>,
+    until: Option<Instant>,
+}
+
+impl BatchTimes {
+    fn first(&self, partition: &Partition, offset: Offset, now: Instant) -> First {
+        let place = (partition.topic_id, partition.index, offset);
+        let mut known = self.0.lock();
+        if known.until.is_none_or(|until| now >= until) || known.times.len() >= TIMES_MAX {
+            known.times.clear();
+            known.until = Some(now + TIMES_KEPT);
+        }
+        if let Some(time) = known.times.get(&place) {
+            return First::At(*time);
+        }
+        drop(known);
+        let first = first_batch(partition, offset);
+        if let First::At(time) = first {
+            self.0.lock().times.insert(place, time);
+        }
+        first
     }
 }
 
-fn first_record(partition: &Partition, offset: Offset) -> First {
+fn first_batch(partition: &Partition, offset: Offset) -> First {
+    // Nearly always every offset of the batch is a record's, and its header says enough.
+    if let Some(header) = header(partition, offset)
+        && !header.is_control()
+        && header.record_count == header.last_offset_delta.saturating_add(1)
+    {
+        return First::At(match header.timestamp_type() {
+            TimestampType::LogAppendTime => header.max_timestamp,
+            TimestampType::CreateTime => header.base_timestamp,
+        });
+    }
     search(partition, offset).unwrap_or(First::Unknown)
 }
 
@@ -121,9 +177,4 @@ fn search(partition: &Partition, offset: Offset) -> Option<First> {
         next = read.next_offset;
     }
     Some(First::Unknown)
-}
-
-/// A record from the future is not behind.
-pub(super) fn seconds_since(written_ms: i64, now_ms: i64) -> f64 {
-    now_ms.saturating_sub(written_ms).max(0) as f64 / 1000.0
 }

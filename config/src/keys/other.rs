@@ -62,5 +62,5 @@ pub(super) const KEYS: &[Key] = &[
         "Largest push of client metrics.",
     )
     .at_least(1)
-    .without_effect(why::TELEMETRY),
+    .sets(|c, v| c.telemetry_max_bytes = v.i32()),
 ];

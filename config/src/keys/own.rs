@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::LogFormat;
-use crate::key::{GrammarError, Key, KeyType, boolean, int, list, long, text, unset};
+use crate::key::{GrammarError, Key, KeyType, boolean, double, int, list, long, text, unset};
 use crate::log_levels::parse_levels;
 
 fn log_levels(text: &str) -> Result<(), GrammarError> {
@@ -12,6 +12,24 @@ fn log_levels(text: &str) -> Result<(), GrammarError> {
     parse_levels(text)
         .map(|_| ())
         .map_err(|_| GrammarError(expected))
+}
+
+/// The URL that spans are posted to; `None` for an empty text.
+fn traces_url(text: &str) -> Result<Option<String>, GrammarError> {
+    let is_plain = text.chars().all(|c| c.is_ascii_graphic() && c != '@');
+    match text
+        .trim_end_matches('/')
+        .strip_prefix("http://")
+        .filter(|_| is_plain)
+    {
+        None if text.is_empty() => Ok(None),
+        None => Err(GrammarError(
+            "an address as http://collector:4318; for TLS, passwords or gRPC put a collector in \
+             between",
+        )),
+        Some(with_path) if with_path.contains('/') => Ok(Some(text.to_owned())),
+        Some(host) => Ok(Some(format!("http://{host}/v1/traces"))),
+    }
 }
 
 pub(super) const KEYS: &[Key] = &[
@@ -208,6 +226,21 @@ pub(super) const KEYS: &[Key] = &[
     )
     .not_empty()
     .sets(|c, v| c.topics_file = v.text_or_none().map(Into::into)),
+    text(
+        "ottla.traces.endpoint",
+        "",
+        "Collector that takes traces as OTLP over HTTP, as http://collector:4318; /v1/traces is \
+         added unless it has a path. Empty for no traces.",
+    )
+    .grammar(|text| traces_url(text).map(drop))
+    .sets(|c, v| c.traces_endpoint = traces_url(v.text()).unwrap_or_default()),
+    double(
+        "ottla.traces.sample.ratio",
+        "0.01",
+        "Share of the Produce and Fetch requests that are traced.",
+    )
+    .between_doubles(0.0, 1.0)
+    .sets(|c, v| c.traces_sample_ratio = v.double()),
     text(
         "ottla.unauthenticated.listeners",
         "warn",

@@ -561,17 +561,18 @@ pub const CLIENT_METRICS_KEYS: &[Key] = &[
         "Time between the pushes of a matching client.",
     )
     .between(100, 3_600_000)
-    .without_effect(why::TELEMETRY),
+    .combined(),
     list(
         "match",
         "",
         "Clients that push, as selector=pattern pairs; empty for all.",
     )
-    .without_effect(why::TELEMETRY),
+    .grammar(|text| crate::client_metrics::patterns(text).map(drop))
+    .combined(),
     list(
         "metrics",
         "",
         "Prefixes of the metrics that are pushed; * for all.",
     )
-    .without_effect(why::TELEMETRY),
+    .combined(),
 ];

@@ -14,6 +14,7 @@ use ottla_protocol::messages::api_versions_response::{
 };
 use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, StrBytes};
 
+use super::telemetry;
 use crate::api::APIS;
 use crate::broker::Cluster;
 use crate::context::RequestContext;
@@ -40,9 +41,10 @@ pub fn handle(
         &request.client_software_name,
         &request.client_software_version,
     );
-    let mut response = ApiVersionsResponse::default().with_api_keys(api_keys());
+    let image = cluster.metadata.image();
+    let keys = api_keys(ctx.broker.subscriptions.exist(&image));
+    let mut response = ApiVersionsResponse::default().with_api_keys(keys);
     if ctx.version >= SOFTWARE_NAME_FROM {
-        let image = cluster.metadata.image();
         response = response
             .with_supported_features(supported_features(ctx.version))
             .with_finalized_features_epoch(image.applied.0)
@@ -74,11 +76,12 @@ fn refusal(cluster: Cluster<'_>, version: i16, request: &ApiVersionsRequest) -> 
 pub fn unsupported_version() -> ApiVersionsResponse {
     ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UNSUPPORTED_VERSION.0)
-        .with_api_keys(api_keys())
+        .with_api_keys(api_keys(false))
 }
 
-fn api_keys() -> Vec<ApiVersion> {
+fn api_keys(with_telemetry: bool) -> Vec<ApiVersion> {
     APIS.iter()
+        .filter(|api| with_telemetry || !telemetry::KEYS.contains(&api.key))
         .map(|api| {
             ApiVersion::default()
                 .with_api_key(api.key)
@@ -200,7 +203,7 @@ mod tests {
     fn the_answer_to_a_future_version_lists_every_row() {
         let response = unsupported_version();
         assert_eq!(response.error_code, 35);
-        assert_eq!(response.api_keys.len(), APIS.len());
+        assert_eq!(response.api_keys.len(), APIS.len() - telemetry::KEYS.len());
         assert!(response.api_keys.iter().any(|key| key.api_key == 18));
     }
 }

@@ -1,6 +1,6 @@
 //! IncrementalAlterConfigs and AlterConfigs: changes of the configuration of topics, brokers, the
-//! default of all brokers and groups, which are replicated, and of this process's log levels, which
-//! are not.
+//! default of all brokers, groups and subscriptions to the metrics of clients, which are
+//! replicated, and of this process's log levels, which are not.
 //!
 //! Values are checked here against the tables of keys; who exists, and what a list is appended to,
 //! is decided by the controller. Each resource succeeds or fails on its own, with all of its keys.
@@ -28,6 +28,7 @@ use crate::handlers::configs::loggers::{self, LoggerChange};
 use crate::handlers::configs::resource::Resource;
 use crate::handlers::wire::{owned, unexpected};
 use crate::reply::Reply;
+use crate::telemetry::subscription_name;
 
 /// The requests have no timeout of their own.
 const TIMEOUT_MS: i32 = 30_000;
@@ -126,10 +127,6 @@ fn no_log_levels() -> Failure {
     invalid_request("log levels are changed one by one, with IncrementalAlterConfigs")
 }
 
-fn no_client_metrics() -> Failure {
-    invalid_request("this broker does not collect the metrics of clients")
-}
-
 /// Checks the changes as a whole against what is set now. What is sent on are the operations
 /// themselves, not their result: two clients that append to a list at the same time must both find
 /// their element in it.
@@ -140,7 +137,6 @@ fn incremental_change(
 ) -> Result<Wanted, Failure> {
     let resource = match resource {
         Resource::Replicated(resource) => resource,
-        Resource::ClientMetrics => return Err(no_client_metrics()),
         Resource::Loggers => return loggers::changes(changes).map(Wanted::Loggers),
     };
     let mut wanted = Vec::with_capacity(changes.len());
@@ -185,6 +181,7 @@ fn incremental_change(
 /// Which table of keys applies.
 fn target(resource: &ConfigResource) -> Target {
     match resource {
+        _ if subscription_name(resource).is_some() => Target::ClientMetrics,
         ConfigResource::Topic(_) => Target::Topic,
         ConfigResource::Broker(_) => Target::Broker,
         ConfigResource::BrokerDefault => Target::BrokerDefault,
@@ -230,7 +227,6 @@ fn replacement(
 ) -> Result<Wanted, Failure> {
     let resource = match resource {
         Resource::Replicated(resource) => resource,
-        Resource::ClientMetrics => return Err(no_client_metrics()),
         Resource::Loggers => return Err(no_log_levels()),
     };
     let image = configs.metadata.image();

@@ -22,6 +22,7 @@ use crate::handlers::configs::loggers;
 use crate::handlers::configs::resource::Resource;
 use crate::handlers::wire::text;
 use crate::reply::Reply;
+use crate::telemetry::subscription_name;
 
 pub fn handle(
     configs: Configs<'_>,
@@ -56,14 +57,12 @@ fn entries(
     let resource = match parsed {
         Resource::Replicated(resource) => resource,
         Resource::Loggers => return Ok(loggers::entries()),
-        Resource::ClientMetrics => {
-            return Ok(describe::describe_client_metrics(
-                &BTreeMap::<String, String>::new(),
-            ));
-        }
     };
     let (broker, cluster) = broker_layers(configs.node_id, image);
     match &resource {
+        _ if subscription_name(&resource).is_some() => Ok(describe::describe_client_metrics(
+            image.configs.of(&resource),
+        )),
         ConfigResource::Topic(name) if image.topics.by_name(name).is_none() => {
             let message = format!("topic '{name}' does not exist");
             Err(Failure::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message))

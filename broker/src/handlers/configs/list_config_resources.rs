@@ -1,5 +1,4 @@
-//! ListConfigResources: what can have a configuration. Version 0 knew client metrics only, which
-//! this broker does not collect.
+//! ListConfigResources: what can have a configuration. Version 0 knew client metrics only.
 
 use ottla_controller::MetadataImage;
 use ottla_controller::record::ConfigResource as OurResource;
@@ -12,6 +11,7 @@ use crate::context::RequestContext;
 use crate::handlers::configs::resource::ResourceType;
 use crate::handlers::wire::text;
 use crate::reply::Reply;
+use crate::telemetry::subscription_name;
 
 /// From here the client says which types; none means all.
 const TYPES_FROM: i16 = 1;
@@ -62,11 +62,15 @@ fn list(image: &MetadataImage, kind: ResourceType) -> Vec<ConfigResource> {
             .iter()
             .map(|broker| resource(&broker.id.0))
             .collect(),
-        ResourceType::ClientMetrics => Vec::new(),
+        ResourceType::ClientMetrics => {
+            let names = image.configs.resources().filter_map(subscription_name);
+            names.map(|name| resource(&name)).collect()
+        }
         ResourceType::Group => {
             let groups = image
                 .configs
                 .resources()
+                .filter(|configured| subscription_name(configured).is_none())
                 .filter_map(|configured| match configured {
                     OurResource::Group(name) => Some(resource(name)),
                     OurResource::Topic(_) | OurResource::Broker(_) | OurResource::BrokerDefault => {

@@ -7,6 +7,7 @@ use ottla_protocol::types::BrokerId;
 
 use crate::errors::Failure;
 use crate::handlers::wire::owned;
+use crate::telemetry;
 
 /// Kafka's numbers for the types.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -48,8 +49,6 @@ pub(super) enum Resource {
     Replicated(ConfigResource),
     /// The log levels of this very process.
     Loggers,
-    /// Subscriptions to the metrics of clients; never stored here.
-    ClientMetrics,
 }
 
 impl Resource {
@@ -77,11 +76,17 @@ impl Resource {
             ResourceType::ClientMetrics if name.is_empty() => {
                 invalid("the name of a client metrics subscription is not empty".to_owned())
             }
-            ResourceType::ClientMetrics => Ok(Resource::ClientMetrics),
+            ResourceType::ClientMetrics => Ok(Resource::Replicated(telemetry::resource(name))),
             ResourceType::Group if name.is_empty() => {
                 invalid("the name of a group is not empty".to_owned())
             }
-            ResourceType::Group => Ok(Resource::Replicated(ConfigResource::Group(owned(name)))),
+            ResourceType::Group => {
+                let group = ConfigResource::Group(owned(name));
+                match telemetry::subscription_name(&group) {
+                    Some(_) => invalid("this name is reserved; give the group another".to_owned()),
+                    None => Ok(Resource::Replicated(group)),
+                }
+            }
         }
     }
 }

@@ -40,7 +40,7 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
             return Reply::Close(CloseReason::BadRequest);
         }
     };
-    let writer = Writer::new(ctx, request.isolation_level);
+    let writer = Writer::new(ctx, &request);
     let follower = match follower(ctx, &request) {
         Ok(follower) => follower,
         Err(error) => return Reply::Now(writer.refuse(error)),

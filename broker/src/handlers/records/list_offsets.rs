@@ -1,7 +1,8 @@
 //! ListOffsets: the offset of a point in time, or of one of Kafka's special timestamps.
 //!
 //! A search by time may have to wait for the disk, so a request with one is answered by a thread
-//! that may wait, without any partition's lock (`ottla_replica::cold_reads`).
+//! that may wait, without any partition's lock (`ottla_replica::cold_reads`). So is another
+//! broker that asks for the lag of its groups ([`leaders`]).
 
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -23,6 +24,7 @@ use crate::broker::{Broker, Logs};
 use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
+use crate::observe::leaders;
 use crate::reply::{Parked, Reply};
 
 const LATEST: i64 = -1;
@@ -46,7 +48,8 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: ListOffsetsRequest,
 ) -> Reply<ListOffsetsResponse> {
-    if !logs.cold_reads.is_served() || !asks_by_time(&request) {
+    let is_search = asks_by_time(&request);
+    if !logs.cold_reads.is_served() || !(is_search || leaders::is_question(&request)) {
         return Reply::Now(answer(&logs, ctx.version, request));
     }
     let search = Arc::new(Search {
@@ -59,7 +62,9 @@ pub fn handle(
     logs.cold_reads.push(line(&logs, &request), move || {
         carry_out(&wanted, &broker, version, request);
         let waited = broker.clock.now().saturating_duration_since(began);
-        broker.metrics.cold_read(waited, 0);
+        if is_search {
+            broker.metrics.cold_read(waited, 0);
+        }
     });
     Reply::Parked(Box::new(Await(search)))
 }
@@ -155,6 +160,9 @@ impl Parked<ListOffsetsResponse> for Await {
 }
 
 fn answer(logs: &Logs<'_>, version: i16, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    if let Some(lag) = leaders::answer(logs.broker, &request) {
+        return lag;
+    }
     let isolation = if request.isolation_level == 1 {
         Isolation::ReadCommitted
     } else {

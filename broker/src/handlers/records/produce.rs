@@ -37,6 +37,7 @@ use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_internal;
 use crate::reply::{Answer, CloseReason, Reply};
+use crate::traces::{RequestId, Trace};
 use opening::{Opening, ParkedProduce};
 use transaction::Beginning;
 
@@ -101,6 +102,8 @@ struct Produce {
     correlation_id: i32,
     topics: Vec<(TopicKey, usize)>,
     partitions: Vec<Outcome>,
+    id: Option<RequestId>,
+    trace: Option<Box<Trace>>,
 }
 
 struct Outcome {
@@ -264,6 +267,8 @@ impl Produce {
             correlation_id: ctx.correlation_id,
             topics: Vec::with_capacity(view.topics().len()),
             partitions: Vec::with_capacity(view.all_partitions().len()),
+            id: RequestId::current(),
+            trace: Trace::begin(ctx, "produce"),
         }
     }
 
@@ -280,6 +285,7 @@ impl Produce {
             Ok(batch) => batch,
             Err(refused) => return self.refused(partition, index, &refused),
         };
+        self.link(&batch);
         let beginning = Beginning::of(partition, batch.header());
         let work = partition.record_work();
         let is_long = work.is_long(batch.header(), self.sender);
@@ -299,6 +305,12 @@ impl Produce {
         Outcome {
             opening: Some(opening),
             ..Outcome::failed(index, ErrorCode::NONE)
+        }
+    }
+
+    fn link(&self, batch: &RecordBatch) {
+        if let Some(trace) = &self.trace {
+            trace.link(batch.view());
         }
     }
 
@@ -332,6 +344,8 @@ impl Produce {
     }
 
     fn refused(&self, partition: &Arc<Partition>, index: i32, refused: &Refused) -> Outcome {
+        // What was gathered is appended while the connection is at a later request.
+        let _entered = self.id.map(RequestId::enter);
         let code = refused.error_code();
         // Whose records nobody could read goes on losing them until somebody looks.
         let invalid = matches!(code, ErrorCode::INVALID_RECORD | ErrorCode::CORRUPT_MESSAGE);
@@ -373,6 +387,13 @@ impl Produce {
         let awaits =
             (self.acks != 0 && !appended.kept).then(|| (Arc::clone(partition), appended.promise));
         let end_offset = appended.promise.end;
+        if let Some(trace) = &self.trace {
+            trace.records("append", partition, appended.base_offset.0, end_offset.0);
+            if awaits.is_some() {
+                let for_others = self.acks == ALL_IN_SYNC && partition.is_replicated();
+                trace.waits(if for_others { "replicate" } else { "flush" });
+            }
+        }
         let slowed = appended.slow && {
             self.broker.metrics.slowed();
             let wait = wait.add_one();
@@ -394,6 +415,16 @@ impl Produce {
 
     fn failed(&self) -> bool {
         self.partitions.iter().any(|outcome| !outcome.error.is_ok())
+    }
+}
+
+impl Drop for Produce {
+    fn drop(&mut self) {
+        if let Some(trace) = &self.trace {
+            self.partitions
+                .iter()
+                .for_each(|one| trace.outcome(one.error));
+        }
     }
 }
 

@@ -247,10 +247,17 @@ fn resources_are_refused_for_a_reason() {
             &[("consumer.assignment.interval.ms", SET, Some("15001"))],
             40,
         ),
+        (CLIENT_METRICS, "m", &[("match", SET, Some("client=a"))], 40),
         (
             CLIENT_METRICS,
             "m",
-            &[("interval.ms", SET, Some("60000"))],
+            &[("match", SET, Some("client_id=("))],
+            40,
+        ),
+        (
+            GROUP,
+            "\0client-metrics/m",
+            &[("metrics", SET, Some("*"))],
             42,
         ),
         (
@@ -369,7 +376,7 @@ fn the_older_request_is_refused_for_the_same_reasons() {
         (TOPIC, "none", &[("segment.ms", Some("100000"))], 3),
         (BROKER, "1", &[("num.partitions", Some("3"))], 42),
         (8, "1", &[("root", Some("INFO"))], 42),
-        (CLIENT_METRICS, "m", &[], 42),
+        (CLIENT_METRICS, "m", &[], 0),
         (
             GROUP,
             "g",

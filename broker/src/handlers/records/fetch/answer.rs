@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_config::ListenerName;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::fetch_view::FETCH_KEY;
+use ottla_protocol::fetch_view::{FETCH_KEY, FetchRequest};
 use ottla_protocol::fetch_writer::{
     AbortedTransaction, DivergingEpoch, FetchPartitionResponse, FetchResponseHead, FetchWriter,
 };
@@ -20,6 +20,7 @@ use crate::context::RequestContext;
 use crate::fetch_session::Target;
 use crate::handlers::records::hosted;
 use crate::reply::{Answer, CloseReason};
+use crate::traces::Trace;
 
 /// The first version with an error code for the whole answer.
 const TOP_LEVEL_ERROR_FROM: i16 = 7;
@@ -31,16 +32,26 @@ pub(super) struct Writer {
     version: i16,
     correlation_id: i32,
     read_committed: bool,
+    is_follower: bool,
+    trace: Option<Box<Trace>>,
 }
 
 impl Writer {
-    pub(super) fn new(ctx: &RequestContext<'_>, isolation_level: i8) -> Writer {
+    pub(super) fn new(ctx: &RequestContext<'_>, request: &FetchRequest) -> Writer {
+        let is_follower = request.replica_id.0 >= 0;
+        let name = if is_follower {
+            "replica fetch"
+        } else {
+            "fetch"
+        };
         Writer {
             broker: Arc::clone(ctx.broker),
             listener: ctx.listener.clone(),
             version: ctx.version,
             correlation_id: ctx.correlation_id,
-            read_committed: isolation_level == 1,
+            read_committed: request.isolation_level == 1,
+            is_follower,
+            trace: Trace::begin(ctx, name),
         }
     }
 
@@ -105,16 +116,16 @@ impl Writer {
     fn write_partition(&self, writer: &mut FetchWriter<RecordData>, target: &Target, found: Found) {
         match found {
             Found::Read(read) => {
-                if let Some(partition) = &target.hosted {
-                    let records = u64::try_from(read.next_offset.0 - target.offset.0).unwrap_or(0);
-                    partition.counters.fetched(records, read.size_bytes);
-                }
+                self.count(target, &read);
                 let aborted: Vec<AbortedTransaction> = read.aborted.iter().map(aborted).collect();
                 let response = self.read_response(target, &read, &aborted);
                 writer.partition(&response, read.data);
             }
             Found::Failed(error, current_leader) => {
                 self.broker.metrics.request_error(FETCH_KEY, error.code());
+                if let Some(trace) = &self.trace {
+                    trace.outcome(error);
+                }
                 if let Some(partition) = &target.hosted {
                     partition.counters.fetch_failed();
                 }
@@ -131,6 +142,25 @@ impl Writer {
                 let error = ErrorCode::UNKNOWN_SERVER_ERROR;
                 writer.partition(&FetchPartitionResponse::failed(target.partition, error), []);
             }
+        }
+    }
+
+    fn count(&self, target: &Target, read: &PartitionRead) {
+        let Some(partition) = &target.hosted else {
+            return;
+        };
+        let (from, to) = (target.offset.0, read.next_offset.0);
+        if self.is_follower {
+            partition.counters.fetched(0, 0);
+            self.broker.metrics.replicated_bytes(read.size_bytes);
+        } else {
+            let records = u64::try_from(to - from).unwrap_or(0);
+            partition.counters.fetched(records, read.size_bytes);
+        }
+        if let Some(trace) = &self.trace
+            && read.size_bytes > 0
+        {
+            trace.records("read", partition, from, to);
         }
     }
 

@@ -54,6 +54,7 @@ impl Gather {
         let taken = Records { body, consumed: 0 }.take(asked, &view);
         let now_ms = ctx.broker.logs().clock.wall_ms();
         let looked_at = taken.and_then(|batch| {
+            produce.link(&batch);
             let work = partition.record_work();
             let kept = work.run(batch, produce.sender, now_ms);
             kept.map_err(|error| PartitionError::from(error).into())

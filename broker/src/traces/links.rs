@@ -1,0 +1,66 @@
+//! The spans that producers name in the `traceparent` header of their records (W3C Trace Context).
+//! This runs on a thread of the network, so only the beginning of a batch is looked at.
+
+use ottla_protocol::batch::RecordBatchView;
+use ottla_protocol::record::{RecordLimits, Records};
+
+use super::SpanIds;
+
+/// Of one request.
+pub(super) const BATCHES_MAX: usize = 4;
+/// Of one batch.
+const RECORDS_MAX: usize = 8;
+const LIMITS: RecordLimits = RecordLimits {
+    plain_bytes: 256 << 10,
+    ratio: 1,
+};
+
+pub(super) fn of_batch(batch: RecordBatchView<'_>) -> Vec<SpanIds> {
+    let mut links = Vec::new();
+    let Ok(mut records) = Records::open(batch, LIMITS) else {
+        return links;
+    };
+    for _ in 0..RECORDS_MAX {
+        let Some(Ok(record)) = records.next_ref() else {
+            break;
+        };
+        let header = record.headers().find(|(name, _)| *name == b"traceparent");
+        links.extend(header.and_then(|(_, value)| parse(value?)));
+    }
+    links.dedup();
+    links
+}
+
+/// Version, trace, span and flags, in hexadecimal digits with dashes between them.
+fn parse(header: &[u8]) -> Option<SpanIds> {
+    let mut parts = std::str::from_utf8(header).ok()?.split('-');
+    let mut next = |digits: usize| {
+        let part = parts
+            .next()
+            .filter(|part| part.len() == digits && !part.starts_with('+'))?;
+        u128::from_str_radix(part, 16).ok()
+    };
+    let (_version, trace, span, _flags) = (next(2)?, next(32)?, next(16)? as u64, next(2)?);
+    (trace != 0 && span != 0).then_some(SpanIds { trace, span })
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn a_header_is_read_only_when_it_is_whole() {
+        let mut chance = rand::rngs::StdRng::seed_from_u64(1);
+        for _ in 0..1000 {
+            let (trace, span) = (chance.random(), chance.random());
+            let mut header = format!("00-{trace:032x}-{span:016x}-01").into_bytes();
+            assert_eq!(parse(&header), Some(SpanIds { trace, span }));
+            let at = chance.random_range(0..header.len());
+            assert_eq!(parse(&header[..at]), None);
+            header[at] = chance.random_range(b'g'..=u8::MAX);
+            assert_eq!(parse(&header), None);
+        }
+    }
+}

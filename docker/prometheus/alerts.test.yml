@@ -1,0 +1,34 @@
+# promtool test rules: a cluster is well at first, then everything goes wrong.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'up', values: 1x10 0x60 }
+      - { series: 'ottla_build_info', values: 1x10 stale }
+      - { series: 'ottla_ready', values: 1x10 0x60 }
+      - { series: 'kafka_controller_kafkacontroller_activecontrollercount', values: 1x10 0x60 }
+      - { series: 'kafka_controller_kafkacontroller_offlinepartitionscount', values: 0x10 2x60 }
+      - { series: 'kafka_server_replicamanager_underminisrpartitioncount', values: 0x10 2x60 }
+      - { series: 'kafka_server_replicamanager_underreplicatedpartitions', values: 0x10 2x60 }
+      - { series: 'ottla_consumer_lag_seconds', values: 0+60x70 }
+      - { series: 'commitlog_consumer_lag', values: 0+100x70 }
+      - { series: 'ottla_log_directory_free_bytes', values: 500-5x70 }
+      - { series: 'ottla_log_directory_total_bytes', values: 1000x70 }
+      - { series: 'ottla_log_directory_state{state="low"}', values: 1x10 stale }
+      - { series: 'ottla_log_directory_state{state="full"}', values: _x11 1x60 }
+      - { series: 'ottla_scrub_damaged_places', values: 0x10 1x60 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 60m
+        exp_samples:
+          - { labels: '{alertname="OttlaBrokerDown"}', value: 1 }
+          - { labels: '{alertname="OttlaBrokerNotReady"}', value: 1 }
+          - { labels: '{alertname="OttlaNoController"}', value: 1 }
+          - { labels: '{alertname="OttlaPartitionsOffline"}', value: 1 }
+          - { labels: '{alertname="OttlaBelowMinInSync"}', value: 1 }
+          - { labels: '{alertname="OttlaUnderReplicated"}', value: 1 }
+          - { labels: '{alertname="OttlaConsumerLagGrowing"}', value: 1 }
+          - { labels: '{alertname="OttlaDiskFillsUp"}', value: 1 }
+          - { labels: '{alertname="OttlaDirectoryUnusable"}', value: 1 }
+          - { labels: '{alertname="OttlaDataDamaged"}', value: 1 }

@@ -1,0 +1,78 @@
+# Alerts for Prometheus. One job is one cluster. docs/monitoring.md has the same runbook as a table.
+groups:
+  - name: ottla
+    rules:
+      - alert: OttlaBrokerDown
+        expr: up == 0 and on (job, instance) last_over_time(ottla_build_info[1d])
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          runbook: "Start it again; the last lines of its log say why it ended. `ottla cluster health` says what is missing meanwhile."
+      - alert: OttlaBrokerNotReady
+        expr: ottla_ready == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} runs and serves no clients"
+          runbook: "`GET /ready` on it says what it waits for: other voters, or logs that are being checked."
+      - alert: OttlaNoController
+        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node leads the metadata"
+          runbook: "Bring back a majority of the voters, and check that they reach each other on the controller listener."
+      - alert: OttlaPartitionsOffline
+        expr: max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions have no leader"
+          runbook: "`ottla cluster health` names them. Start a broker that was in sync last."
+      - alert: OttlaBelowMinInSync
+        expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions refuse records with acks=all"
+          runbook: "`ottla topic describe NAME` shows who is not in sync. Bring that broker back, and stop no other."
+      - alert: OttlaUnderReplicated
+        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} partitions have a replica that is not in sync"
+          runbook: "The replication dashboard names the follower. Look at its disk and its network."
+      - alert: OttlaConsumerLagGrowing
+        expr: >-
+          max by (job, group, topic) (ottla_consumer_lag_seconds) > 300
+          and sum by (job, group, topic) (delta(commitlog_consumer_lag[10m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} falls behind in {{ $labels.topic }}"
+          runbook: "`ottla group lag NAME` shows which member is stuck. Restart it or add members; delete a group that nobody uses."
+      - alert: OttlaDiskFillsUp
+        expr: >-
+          predict_linear(ottla_log_directory_free_bytes[1h], 6 * 3600) < 0
+          and ottla_log_directory_free_bytes / ottla_log_directory_total_bytes < 0.4
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.log_dir }} of {{ $labels.instance }} is full within six hours"
+          runbook: "Lower `retention.ms` or `retention.bytes` of the largest topics (cluster dashboard), or add disk."
+      - alert: OttlaDirectoryUnusable
+        expr: ottla_log_directory_state{state!~"online|low"}
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.log_dir }} of {{ $labels.instance }} is {{ $labels.state }}"
+          runbook: "`GET /health` on it gives the cause. A full directory goes on when there is room; a failed one needs a sound disk and a restart."
+      - alert: OttlaDataDamaged
+        expr: ottla_scrub_damaged_places > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has damaged segments"
+          runbook: "`GET /health` on it names them. Stop that broker and run `ottla storage repair`."

@@ -1,0 +1,50 @@
+//! The requests of the last minute or so. The JMX exporter tells quantiles, and those of everything
+//! since the start would hardly move.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use crate::histogram::HistogramSnapshot;
+
+const WINDOW: Duration = Duration::from_secs(30);
+
+/// By API key.
+pub(crate) type Latencies = BTreeMap<i16, HistogramSnapshot>;
+
+/// The histograms as two earlier looks found them, a window or more apart.
+#[derive(Debug, Default)]
+pub(crate) struct Recent {
+    older: Latencies,
+    newer: Latencies,
+    newer_at: Option<Instant>,
+}
+
+impl Recent {
+    /// What has come since the older look.
+    pub(crate) fn of(&mut self, mut all: Latencies, now: Instant) -> Latencies {
+        if self.newer_at.is_none_or(|at| now >= at + WINDOW) {
+            self.older = std::mem::replace(&mut self.newer, all.clone());
+            self.newer_at = Some(now);
+        }
+        for (key, earlier) in &self.older {
+            all.entry(*key).or_default().subtract(earlier);
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_requests_are_forgotten_after_a_while() {
+        let (metrics, start) = (crate::Metrics::new(), Instant::now());
+        let median = |at| metrics.recent_requests(start + at)[&0].quantile_ms(0.5);
+        (0..100).for_each(|_| metrics.request(0, Duration::from_millis(800)));
+        assert_eq!(median(Duration::ZERO), Some(750.0));
+        metrics.request(0, Duration::from_micros(1200));
+        assert_eq!(median(WINDOW), Some(1.5));
+        assert_eq!(median(WINDOW * 2), None);
+    }
+}
