@@ -18,14 +18,21 @@ FROM debian:bookworm-slim
 RUN groupadd --gid 1000 appuser \
     && useradd --uid 1000 --gid appuser --home-dir /var/lib/ottla --shell /bin/bash appuser \
     && install -d -o appuser -g appuser /var/lib/ottla /opt/kafka /mnt/shared/config \
-        /etc/kafka/secrets
+        /etc/kafka/secrets /etc/confluent/docker /var/lib/kafka/data
 COPY --from=build /out/ottla /usr/local/bin/ottla
-# Fails here, not at the first start, if this Debian lacks a library.
-RUN ottla --version
+# Also fails here, not at the first start, if this Debian lacks a library.
+RUN ottla links /opt/kafka/bin
+ENV PATH=$PATH:/opt/kafka/bin
 COPY docker/run /etc/kafka/docker/run
-COPY docker/run /etc/confluent/docker/run
+# Test modules for Confluent's image edit these before they run them.
+COPY --chown=appuser docker/run /etc/confluent/docker/run
+COPY --chown=appuser docker/run /etc/confluent/docker/launch
+COPY --chown=appuser docker/prepared /etc/confluent/docker/configure
+COPY --chown=appuser docker/prepared /etc/confluent/docker/ensure
+RUN touch /etc/confluent/docker/bash-config
 COPY docker/healthy /usr/local/bin/ottla-healthy
-USER appuser
+# A number, so that Kubernetes can tell that it is not root.
+USER 1000
 WORKDIR /var/lib/ottla
 VOLUME ["/var/lib/ottla", "/mnt/shared/config", "/etc/kafka/secrets"]
 # Kafka's protocol; health and metrics over HTTP.

@@ -1,77 +1,78 @@
-# Three brokers that are a cluster, each with its data in a volume:
+# Three brokers that are a cluster, each with its data in a volume, and Prometheus and Grafana:
 #   docker compose -f docker/compose.yaml up
 #
 # Programs on this machine use localhost:9092,localhost:9192,localhost:9292, other containers of this
-# network ottla:29092; metrics and health are on localhost:8080, 8180 and 8280. Stopping one is a clean
-# shutdown, the volumes stay. One broker alone is `docker run` with the same image.
+# network ottla:29092. HTTP is on localhost:8080, 8180 and 8280, the dashboards on localhost:3000, the
+# alerts on localhost:9090/alerts. Stopping a broker is a clean shutdown, the volumes stay.
+x-broker: &broker
+  image: ottla
+  # Built from this clone: an image of that name in a registry is somebody else's.
+  pull_policy: never
+  restart: unless-stopped
+  stop_grace_period: 60s
+
+x-cluster: &cluster
+  KAFKA_PROCESS_ROLES: "broker,controller"
+  KAFKA_LISTENERS: "OUTSIDE://:9092,INSIDE://:29092,CONTROLLER://:9093"
+  KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: "OUTSIDE:PLAINTEXT,INSIDE:PLAINTEXT,CONTROLLER:PLAINTEXT"
+  KAFKA_INTER_BROKER_LISTENER_NAME: "INSIDE"
+  KAFKA_CONTROLLER_LISTENER_NAMES: "CONTROLLER"
+  KAFKA_CONTROLLER_QUORUM_VOTERS: "1@ottla:9093,2@ottla-2:9093,3@ottla-3:9093"
+  KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
+  KAFKA_MIN_INSYNC_REPLICAS: "2"
+
 services:
   ottla:
+    <<: *broker
     build:
       context: ..
       dockerfile: docker/Dockerfile
-    image: ottla
     hostname: ottla
-    ports:
-      - "127.0.0.1:9092:9092"
-      - "127.0.0.1:8080:8080"
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:8080:8080"]
     environment:
+      <<: *cluster
       KAFKA_NODE_ID: "1"
-      KAFKA_PROCESS_ROLES: "broker,controller"
-      KAFKA_LISTENERS: "OUTSIDE://:9092,INSIDE://:29092,CONTROLLER://:9093"
       KAFKA_ADVERTISED_LISTENERS: "OUTSIDE://localhost:9092,INSIDE://ottla:29092"
-      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: "OUTSIDE:PLAINTEXT,INSIDE:PLAINTEXT,CONTROLLER:PLAINTEXT"
-      KAFKA_INTER_BROKER_LISTENER_NAME: "INSIDE"
-      KAFKA_CONTROLLER_LISTENER_NAMES: "CONTROLLER"
-      KAFKA_CONTROLLER_QUORUM_VOTERS: "1@ottla:9093,2@ottla-2:9093,3@ottla-3:9093"
-      KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
-      KAFKA_MIN_INSYNC_REPLICAS: "2"
-    volumes:
-      - data:/var/lib/ottla
-    restart: unless-stopped
-    stop_grace_period: 60s
+    volumes: ["data:/var/lib/ottla"]
   ottla-2:
-    image: ottla
+    <<: *broker
     hostname: ottla-2
-    ports:
-      - "127.0.0.1:9192:9092"
-      - "127.0.0.1:8180:8080"
+    ports: ["127.0.0.1:9192:9092", "127.0.0.1:8180:8080"]
     environment:
+      <<: *cluster
       KAFKA_NODE_ID: "2"
-      KAFKA_PROCESS_ROLES: "broker,controller"
-      KAFKA_LISTENERS: "OUTSIDE://:9092,INSIDE://:29092,CONTROLLER://:9093"
       KAFKA_ADVERTISED_LISTENERS: "OUTSIDE://localhost:9192,INSIDE://ottla-2:29092"
-      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: "OUTSIDE:PLAINTEXT,INSIDE:PLAINTEXT,CONTROLLER:PLAINTEXT"
-      KAFKA_INTER_BROKER_LISTENER_NAME: "INSIDE"
-      KAFKA_CONTROLLER_LISTENER_NAMES: "CONTROLLER"
-      KAFKA_CONTROLLER_QUORUM_VOTERS: "1@ottla:9093,2@ottla-2:9093,3@ottla-3:9093"
-      KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
-      KAFKA_MIN_INSYNC_REPLICAS: "2"
-    volumes:
-      - data-2:/var/lib/ottla
-    restart: unless-stopped
-    stop_grace_period: 60s
+    volumes: ["data-2:/var/lib/ottla"]
   ottla-3:
-    image: ottla
+    <<: *broker
     hostname: ottla-3
-    ports:
-      - "127.0.0.1:9292:9092"
-      - "127.0.0.1:8280:8080"
+    ports: ["127.0.0.1:9292:9092", "127.0.0.1:8280:8080"]
     environment:
+      <<: *cluster
       KAFKA_NODE_ID: "3"
-      KAFKA_PROCESS_ROLES: "broker,controller"
-      KAFKA_LISTENERS: "OUTSIDE://:9092,INSIDE://:29092,CONTROLLER://:9093"
       KAFKA_ADVERTISED_LISTENERS: "OUTSIDE://localhost:9292,INSIDE://ottla-3:29092"
-      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: "OUTSIDE:PLAINTEXT,INSIDE:PLAINTEXT,CONTROLLER:PLAINTEXT"
-      KAFKA_INTER_BROKER_LISTENER_NAME: "INSIDE"
-      KAFKA_CONTROLLER_LISTENER_NAMES: "CONTROLLER"
-      KAFKA_CONTROLLER_QUORUM_VOTERS: "1@ottla:9093,2@ottla-2:9093,3@ottla-3:9093"
-      KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
-      KAFKA_MIN_INSYNC_REPLICAS: "2"
-    volumes:
-      - data-3:/var/lib/ottla
+    volumes: ["data-3:/var/lib/ottla"]
+  prometheus:
+    image: prom/prometheus:v3.5.0
     restart: unless-stopped
-    stop_grace_period: 60s
+    ports: ["127.0.0.1:9090:9090"]
+    volumes: ["./prometheus:/etc/prometheus:ro", "series:/prometheus"]
+  grafana:
+    image: grafana/grafana:12.1.0
+    restart: unless-stopped
+    ports: ["127.0.0.1:3000:3000"]
+    environment:
+      # Looking needs no login.
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/commitlog-cluster.json
+    volumes:
+      - ./grafana/provisioning/datasources:/etc/grafana/provisioning/datasources:ro
+      - ./grafana/provisioning/dashboards:/etc/grafana/provisioning/dashboards:ro
+      - ./grafana/dashboards:/etc/grafana/dashboards:ro
+
 volumes:
   data:
   data-2:
   data-3:
+  series:

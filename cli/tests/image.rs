@@ -6,17 +6,21 @@
 
 #![allow(clippy::unwrap_used)]
 
+#[allow(dead_code, reason = "brokers are started by the image's scripts here")]
+mod running;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use ottla_config::load::{Loaded, Sources, key_of_variable};
 use ottla_config::{Config, broker_key};
+use running::{OTTLA, free_port};
+use serde_norway::Value;
 
-const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
+const BASH_CONFIG: &str = "etc/confluent/docker/bash-config";
 
 type Variables = Vec<(String, String)>;
 
@@ -65,7 +69,7 @@ fn the_dockerfile_copies_and_runs_only_what_exists() {
         let (target, sources) = words.split_last().unwrap();
         installed.push((*target).to_owned());
         if !sources[0].starts_with("--from") {
-            for source in sources {
+            for source in sources.iter().filter(|word| !word.starts_with("--")) {
                 assert!(root().join(source).exists(), "COPY {copy}: no {source}");
             }
         }
@@ -106,6 +110,8 @@ fn the_image_builds_with_the_rust_that_the_workspace_asks_for() {
         .trim_matches('"');
     let first = arguments_of("FROM").remove(0);
     assert!(first.starts_with(&format!("rust:{wanted}-")), "{first}");
+    let job = &yaml(".github/workflows/ci.yml")[0]["jobs"]["test"];
+    assert_eq!(job["container"]["image"].as_str(), first.split(' ').next());
 }
 
 /// What `docker/run` starts with these variables: a program of the same name writes down its
@@ -120,7 +126,8 @@ fn started_with(file: Option<&str>, given: &[(&str, &str)]) -> (Vec<String>, Var
     fs::write(&fake, "#!/bin/sh\nprintf '%s\\n' \"$@\"\necho --\nenv\n").unwrap();
     let made = Command::new("chmod").arg("+x").arg(&fake).status().unwrap();
     assert!(made.success());
-    let output = entry(folder.path(), &config, &variables(given))
+    let output = shell(folder.path(), &config, &variables(given))
+        .arg(root().join("docker/run"))
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -135,12 +142,11 @@ fn started_with(file: Option<&str>, given: &[(&str, &str)]) -> (Vec<String>, Var
     )
 }
 
-/// The entry script with nothing in its environment but `PATH` and what is given.
-fn entry(program: &Path, config: &Path, given: &Variables) -> Command {
+/// A shell with nothing in its environment but `PATH` and what is given.
+fn shell(program: &Path, config: &Path, given: &Variables) -> Command {
     let path = std::env::var("PATH").unwrap();
     let mut command = Command::new("bash");
     command
-        .arg(root().join("docker/run"))
         .env_clear()
         .env("PATH", format!("{}:{path}", program.display()))
         .env("OTTLA_CONFIG", config)
@@ -222,49 +228,48 @@ fn an_empty_variable_turns_http_off() {
     assert!(no_port.status.success(), "nothing to ask: {no_port:?}");
 }
 
-/// The `environment:` and `ports:` of each service of the compose file, read as the two levels of
-/// indentation that it has.
-fn compose() -> BTreeMap<String, (Variables, Vec<String>)> {
-    let text = read("docker/compose.yaml");
-    assert!(!text.contains('\t'), "YAML is indented by blanks");
-    let mut path: Vec<String> = Vec::new();
-    let mut services = BTreeMap::<String, (Variables, Vec<String>)>::new();
-    for line in text.lines() {
-        let content = line.trim_start();
-        if content.is_empty() || content.starts_with('#') {
-            continue;
-        }
-        let depth = (line.len() - content.len()) / 2;
-        assert_eq!((line.len() - content.len()) % 2, 0, "{line}");
-        path.truncate(depth);
-        let service = path.get(1).cloned().unwrap_or_default();
-        if let Some(item) = content.strip_prefix("- ") {
-            if path.last().is_some_and(|name| name == "ports") {
-                let (_, ports) = services.entry(service).or_default();
-                ports.push(item.trim_matches('"').to_owned());
-            }
-            continue;
-        }
-        let (name, value) = content.split_once(':').expect(line);
-        if path.last().is_some_and(|parent| parent == "environment") {
-            let (environment, _) = services.entry(service).or_default();
-            environment.push((name.to_owned(), value.trim().trim_matches('"').to_owned()));
-        }
-        path.push(name.to_owned());
-    }
-    services
+/// The documents of a YAML file.
+fn yaml(path: &str) -> Vec<Value> {
+    let parse = |text| {
+        let mut document: Value = serde_norway::from_str(text).unwrap();
+        document.apply_merge().unwrap();
+        document
+    };
+    let text = read(path);
+    text.split("\n---\n").map(parse).collect()
+}
+
+fn typed<T: serde::de::DeserializeOwned>(value: &Value) -> T {
+    serde_norway::from_value(value.clone()).unwrap()
 }
 
 #[test]
 fn the_compose_file_sets_keys_that_exist_and_publishes_ports_that_are_open() {
-    let services = compose();
-    assert_eq!(services.len(), 3);
-    for (environment, ports) in services.values() {
-        check_service(environment, ports);
+    let services = &yaml("docker/compose.yaml")[0]["services"];
+    let scraped = &yaml("docker/prometheus/prometheus.yml")[0]["scrape_configs"][0];
+    let targets: [String; 3] = typed(&scraped["static_configs"][0]["targets"]);
+    for target in targets {
+        let service = &services[target.strip_suffix(":8080").unwrap()];
+        let environment: BTreeMap<String, String> = typed(&service["environment"]);
+        check_service(
+            &environment.into_iter().collect(),
+            &typed::<Vec<String>>(&service["ports"]),
+        );
     }
-    for name in ["context: ..", "dockerfile: docker/Dockerfile"] {
-        assert!(read("docker/compose.yaml").contains(name));
+    for service in ["prometheus", "grafana"] {
+        for volume in typed::<Vec<String>>(&services[service]["volumes"]) {
+            let (source, _) = volume.split_once(':').unwrap();
+            assert!(
+                !source.starts_with('.') || root().join("docker").join(source).is_dir(),
+                "{volume}"
+            );
+        }
     }
+    assert_eq!(services["ottla"]["build"]["context"], "..");
+    assert_eq!(
+        services["ottla"]["build"]["dockerfile"],
+        "docker/Dockerfile"
+    );
 }
 
 fn check_service(environment: &Variables, ports: &[String]) {
@@ -295,15 +300,8 @@ fn healthy(given: &[(&str, &str)]) -> Output {
         .unwrap()
 }
 
-fn free_port() -> u16 {
-    let socket = TcpListener::bind("127.0.0.1:0").unwrap();
-    socket.local_addr().unwrap().port()
-}
-
 struct Started {
     process: Child,
-    /// Standard output up to the line that says it is ready.
-    said: String,
 }
 
 impl Drop for Started {
@@ -313,18 +311,48 @@ impl Drop for Started {
     }
 }
 
-fn start(folder: &Path, given: &Variables) -> Started {
+/// The scripts that the Dockerfile puts into `/etc`, below a folder.
+fn install_scripts(folder: &Path) {
+    for copy in arguments_of("COPY") {
+        if let Some((rest, target)) = copy.split_once(" /etc/") {
+            let (source, target) = (
+                rest.rsplit(' ').next().unwrap(),
+                folder.join("etc").join(target),
+            );
+            // By another process: a file that this one has open for writing cannot be run.
+            let copied = Command::new("install")
+                .arg("-D")
+                .args([root().join(source), target])
+                .status();
+            assert!(copied.unwrap().success());
+        }
+    }
+    assert!(arguments_of("RUN").contains(&format!("touch /{BASH_CONFIG}")));
+    fs::write(folder.join(BASH_CONFIG), "").unwrap();
+}
+
+/// Runs a container's script, for which `/etc` is below the folder.
+fn begin(folder: &Path, script: &str, given: &Variables) -> Started {
+    install_scripts(folder);
+    let script = script.replace("/etc/", &format!("{}/etc/", folder.display()));
     let program = Path::new(OTTLA).parent().unwrap();
-    let mut process = entry(program, &folder.join("no.properties"), given)
+    let mut bash = shell(program, &folder.join("no.properties"), given);
+    let process = bash
+        .args(["-ec", &script])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
+    Started { process }
+}
+
+/// Standard output up to the line that says it is ready.
+fn said_until_ready(Started { process }: &mut Started) -> String {
     let mut lines = BufReader::new(process.stdout.take().unwrap());
     let mut said = String::new();
     while !said.contains("RUNNING") && lines.read_line(&mut said).unwrap() > 0 {}
     // Nobody reads the rest, but the pipe must stay open.
     std::thread::spawn(move || lines.read_to_end(&mut Vec::new()));
-    Started { process, said }
+    said
 }
 
 /// What test modules for Kafka's image set, with ports of this test.
@@ -368,21 +396,32 @@ fn test_module_variables(folder: &Path, kafka: u16, http: u16) -> Variables {
 
 #[test]
 fn the_variables_of_test_modules_start_a_broker_that_becomes_healthy_and_stops_cleanly() {
+    check_test_module("exec /etc/kafka/docker/run");
+}
+
+#[test]
+fn test_modules_may_edit_and_run_the_scripts_of_confluents_image() {
+    check_test_module(
+        "cd /etc/confluent/docker; . ./bash-config; sed -i /ZOOKEEPER/d configure
+         echo 'kafka-storage format' >> configure; ./configure; ./ensure; exec ./launch",
+    );
+}
+
+fn check_test_module(script: &str) {
     let folder = tempfile::tempdir().unwrap();
     let (kafka, http) = (free_port(), free_port());
     let address = format!("http://127.0.0.1:{http}");
     let health = || healthy(&[("KAFKA_OTTLA_HTTP_LISTENERS", &address)]);
     assert!(!health().status.success(), "nothing runs yet");
 
-    let mut broker = start(
-        folder.path(),
-        &test_module_variables(folder.path(), kafka, http),
-    );
+    let given = test_module_variables(folder.path(), kafka, http);
+    let mut broker = begin(folder.path(), script, &given);
+    let said = said_until_ready(&mut broker);
     for line in [
         "Transitioning from RECOVERY to RUNNING",
         "Kafka Server started",
     ] {
-        assert!(broker.said.contains(line), "{line}: {}", broker.said);
+        assert!(said.contains(line), "{line}: {said}");
     }
     assert!(health().status.success(), "{:?}", health());
     let listed = Command::new(OTTLA)
@@ -400,4 +439,94 @@ fn the_variables_of_test_modules_start_a_broker_that_becomes_healthy_and_stops_c
     assert!(stopped.success());
     assert!(broker.process.wait().unwrap().success(), "a clean shutdown");
     assert!(!health().status.success(), "and nothing answers any more");
+}
+
+/// The ports on the loopback address that stand for a pod's 9092, 9093 and 8080.
+type Pod = [u16; 3];
+
+/// The variables of a pod as Kubernetes makes them, with the addresses and the volume of this test.
+fn pod_variables(container: &Value, pods: &[Pod], number: usize, volume: &Path) -> Variables {
+    let local = |port: u16| format!("127.0.0.1:{port}");
+    let [clients, controller, http] = pods[number];
+    let mut changes = vec![
+        (
+            format!("ottla-{number}.ottla.shop.svc:9092"),
+            local(clients),
+        ),
+        ("//:9092".to_owned(), format!("//{}", local(clients))),
+        ("//:9093".to_owned(), format!("//{}", local(controller))),
+        ("0.0.0.0:8080".to_owned(), local(http)),
+        (
+            typed(&container["volumeMounts"][0]["mountPath"]),
+            volume.display().to_string(),
+        ),
+    ];
+    changes.extend(
+        (0..)
+            .zip(pods)
+            .map(|(n, pod)| (format!("ottla-{n}.ottla:9093"), local(pod[1]))),
+    );
+    let mut given = Variables::new();
+    for variable in container["env"].as_sequence().unwrap() {
+        let name: String = typed(&variable["name"]);
+        let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
+            Some("metadata.name") => format!("ottla-{number}"),
+            Some("metadata.namespace") => "shop".to_owned(),
+            _ => typed(&variable["value"]),
+        };
+        let value = changes
+            .iter()
+            .fold(value, |value, (from, to)| value.replace(from, to));
+        assert!(!value.contains(".ottla"), "{value} is no address of a pod");
+        changes.insert(0, (format!("$({name})"), value.clone()));
+        given.push((name, value));
+    }
+    given
+}
+
+#[test]
+fn the_pods_of_the_stateful_set_become_a_cluster_with_their_numbers_as_ids() {
+    let set = yaml("packaging/kubernetes.yaml").pop().unwrap();
+    let container = &set["spec"]["template"]["spec"]["containers"][0];
+    let [_bash, _option, script]: [String; 3] = typed(&container["command"]);
+    // One more than there are voters.
+    let pods = [(); 4].map(|()| [(); 3].map(|()| free_port()));
+    let folders = pods.map(|_| tempfile::tempdir().unwrap());
+    let start = |number: usize| {
+        let folder = folders[number].path();
+        begin(
+            folder,
+            &script,
+            &pod_variables(container, &pods, number, folder),
+        )
+    };
+    let passes = |number: usize, probe: &str, retries: &str| {
+        let path: String = typed(&container[probe]["httpGet"]["path"]);
+        let mut curl = Command::new("curl");
+        curl.args(["-f", "--retry-connrefused", "--retry", retries]);
+        curl.arg(format!("http://127.0.0.1:{}{path}", pods[number][2]));
+        curl.output().unwrap().status.success()
+    };
+    let mut started = vec![start(0)];
+    assert!(passes(0, "livenessProbe", "6"), "it lives while it waits");
+    assert!(!passes(0, "readinessProbe", "0"));
+    started.extend((1..pods.len()).map(start));
+    for (number, pod) in started.iter_mut().enumerate() {
+        assert!(passes(number, "readinessProbe", "6"), "pod {number}");
+        let said = said_until_ready(pod);
+        assert!(said.contains(&format!("\"node_id\":{number}")), "{said}");
+    }
+    let created = Command::new(OTTLA)
+        .args([
+            "topic",
+            "create",
+            "orders",
+            "--replication-factor",
+            "4",
+            "-b",
+        ])
+        .arg(format!("127.0.0.1:{}", pods[3][0]))
+        .output()
+        .unwrap();
+    assert!(created.status.success(), "{created:?}");
 }

@@ -1,0 +1,44 @@
+# Every check of the repository, by the same script as everywhere else.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      # scripts/setup is made for Debian.
+      image: rust:1.95-bookworm
+      # Tests mount file systems that lose their power, and make networks of their own.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      # The newest clients need newer ones than Debian has.
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: compat-tests/clients/go/go.mod
+          cache: false
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/ottla/rocksdb
+            ~/.cache/ottla/kafka
+          key: ottla-${{ hashFiles('rocksdb-sys/**', 'scripts/kafka-jars') }}
+      - run: rustup component add clippy rustfmt
+      # The clone belongs to the runner's user, the container runs as root.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run

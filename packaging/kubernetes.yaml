@@ -1,0 +1,119 @@
+# Three brokers that are a cluster:  kubectl apply -f packaging/kubernetes.yaml
+#
+# Clients in the namespace use ottla:9092. Nobody is asked for a password.
+apiVersion: v1
+kind: Service
+metadata:
+  name: ottla
+spec:
+  clusterIP: None
+  # Brokers must find each other before any of them is ready.
+  publishNotReadyAddresses: true
+  selector: { app.kubernetes.io/name: ottla }
+  ports:
+    - { name: clients, port: 9092 }
+    - { name: controller, port: 9093 }
+    - { name: http, port: 8080 }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: ottla
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/name: ottla }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: ottla
+spec:
+  serviceName: ottla
+  replicas: 3
+  # The first is not ready before the others are there.
+  podManagementPolicy: Parallel
+  # Time to catch up, before an update stops the next one.
+  minReadySeconds: 30
+  selector:
+    matchLabels: { app.kubernetes.io/name: ottla }
+  template:
+    metadata:
+      labels: { app.kubernetes.io/name: ottla }
+      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "8080" }
+    spec:
+      # On SIGTERM a broker hands over what it leads, then closes its logs.
+      terminationGracePeriodSeconds: 60
+      automountServiceAccountToken: false
+      # The variables of a service called kafka-something would be read as configuration.
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: ottla }
+      containers:
+        - name: ottla
+          # Built from docker/Dockerfile and loaded into the nodes. With a registry of yours, name
+          # the image there and take out the policy.
+          image: ottla
+          imagePullPolicy: Never
+          command:
+            - bash
+            - -c
+            - |
+              export KAFKA_NODE_ID="${POD_NAME##*-}"
+              # The first three vote; pods beyond them only keep partitions.
+              [ "$KAFKA_NODE_ID" -lt 3 ] || export KAFKA_PROCESS_ROLES=broker
+              exec /etc/kafka/docker/run
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: POD_NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            - { name: KAFKA_PROCESS_ROLES, value: "broker,controller" }
+            - { name: KAFKA_LISTENERS, value: "PLAINTEXT://:9092,CONTROLLER://:9093" }
+            - name: KAFKA_ADVERTISED_LISTENERS
+              value: PLAINTEXT://$(POD_NAME).ottla.$(POD_NAMESPACE).svc:9092
+            - { name: KAFKA_CONTROLLER_LISTENER_NAMES, value: CONTROLLER }
+            - name: KAFKA_CONTROLLER_QUORUM_VOTERS
+              value: 0@ottla-0.ottla:9093,1@ottla-1.ottla:9093,2@ottla-2.ottla:9093
+            - { name: KAFKA_OTTLA_HTTP_LISTENERS, value: "http://0.0.0.0:8080" }
+            - { name: KAFKA_LOG_DIRS, value: /var/lib/ottla/data }
+            - { name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "3" }
+            - { name: KAFKA_MIN_INSYNC_REPLICAS, value: "2" }
+          ports:
+            - { name: clients, containerPort: 9092 }
+            - { name: controller, containerPort: 9093 }
+            - { name: http, containerPort: 8080 }
+          # Never /ready: a long recovery would be killed and begun again for ever.
+          livenessProbe:
+            httpGet: { path: /live, port: http }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /ready, port: http }
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources:
+            requests: { cpu: 500m, memory: 512Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/ottla }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 20Gi }
