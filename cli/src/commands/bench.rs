@@ -131,14 +131,13 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
     if meter.records() == 0 && !args.from_beginning {
         say("no new records came; --from-beginning reads those that are there");
     }
-    match args.group {
-        Some(_) => outcome,
-        None => outcome.and(
-            client
-                .connect()
-                .and_then(|mut cluster| delete_one(&mut cluster, &group)),
-        ),
+    if args.group.is_some() {
+        return outcome;
     }
+    let deleted = client
+        .connect()
+        .and_then(|mut cluster| delete_one(&mut cluster, &group));
+    outcome.and(deleted)
 }
 
 fn end_to_end(args: &LoadArgs, client: &ClientArgs) -> Outcome {

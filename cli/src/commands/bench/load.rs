@@ -120,11 +120,8 @@ impl<'a> Load<'a> {
             duration,
             ..
         } = *self.args;
-        let duration = duration.unwrap_or(if records.is_some() {
-            Duration::MAX
-        } else {
-            DURATION
-        });
+        let unless_told = records.map_or(DURATION, |_| Duration::MAX);
+        let duration = duration.unwrap_or(unless_told);
         let records = records.unwrap_or(u64::MAX);
         // One alone goes first: what a topic refuses is told once, not for a whole batch.
         let mut batch_records = 1;
