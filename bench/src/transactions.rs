@@ -1,7 +1,9 @@
 //! Transactions of several producers at once: a few records over three partitions each, and the
 //! commit. Both brokers are spoken to as current clients do (KIP-890): partitions join as they are
-//! written to, and each transaction has an epoch of its own. Afterwards a reader of committed
-//! records must find all of them.
+//! written to, and each transaction has an epoch of its own. Afterwards the logs must have all of
+//! them. Then both brokers get an equal log with aborted transactions in it, for `reading.rs`.
+
+mod reading;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use hdrhistogram::Histogram;
@@ -10,16 +12,21 @@ use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::{
     self, EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
-    InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse, StrBytes,
-    TopicName, TransactionalId,
+    InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse, TopicName,
+    TransactionalId,
 };
 use ottla_protocol::types::ProducerId;
 use std::time::{Duration, Instant};
 
 use crate::peer::{Kind, Peer, Places};
 use crate::report::Report;
+use crate::wire::text;
 
 const TOPIC: &str = "transactions";
+/// The topic that is read has so many transactions, and one in so many is aborted.
+const READ_TOPIC: &str = "partly-aborted";
+const READ_TRANSACTIONS: usize = 3_000;
+const ABORT_EVERY: usize = 10;
 const PARTITIONS: i32 = 3;
 const RECORDS: i32 = 10;
 const PRODUCE_VERSION: i16 = 12;
@@ -34,10 +41,6 @@ struct Producer {
     client: Client,
     id: TransactionalId,
     producer: (i64, i16),
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// Asks until the answer is no longer "later".
@@ -82,8 +85,8 @@ impl Producer {
         })
     }
 
-    /// One request to all partitions, then the commit.
-    fn transaction(&mut self) -> Result<()> {
+    /// One request to all partitions, then the commit or the abort.
+    fn transaction(&mut self, topic: &str, commits: bool) -> Result<()> {
         let (id, epoch) = self.producer;
         let partitions = (0..PARTITIONS).map(|index| {
             let mut batch = BatchBuilder::new()
@@ -98,7 +101,7 @@ impl Producer {
                 .with_records(Some(records)))
         });
         let topic = TopicProduceData::default()
-            .with_name(TopicName(text(TOPIC)))
+            .with_name(TopicName(text(topic)))
             .with_partition_data(partitions.collect::<Result<_>>()?);
         let produce = ProduceRequest::default()
             .with_transactional_id(Some(self.id.clone()))
@@ -119,7 +122,7 @@ impl Producer {
             .with_transactional_id(self.id.clone())
             .with_producer_id(messages::ProducerId(id))
             .with_producer_epoch(epoch)
-            .with_committed(true);
+            .with_committed(commits);
         self.producer = settled(|| {
             let ended: EndTxnResponse = client.call(END_VERSION, &end)?;
             Ok((
@@ -138,7 +141,7 @@ fn run(producers: &mut [Producer], duration: Duration) -> Result<Histogram<u64>>
         let mut took_us = Histogram::new_with_bounds(1, 60_000_000, 3)?;
         while Instant::now() < until {
             let began = Instant::now();
-            producer.transaction()?;
+            producer.transaction(TOPIC, true)?;
             let _ = took_us.record(began.elapsed().as_micros() as u64);
         }
         Ok(took_us)
@@ -198,20 +201,45 @@ fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
         let ms = took_us.value_at_quantile(quantile) as f64 / 1e3;
         row(&format!("a transaction takes, ms: {name}"), ms);
     }
-    check(&mut peer, before + count)?;
+    check(&peer, TOPIC, before + count)?;
+    // The records carry a time long ago.
+    let kept = [settings, &[("retention.ms".to_owned(), "-1".to_owned())]].concat();
+    peer.client()?.create_topic(READ_TOPIC, PARTITIONS, &kept)?;
+    let written = write_with_aborts(&mut producers)?;
+    check(&peer, READ_TOPIC, READ_TRANSACTIONS as u64)?;
+    for (name, value) in reading::measure(&peer, &written, duration / 2)? {
+        row(&name, value);
+    }
     peer.stop()?;
     Ok(())
 }
 
+fn write_with_aborts(producers: &mut [Producer]) -> Result<reading::Written> {
+    ensure!(!producers.is_empty(), "it takes one producer at least");
+    let each = (0..RECORDS).step_by(PARTITIONS as usize).count() as u64;
+    let mut written = reading::Written {
+        topic: READ_TOPIC,
+        records: 0,
+        committed: 0,
+    };
+    for number in 0..READ_TRANSACTIONS {
+        let commits = !number.is_multiple_of(ABORT_EVERY);
+        producers[number % producers.len()].transaction(READ_TOPIC, commits)?;
+        written.records += each;
+        written.committed += each * u64::from(commits);
+    }
+    Ok(written)
+}
+
 /// Each transaction left its records and one marker in every partition.
-fn check(peer: &mut Peer, transactions: u64) -> Result<()> {
+fn check(peer: &Peer, topic: &str, transactions: u64) -> Result<()> {
     let mut client = peer.client()?;
     let expected = transactions as i64 * i64::from(RECORDS + PARTITIONS);
     let deadline = Instant::now() + LIMIT;
     loop {
         let mut offsets = 0;
         for partition in 0..PARTITIONS {
-            offsets += client.end_offset(TOPIC, partition)?;
+            offsets += client.end_offset(topic, partition)?;
         }
         // Kafka answers before the last markers are written.
         if offsets == expected {
