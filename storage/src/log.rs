@@ -20,6 +20,7 @@
 //! Deliberately absent: high watermarks and policies (passed in), threads.
 //! Callers hold one lock around a log; only [`FlushWork::run`] is meant to run outside it.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -88,6 +89,7 @@ pub use zeros::ZEROS_FROM_BYTES;
 
 use ahead::Ahead;
 use compact::PendingSwap;
+use producers::idle::IdleProducers;
 use segment::Segment;
 use tail::Tail;
 use unwritten::UnwrittenFirsts;
@@ -120,7 +122,7 @@ pub struct LogConfig {
     /// ([`Log::write_zeros_ahead`]).
     pub zeros_from_bytes: u32,
     pub producer_id_expiration_ms: i64,
-    /// How many producers are remembered; beyond, those unheard of for longest are forgotten.
+    /// How many producers stay in memory; beyond, those that wrote longest ago move to files.
     pub producer_count_max: usize,
     pub compacted: bool,
     pub validation: Validation,
@@ -179,6 +181,7 @@ pub struct Log {
     /// The latest epoch has no record yet: it need not be in the file, as a start brings another.
     epoch_unused: bool,
     producers: Producers,
+    idle_producers: IdleProducers,
     unwritten_firsts: UnwrittenFirsts,
     tail: Tail,
     directory: Directory,
@@ -255,6 +258,7 @@ impl Log {
             epochs_written: 0,
             epoch_unused: false,
             producers: Producers::default(),
+            idle_producers: IdleProducers::default(),
             unwritten_firsts: UnwrittenFirsts::default(),
             directory: Directory::default(),
             snapshots: BTreeSet::new(),
@@ -363,14 +367,29 @@ impl Log {
         self.epochs.end_offset_for(epoch, self.log_end_offset)
     }
 
+    /// One producer, also an idle one: that may wait for the disk.
+    pub fn producer(&self, id: ProducerId) -> Result<Option<Cow<'_, ProducerEntry>>, LogError> {
+        if let Some(entry) = self.producers.get(id) {
+            return Ok(Some(Cow::Borrowed(entry)));
+        }
+        let found = self
+            .idle_producers
+            .find((&*self.disk, &self.dir), id, self.log_end_offset);
+        let found = found.map_err(|error| LogError::io(&*self.dir, error))?;
+        Ok(found.map(|entry| Cow::Owned(*entry)))
+    }
+
+    /// Those in memory, among them all with an open transaction.
     pub fn producers(&self) -> &Producers {
         &self.producers
     }
 
-    /// Forgets producers that wrote nothing for their expiration time; answers how many.
+    /// Forgets producers that wrote nothing for their expiration time; answers how many in memory.
     pub fn expire_producers(&mut self, now_ms: i64) -> usize {
-        self.producers
-            .expire(now_ms, self.config.producer_id_expiration_ms)
+        let expiration_ms = self.config.producer_id_expiration_ms;
+        self.idle_producers
+            .expire((&*self.disk, &self.dir), now_ms, expiration_ms);
+        self.producers.expire(now_ms, expiration_ms)
     }
 
     /// Up to where a read_committed consumer may read.

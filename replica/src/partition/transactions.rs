@@ -5,6 +5,7 @@
 //! of that producer comes in between, the batch belongs to a transaction that is over; written all
 //! the same, it would stay open for good.
 
+use std::borrow::Cow;
 use std::time::Instant;
 
 use ottla_protocol::batch::RecordBatch;
@@ -63,7 +64,7 @@ impl Partition {
     pub fn last_marker(&self, producer: ProducerId) -> Result<Option<Offset>, PartitionError> {
         self.with_soon(|inner, _| {
             let entry = inner.producer(producer)?;
-            Ok(entry.and_then(ProducerEntry::last_marker))
+            Ok(entry.as_deref().and_then(ProducerEntry::last_marker))
         })
     }
 
@@ -127,13 +128,17 @@ impl Partition {
 }
 
 impl Inner {
-    fn producer(&self, producer: ProducerId) -> Result<Option<&ProducerEntry>, PartitionError> {
-        Ok(self.log()?.producers().get(producer))
+    fn producer(
+        &self,
+        producer: ProducerId,
+    ) -> Result<Option<Cow<'_, ProducerEntry>>, PartitionError> {
+        Ok(self.log()?.producer(producer)?)
     }
 
     /// An open transaction of an earlier epoch is another one: its marker is still to come.
     fn standing(&self, producer: ProducerId, epoch: i16) -> Result<Standing, PartitionError> {
         let entry = self.producer(producer)?;
+        let entry = entry.as_deref();
         let open = entry.is_some_and(|entry| {
             entry.current_transaction_first_offset.is_some() && entry.epoch == epoch
         });

@@ -96,6 +96,11 @@ impl Log {
         }
         let mut size_bytes = 0;
         for batch in batches {
+            let id = batch.header().producer_id;
+            // Whether an idle producer repeats a batch shows when its file is read.
+            if !self.idle_producers.is_empty() && id.is_some() && self.producers.get(id).is_none() {
+                break;
+            }
             let Some(header) = self.foresee_one(batch, at, foreseen.back(), size_bytes) else {
                 break;
             };

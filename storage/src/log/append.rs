@@ -61,7 +61,7 @@ pub struct Appended {
     pub size_bytes: u32,
     /// A stretch worth writing back now, when enough has gathered.
     pub write_back: Option<WriteBack>,
-    /// A segment was sealed: a checkpoint would let its indexes be written and released.
+    /// A segment was sealed, or idle producers wait for their file: a checkpoint would free memory.
     pub rolled: bool,
 }
 
@@ -113,9 +113,22 @@ impl Log {
     /// LogAppendTime topic, the timestamp are set here. A duplicate of one of the producer's last
     /// batches is answered with the place of the original.
     pub fn append(&mut self, batch: RecordBatch, at: &AppendAt) -> Result<Appended, AppendError> {
+        let (id, end) = (batch.header().producer_id, self.log_end_offset);
+        let folder = (&*self.disk, &*self.dir);
+        let recalled = self
+            .idle_producers
+            .recall(folder, &mut self.producers, id, end);
+        let was_idle = recalled.map_err(|error| {
+            self.refused(batch.header());
+            LogError::io(&*self.dir, error)
+        })?;
         let appended = self.append_one(batch, at);
         if !matches!(&appended, Ok(done) if !done.duplicate) {
             self.end_ahead();
+            // Only a batch that is written makes room, so retries must not fill the memory.
+            if was_idle {
+                self.producers.release(id);
+            }
         }
         appended
     }
@@ -152,6 +165,7 @@ impl Log {
         };
         self.unwritten_firsts.written(&header);
         self.note(position, &header, marker.as_ref(), at.now_ms);
+        let rolled = rolled | self.move_idle_producers();
         let write_back = self.write_back();
         self.tail.push(batch);
         Ok(Appended {
@@ -447,12 +461,18 @@ impl Log {
         let Some(written_ms) = written_ms else {
             return;
         };
-        let count_max = self.config.producer_count_max;
-        let aborted = self.producers.replay(header, marker, written_ms, count_max);
+        let aborted = self.producers.replay(header, marker, written_ms);
         let index = self.segments.last_mut().and_then(Segment::loaded_index_mut);
         if let (Some(aborted), Some(index)) = (aborted, index) {
             index.observe_aborted(aborted);
         }
+    }
+
+    /// After each batch; true if there were too many in memory.
+    pub(super) fn move_idle_producers(&mut self) -> bool {
+        let (most, end) = (self.config.producer_count_max, self.log_end_offset);
+        self.idle_producers
+            .make_room(&mut self.producers, most, end)
     }
 
     fn write_back(&mut self) -> Option<WriteBack> {

@@ -18,6 +18,7 @@ use ottla_protocol::types::Offset;
 
 use super::error::LogError;
 use super::index::{self, Persisted, SegmentIndex};
+use super::producers::idle::IdleFile;
 use super::producers::snapshot;
 use super::segment::{Segment, path};
 use super::zeros::ZerosMark;
@@ -61,6 +62,7 @@ struct CheckpointWork {
     writer: Arc<Mutex<u64>>,
     writes: Vec<FileWrite>,
     indexes: Vec<(Offset, Persisted)>,
+    idle_producers: Vec<IdleFile>,
     snapshots: Vec<(Offset, Vec<u8>)>,
     obsolete_snapshots: Vec<Offset>,
     epochs: Option<String>,
@@ -153,6 +155,9 @@ impl CheckpointWork {
         }
         for write in self.writes.iter().filter(|write| write.comes_last) {
             write.run(disk)?;
+        }
+        for file in &self.idle_producers {
+            file.write((disk, dir), (disk, dir))?;
         }
         for (offset, bytes) in &self.snapshots {
             let file = open_or_create(disk, &path(dir, *offset, SegmentFile::ProducerSnapshot))?;
@@ -247,6 +252,7 @@ impl Log {
             writer: Arc::clone(&self.writer),
             writes: Vec::new(),
             indexes: Vec::new(),
+            idle_producers: self.idle_producers.unwritten(),
             snapshots: self.pending_snapshots.clone(),
             obsolete_snapshots: Vec::new(),
             epochs: epochs_changed.then(|| format_leader_epochs(self.epochs.entries())),
@@ -256,6 +262,7 @@ impl Log {
         self.collect_indexes(all, &mut checkpoint);
         self.collect_snapshots(&mut checkpoint);
         let idle = checkpoint.writes.is_empty()
+            && checkpoint.idle_producers.is_empty()
             && checkpoint.snapshots.is_empty()
             && checkpoint.epochs.is_none();
         if !idle {
@@ -349,6 +356,7 @@ impl Log {
     fn finish_checkpoint(&mut self, checkpoint: &CheckpointWork, up_to: Offset, generation: u64) {
         self.checkpointed = self.checkpointed.max(up_to);
         self.epochs_written = self.epochs_written.max(checkpoint.epochs_version);
+        self.idle_producers.written(&checkpoint.idle_producers);
         for (offset, _) in &checkpoint.snapshots {
             self.snapshots.insert(*offset);
             self.pending_snapshots

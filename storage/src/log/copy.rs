@@ -95,6 +95,14 @@ impl Log {
         self.epochs = original.epochs.clone();
         self.epochs_version += 1;
         self.producers = original.producers.clone();
+        if !(self.idle_producers.is_empty() && original.idle_producers.is_empty()) {
+            // The copy has moved other producers to files, and its snapshots rely on those.
+            self.remove_snapshots_above(Offset(-1))?;
+            let (from, to) = ((&*original.disk, &*original.dir), (&*self.disk, &*self.dir));
+            let copied = original.idle_producers.copy(from, to);
+            self.idle_producers = copied.map_err(|error| LogError::io(&*self.dir, error))?;
+            self.checkpointed = self.checkpointed.min(self.segments_start());
+        }
         // One that was written from the batches alone knows less.
         self.snapshots.remove(&end);
         self.pending_snapshots.retain(|(offset, _)| *offset != end);

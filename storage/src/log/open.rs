@@ -111,6 +111,12 @@ impl Log {
                 Some((offset, SegmentFile::ProducerSnapshot)) => {
                     self.snapshots.insert(offset);
                 }
+                None => {
+                    let opened = self
+                        .idle_producers
+                        .open((&*self.disk, &self.dir), &entry.name);
+                    opened.map_err(|error| LogError::io(&*self.dir, error))?;
+                }
                 _ => {}
             }
         }

@@ -5,8 +5,8 @@
 //! the log, whoever wrote it, so that appending, recovering and following keep equal states.
 //! Invariants: a ring holds at most five batches of one epoch, oldest first; every open
 //! transaction is known under its first offset and in its producer's entry. The number of entries
-//! is bounded: the producers unheard of for longest are forgotten first, open transactions never.
-//! How long that is goes by the broker's clock: records may carry any time, those of a backfill old
+//! is bounded: those that wrote longest ago move to files (`idle`), open transactions never.
+//! Producers expire by the broker's clock: records may carry any time, those of a backfill old
 //! ones. Where nobody knows when a batch was written (it came from a log, or from a file that does
 //! not say), it counts as written when somebody first asks.
 //! Deliberately absent: files (see `snapshot`), coordinators, time (callers pass it).
@@ -21,6 +21,7 @@ use super::append::Origin;
 use super::control::EndTransaction;
 use super::index::AbortedTransaction;
 
+pub(crate) mod idle;
 pub(crate) mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -161,7 +162,7 @@ struct CompletedTransaction {
     last_offset: Offset,
 }
 
-/// All producers of one log.
+/// The producers of one log that are in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Producers {
     // Boxed: the nodes of the map stay small for the many logs with one producer or none.
@@ -260,16 +261,15 @@ impl Producers {
         header: &BatchHeader,
         marker: Option<&EndTransaction>,
         written_ms: i64,
-        count_max: usize,
     ) -> Option<AbortedTransaction> {
         if !header.producer_id.is_some() {
             return None;
         }
         if header.is_control() {
-            return self.replay_marker(header, marker?, written_ms, count_max);
+            return self.replay_marker(header, marker?, written_ms);
         }
         let last_offset = header.last_offset();
-        let entry = self.entry(header, written_ms, count_max);
+        let entry = self.entry(header, written_ms);
         entry.push(ProducerBatch {
             last_sequence: header.last_sequence(),
             last_offset,
@@ -289,9 +289,8 @@ impl Producers {
         header: &BatchHeader,
         marker: &EndTransaction,
         written_ms: i64,
-        count_max: usize,
     ) -> Option<AbortedTransaction> {
-        let entry = self.entry(header, written_ms, count_max);
+        let entry = self.entry(header, written_ms);
         entry.coordinator_epoch = marker.coordinator_epoch;
         entry.last_marker = Some(header.last_offset());
         let first_offset = entry.current_transaction_first_offset.take()?;
@@ -309,16 +308,8 @@ impl Producers {
         })
     }
 
-    fn entry(
-        &mut self,
-        header: &BatchHeader,
-        written_ms: i64,
-        count_max: usize,
-    ) -> &mut ProducerEntry {
+    fn entry(&mut self, header: &BatchHeader, written_ms: i64) -> &mut ProducerEntry {
         let id = header.producer_id.0;
-        if self.entries.len() >= count_max && !self.entries.contains_key(&id) {
-            self.forget_oldest(count_max);
-        }
         let epoch = header.producer_epoch;
         let entry = self
             .entries
@@ -330,21 +321,40 @@ impl Producers {
         entry
     }
 
-    /// Makes room in one pass for a sixteenth of all entries, so that it is rarely needed.
-    fn forget_oldest(&mut self, count_max: usize) {
-        let mut ages: Vec<(i64, Option<Offset>, i64)> = self
+    /// Not counting those with an open transaction, which stay in memory.
+    pub(crate) fn are_more_than(&self, most: usize) -> bool {
+        self.entries.len() - self.ongoing.len() > most
+    }
+
+    /// Takes out all without an open transaction but the `keep` that wrote last.
+    pub(crate) fn take_idlest(&mut self, keep: usize) -> Producers {
+        let mut ages: Vec<(Option<Offset>, i64)> = self
             .entries
             .iter()
             .filter(|(_, entry)| entry.current_transaction_first_offset.is_none())
             .map(|(&id, entry)| {
                 let last = entry.batches().last().map(|batch| batch.last_offset);
-                (entry.written_ms, last, id)
+                (last.max(entry.last_marker), id)
             })
             .collect();
-        let drop = (count_max / 16).max(1).min(ages.len());
         ages.sort_unstable();
-        for (_, _, id) in &ages[..drop] {
-            self.entries.remove(id);
+        ages.truncate(ages.len().saturating_sub(keep));
+        let taken = ages
+            .iter()
+            .filter_map(|(_, id)| self.entries.remove_entry(id));
+        Producers {
+            entries: taken.collect(),
+            ..Producers::default()
+        }
+    }
+
+    /// Drops a producer that a file of idle ones has as it is here.
+    pub(crate) fn release(&mut self, id: ProducerId) {
+        if self
+            .get(id)
+            .is_some_and(|entry| entry.current_transaction_first_offset.is_none())
+        {
+            self.entries.remove(&id.0);
         }
     }
 

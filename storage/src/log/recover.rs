@@ -386,7 +386,7 @@ impl Log {
             let (position, fault) = match checked {
                 Ok(found) => {
                     let marker = scan.marker(&found)?;
-                    self.take(&found, marker.as_ref(), walk);
+                    self.take(&found, marker.as_ref(), walk)?;
                     continue;
                 }
                 Err(damage) => damage,
@@ -467,7 +467,12 @@ impl Log {
         Ok(Ok(()))
     }
 
-    fn take(&mut self, found: &Found, marker: Option<&EndTransaction>, walk: &Walk) {
+    fn take(
+        &mut self,
+        found: &Found,
+        marker: Option<&EndTransaction>,
+        walk: &Walk,
+    ) -> io::Result<()> {
         let interval_bytes = self.config.index_interval_bytes;
         if let Some(segment) = self.segments.last_mut() {
             let base = segment.base_offset;
@@ -476,8 +481,16 @@ impl Log {
                 segment.observe(found.position as u32, &found.header, interval_bytes);
             }
         }
-        let producers = found.header.base_offset >= walk.producers_from;
-        self.replay(&found.header, marker, producers.then_some(SOME_TIME));
+        if found.header.base_offset < walk.producers_from {
+            self.replay(&found.header, marker, None);
+            return Ok(());
+        }
+        let folder = (&*self.disk, &*self.dir);
+        self.idle_producers
+            .retrace(folder, &mut self.producers, &found.header)?;
+        self.replay(&found.header, marker, Some(SOME_TIME));
+        self.move_idle_producers();
+        Ok(())
     }
 
     fn finish_recovery(&mut self, open: &OpenLog, walk: Walk) -> Result<RecoveryReport, LogError> {
@@ -522,8 +535,11 @@ impl Log {
     fn restart_at_log_start(&mut self) -> Result<(), LogError> {
         let start = self.log_start_offset;
         let state = self.newest_snapshot(start, &mut RecoveryReport::default())?;
+        let state = state.filter(|(at, _)| *at == start);
+        let state = state.map(|(_, known)| (known, std::mem::take(&mut self.idle_producers)));
         self.truncate_fully_and_start_at(start)?;
-        if let Some((_, producers)) = state.filter(|(at, _)| *at == start) {
+        if let Some((producers, idle)) = state {
+            self.idle_producers = idle;
             self.pending_snapshots
                 .push((start, snapshot::encode(&producers)));
             self.producers = producers;

@@ -179,6 +179,7 @@ impl Log {
         self.written_back = self.written_back.min(size);
     }
 
+    /// And the files of idle producers.
     pub(super) fn remove_snapshots_above(&mut self, end: Offset) -> Result<(), LogError> {
         self.pending_snapshots.retain(|(offset, _)| *offset <= end);
         let above = self.snapshots.split_off(&end.next());
@@ -186,10 +187,13 @@ impl Log {
             let path = path(&self.dir, *offset, SegmentFile::ProducerSnapshot);
             remove_if_there(&*self.disk, &path).map_err(|error| LogError::io(path, error))?;
         }
-        match above.is_empty() {
-            true => Ok(()),
-            false => self.sync_directory(),
+        if !above.is_empty() {
+            self.sync_directory()?;
         }
+        let removed = self
+            .idle_producers
+            .remove_from((&*self.disk, &self.dir), end.next());
+        removed.map_err(|error| LogError::io(&*self.dir, error))
     }
 
     fn remove_segments_after(&mut self, at: usize) -> Result<(), LogError> {
@@ -265,13 +269,7 @@ impl Log {
         let writer = Arc::clone(&self.writer);
         let mut writer = writer.lock();
         *writer = self.begin_truncation()?;
-        let all: Vec<Offset> = self.snapshots.iter().copied().collect();
-        self.pending_snapshots.clear();
-        for at in all {
-            let path = path(&self.dir, at, SegmentFile::ProducerSnapshot);
-            remove_if_there(&*self.disk, &path).map_err(|error| LogError::io(path, error))?;
-            self.snapshots.remove(&at);
-        }
+        self.remove_snapshots_above(Offset(-1))?;
         self.sync_directory()?;
         while let Some(last) = self.segments.last() {
             self.remove_segment_files(last.base_offset)?;

@@ -6,6 +6,7 @@
 //! times are relative from then on. Deliberately absent: files.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_protocol::batch::{
     BatchBuilder, BatchError, BatchHeader, RecordBatch, RecordBatchView, TimestampType,
@@ -15,9 +16,11 @@ use ottla_protocol::types::Offset;
 
 use super::offset_map::OffsetMap;
 use super::transactions::{Marker, PassedTransactions};
-use crate::log::control;
+use crate::disk::Disk;
 use crate::log::index::AbortedTransaction;
-use crate::log::producers::Producers;
+use crate::log::producers::ProducerEntry;
+use crate::log::producers::idle::IdleProducers;
+use crate::log::{Log, control};
 
 /// What is decided about one batch.
 pub(crate) enum Decision {
@@ -41,24 +44,49 @@ pub(crate) struct Counts {
 pub(crate) struct ActiveProducers {
     /// The last offset of that batch; the epoch when there is none but a marker.
     by_id: BTreeMap<i64, (Option<Offset>, i16)>,
+    idle: IdleProducers,
+    disk: Arc<dyn Disk>,
+    dir: Arc<str>,
+}
+
+fn last_batch(entry: &ProducerEntry) -> (Option<Offset>, i16) {
+    (
+        entry.batches().last().map(|batch| batch.last_offset),
+        entry.epoch,
+    )
 }
 
 impl ActiveProducers {
-    pub(crate) fn of(producers: &Producers) -> ActiveProducers {
-        let remembered = producers.iter().map(|(id, entry)| {
-            let last = entry.batches().last().map(|batch| batch.last_offset);
-            (id.0, (last, entry.epoch))
-        });
+    pub(crate) fn of(log: &Log) -> ActiveProducers {
+        let remembered = log
+            .producers
+            .iter()
+            .map(|(id, entry)| (id.0, last_batch(entry)));
         ActiveProducers {
             by_id: remembered.collect(),
+            idle: log.idle_producers.clone(),
+            disk: Arc::clone(&log.disk),
+            dir: Arc::clone(&log.dir),
         }
     }
 
     fn needs(&self, header: &BatchHeader) -> bool {
-        match self.by_id.get(&header.producer_id.0) {
+        let id = header.producer_id;
+        let mut known = self.by_id.get(&id.0).copied();
+        if known.is_none() && id.is_some() {
+            // To keep a batch is always safe; the next round asks again.
+            let Ok(idle) = self
+                .idle
+                .find((&*self.disk, &self.dir), id, Offset(i64::MAX))
+            else {
+                return true;
+            };
+            known = idle.as_deref().map(last_batch);
+        }
+        match known {
             None => false,
-            Some((None, epoch)) => header.is_control() && header.producer_epoch == *epoch,
-            Some((Some(last), _)) => header.last_offset() == *last,
+            Some((None, epoch)) => header.is_control() && header.producer_epoch == epoch,
+            Some((Some(last), _)) => header.last_offset() == last,
         }
     }
 }

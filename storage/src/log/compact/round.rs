@@ -161,7 +161,7 @@ impl Log {
             first_dirty: cleanable.first_dirty,
             end_offset,
             latest: Offset(end_offset.0 - 1),
-            producers: ActiveProducers::of(&self.producers),
+            producers: ActiveProducers::of(self),
             map: OffsetMap::new(
                 wanted,
                 limits.map_memory_bytes,

@@ -23,8 +23,6 @@ use crate::log::segment::{Segment, path};
 
 const SNAPSHOT_BYTES_MAX: u64 = 256 << 20;
 const EPOCH_FILE_BYTES_MAX: u64 = 16 << 20;
-/// Offline nobody waits for a bounded memory of producers.
-const PRODUCERS_MAX: usize = usize::MAX;
 const PROGRESS_STEP_BYTES: u64 = 4 << 20;
 
 /// What a derived file should say.
@@ -368,12 +366,8 @@ impl<'a> Walk<'a> {
         indexes.observe(found.position, header);
         self.compare_snapshots(header.base_offset);
         let marker = scan.marker(found)?;
-        here.aborted.extend(self.producers.replay(
-            header,
-            marker.as_ref(),
-            SOME_TIME,
-            PRODUCERS_MAX,
-        ));
+        here.aborted
+            .extend(self.producers.replay(header, marker.as_ref(), SOME_TIME));
         self.producers.forget_replicated(Offset(i64::MAX));
         let last = header.last_offset();
         match self.epochs.last_mut() {

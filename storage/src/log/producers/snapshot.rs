@@ -90,6 +90,35 @@ pub(crate) fn decode(bytes: &[u8], end: Offset) -> Option<Producers> {
     Some(producers)
 }
 
+/// A block of idle producers: the length of a snapshot, the snapshot, then for each producer what
+/// tells a late marker or batch from a new one, and a CRC-32C over that last part.
+pub(super) fn encode_block(producers: &Producers, out: &mut Vec<u8>) {
+    let snapshot = encode(producers);
+    out.put_u32(snapshot.len() as u32);
+    out.put_slice(&snapshot);
+    let start = out.len();
+    for (_, entry) in producers.iter() {
+        out.put_i64(entry.last_marker.map_or(-1, |offset| offset.0));
+        out.put_i64(entry.last_ended);
+    }
+    out.put_u32(crc32c::crc32c(&out[start..]));
+}
+
+pub(super) fn decode_block(mut bytes: &[u8], end: Offset) -> Option<Producers> {
+    let len_bytes = bytes.try_get_u32().ok()? as usize;
+    let (snapshot, rest) = bytes.split_at_checked(len_bytes)?;
+    let (mut markers, crc) = rest.split_last_chunk()?;
+    if crc32c::crc32c(markers) != u32::from_be_bytes(*crc) {
+        return None;
+    }
+    let mut producers = decode(snapshot, end)?;
+    for entry in producers.entries.values_mut() {
+        entry.last_marker = Some(Offset(markers.try_get_i64().ok()?)).filter(|at| at.0 >= 0);
+        entry.last_ended = markers.try_get_i64().ok()?;
+    }
+    Some(producers)
+}
+
 /// The caller has checked that the bytes are there.
 fn decode_entry(buf: &mut &[u8], end: Offset) -> Option<(i64, ProducerEntry)> {
     let id = buf.get_i64();

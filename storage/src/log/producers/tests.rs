@@ -7,8 +7,6 @@ use proptest::prelude::*;
 
 use super::*;
 
-const MANY: usize = 1 << 20;
-
 fn header(producer_id: i64, epoch: i16, sequence: i32, count: i32, offset: i64) -> BatchHeader {
     BatchHeader {
         base_offset: Offset(offset),
@@ -48,7 +46,7 @@ fn end(committed: bool, coordinator_epoch: i32) -> EndTransaction {
 fn append(producers: &mut Producers, header: &BatchHeader) -> Result<Sequence, ProducerError> {
     let found = producers.check(header, Origin::Client)?;
     if found == Sequence::InOrder {
-        producers.replay(header, None, 0, MANY);
+        producers.replay(header, None, 0);
     }
     producers.check_invariants();
     Ok(found)
@@ -143,7 +141,7 @@ fn a_new_epoch_starts_at_zero_and_the_old_one_is_fenced() {
 #[test]
 fn a_producer_of_whom_only_a_marker_is_known_starts_at_zero() {
     let mut producers = Producers::default();
-    producers.replay(&marker(1, 0, 0), Some(&end(true, 1)), 0, MANY);
+    producers.replay(&marker(1, 0, 0), Some(&end(true, 1)), 0);
     let wrong = append(&mut producers, &header(1, 0, 3, 1, 1));
     assert_eq!(
         wrong,
@@ -160,7 +158,7 @@ fn transactional_and_plain_batches_do_not_mix() {
         without_transaction,
         Err(ProducerError::InvalidTransactionState)
     );
-    producers.replay(&transactional(header(1, 0, 0, 1, 0)), None, 0, MANY);
+    producers.replay(&transactional(header(1, 0, 0, 1, 0)), None, 0);
     assert!(append(&mut producers, &transactional(header(1, 0, 1, 1, 1))).is_ok());
     let plain = append(&mut producers, &header(1, 0, 2, 1, 2));
     assert_eq!(plain, Err(ProducerError::InvalidTransactionState));
@@ -169,11 +167,11 @@ fn transactional_and_plain_batches_do_not_mix() {
 #[test]
 fn the_first_unstable_offset_waits_for_open_and_unreplicated_transactions() {
     let mut producers = Producers::default();
-    producers.replay(&transactional(header(1, 0, 0, 2, 10)), None, 0, MANY);
-    producers.replay(&transactional(header(2, 0, 0, 2, 12)), None, 0, MANY);
+    producers.replay(&transactional(header(1, 0, 0, 2, 10)), None, 0);
+    producers.replay(&transactional(header(2, 0, 0, 2, 12)), None, 0);
     assert_eq!(producers.first_unstable(Offset(14)), Some(Offset(10)));
     let aborted = producers
-        .replay(&marker(1, 0, 14), Some(&end(false, 1)), 0, MANY)
+        .replay(&marker(1, 0, 14), Some(&end(false, 1)), 0)
         .unwrap();
     assert_eq!(
         (aborted.first_offset, aborted.last_offset),
@@ -187,7 +185,7 @@ fn the_first_unstable_offset_waits_for_open_and_unreplicated_transactions() {
     assert_eq!(producers.first_unstable(Offset(14)), Some(Offset(10)));
     assert_eq!(producers.first_unstable(Offset(15)), Some(Offset(12)));
     assert_eq!(
-        producers.replay(&marker(2, 0, 15), Some(&end(true, 1)), 0, MANY),
+        producers.replay(&marker(2, 0, 15), Some(&end(true, 1)), 0),
         None
     );
     assert_eq!(producers.first_unstable(Offset(16)), None);
@@ -199,7 +197,7 @@ fn the_first_unstable_offset_waits_for_open_and_unreplicated_transactions() {
 #[test]
 fn markers_of_older_epochs_and_coordinators_are_fenced() {
     let mut producers = Producers::default();
-    producers.replay(&marker(1, 5, 0), Some(&end(true, 7)), 0, MANY);
+    producers.replay(&marker(1, 5, 0), Some(&end(true, 7)), 0);
     let old = producers.check_marker(&marker(1, 4, 1), &end(true, 8));
     assert_eq!(old, Err(ProducerError::InvalidEpoch { got: 4, current: 5 }));
     let fenced = producers.check_marker(&marker(1, 5, 1), &end(true, 6));
@@ -216,11 +214,11 @@ fn markers_of_older_epochs_and_coordinators_are_fenced() {
 #[test]
 fn the_number_of_producers_is_bounded_and_open_transactions_stay() {
     let mut producers = Producers::default();
-    producers.replay(&transactional(header(0, 0, 0, 1, 0)), None, 0, 32);
+    producers.replay(&transactional(header(0, 0, 0, 1, 0)), None, 0);
     for id in 1..1_000 {
-        producers.replay(&header(id, 0, 0, 1, id), None, 0, 32);
-        assert!(producers.len() <= 32);
+        producers.replay(&header(id, 0, 0, 1, id), None, 0);
     }
+    assert_eq!(producers.take_idlest(32).len(), 999 - 32);
     assert!(
         producers.get(ProducerId(0)).is_some(),
         "its transaction is open"
@@ -234,10 +232,10 @@ fn the_number_of_producers_is_bounded_and_open_transactions_stay() {
 fn producers_expire_unless_their_transaction_is_open() {
     let mut producers = Producers::default();
     // Whatever time their records have.
-    producers.replay(&header(1, 0, 0, 1, 9_999), None, 100, MANY);
-    producers.replay(&transactional(header(2, 0, 0, 1, 10_000)), None, 101, MANY);
-    producers.replay(&header(3, 0, 0, 1, 10_001), None, 500, MANY);
-    producers.replay(&header(4, 0, 0, 1, 10_002), None, SOME_TIME, MANY);
+    producers.replay(&header(1, 0, 0, 1, 9_999), None, 100);
+    producers.replay(&transactional(header(2, 0, 0, 1, 10_000)), None, 101);
+    producers.replay(&header(3, 0, 0, 1, 10_001), None, 500);
+    producers.replay(&header(4, 0, 0, 1, 10_002), None, SOME_TIME);
     assert_eq!(producers.expire(600, 500), 1);
     assert!(producers.get(ProducerId(1)).is_none());
     assert!(producers.get(ProducerId(2)).is_some());
@@ -285,14 +283,14 @@ proptest! {
             let epoch = epoch.max(producers.get(ProducerId(id)).map_or(0, |entry| entry.epoch));
             if kind == 0 {
                 let ended = end(in_transaction, i32::from(epoch));
-                producers.replay(&marker(id, epoch, offset), Some(&ended), 0, MANY);
+                producers.replay(&marker(id, epoch, offset), Some(&ended), 0);
                 offset += 1;
             } else {
                 let mut batch = header(id, epoch, offset as i32, count, offset);
                 if in_transaction {
                     batch = transactional(batch);
                 }
-                producers.replay(&batch, None, 0, MANY);
+                producers.replay(&batch, None, 0);
                 offset += i64::from(count);
             }
         }
@@ -325,13 +323,13 @@ proptest! {
 fn a_new_epoch_does_not_continue_the_open_transaction_of_the_last_one() {
     let mut producers = Producers::default();
     let first = transactional(header(1, 4, 0, 1, 0));
-    producers.replay(&first, None, 0, MANY);
+    producers.replay(&first, None, 0);
     let next = transactional(header(1, 5, 0, 1, 1));
     for origin in [Origin::Client, Origin::Participant, Origin::Coordinator] {
         let refused = producers.check(&next, origin);
         assert_eq!(refused, Err(ProducerError::InvalidTransactionState));
     }
-    producers.replay(&marker(1, 5, 1), Some(&end(false, 0)), 0, MANY);
+    producers.replay(&marker(1, 5, 1), Some(&end(false, 0)), 0);
     assert_eq!(
         producers.check(&next, Origin::Participant),
         Ok(Sequence::InOrder)

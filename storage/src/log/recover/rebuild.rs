@@ -1,6 +1,7 @@
 //! State that is derived from batch headers alone, found again when its own file is no help: the
 //! producers where a log is cut, the aborted transactions of a segment whose index is lost.
 
+use std::io;
 use std::ops::Range;
 
 use ottla_protocol::types::Offset;
@@ -30,13 +31,16 @@ impl Log {
         let (from, mut producers) = pending
             .or(written)
             .unwrap_or_else(|| (self.segments_start(), Producers::default()));
-        let count_max = self.config.producer_count_max;
+        let folder = (&*self.disk, &*self.dir);
         self.walk_headers(
             self.segment_of(from)..self.segments.len().min(self.segment_of(end) + 1),
             |found, marker| {
                 if (from..end).contains(&found.header.base_offset) {
-                    producers.replay(&found.header, marker.as_ref(), SOME_TIME, count_max);
+                    self.idle_producers
+                        .retrace(folder, &mut producers, &found.header)?;
+                    producers.replay(&found.header, marker.as_ref(), SOME_TIME);
                 }
+                Ok(())
             },
         )?;
         Ok(producers)
@@ -55,7 +59,7 @@ impl Log {
     fn walk_headers(
         &self,
         segments: Range<usize>,
-        visit: impl FnMut(&Found, Option<EndTransaction>),
+        visit: impl FnMut(&Found, Option<EndTransaction>) -> io::Result<()>,
     ) -> Result<(), LogError> {
         let segments = self.segments[segments].iter();
         walk_headers(&*self.disk, &self.dir, segments, visit)
@@ -75,8 +79,13 @@ pub(in crate::log) fn aborted_in_last(
     let mut producers = Producers::default();
     let mut aborted = Vec::new();
     walk_headers(disk, dir, segments.iter().copied(), |found, marker| {
-        let ended = producers.replay(&found.header, marker.as_ref(), SOME_TIME, count_max);
+        let ended = producers.replay(&found.header, marker.as_ref(), SOME_TIME);
         aborted.extend(ended.filter(|entry| entry.last_offset >= base));
+        // Only open transactions matter here.
+        if producers.are_more_than(count_max) {
+            producers.take_idlest(0);
+        }
+        Ok(())
     })?;
     Ok(aborted)
 }
@@ -86,7 +95,7 @@ fn walk_headers<'a>(
     disk: &dyn Disk,
     dir: &str,
     segments: impl Iterator<Item = &'a Segment>,
-    mut visit: impl FnMut(&Found, Option<EndTransaction>),
+    mut visit: impl FnMut(&Found, Option<EndTransaction>) -> io::Result<()>,
 ) -> Result<(), LogError> {
     let mut buffer = vec![0; WALK_BYTES];
     for segment in segments {
@@ -97,7 +106,7 @@ fn walk_headers<'a>(
             match scan.next() {
                 Ok(Some(found)) => {
                     let marker = scan.marker(&found).map_err(io)?;
-                    visit(&found, marker);
+                    visit(&found, marker).map_err(io)?;
                 }
                 Ok(None) => break,
                 Err(ScanError::Io(error)) => return Err(io(error)),
