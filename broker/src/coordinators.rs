@@ -12,11 +12,12 @@ pub(crate) mod journal;
 mod load;
 mod parked;
 pub(crate) mod replay;
+pub(crate) mod shards;
 mod topics;
 mod transactions;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -26,15 +27,14 @@ use ottla_coordinator::records::partition_of;
 use ottla_coordinator::turn::GroupEvent;
 use ottla_coordinator::{Answer, GroupCoordinator, OFFSETS_TOPIC, Token, Turn};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
+use ottla_protocol::types::{BrokerId, Offset, TopicId};
 use ottla_replica::clock::Clock;
 use ottla_replica::flusher::Job;
 use ottla_replica::log_dirs::LogDir;
+use ottla_replica::partition::Partition;
 use ottla_replica::partition::map::HostedTopic;
-use ottla_replica::partition::{Partition, Promise};
 use ottla_replica::sync::Mutex;
 use ottla_storage::image::ImageHome;
-use parking_lot::RwLock;
 use rand::Rng;
 use uuid::Builder;
 
@@ -46,6 +46,7 @@ use images::Images;
 use journal::LogJournal;
 use load::Loaded;
 pub use parked::{Ends, Slot, await_answer, when_committed, when_kept};
+use shards::{Hosted, Shards};
 use topics::ImageTopics;
 
 /// How often it is looked whether the log of a coordinator that leads elsewhere has grown.
@@ -54,16 +55,9 @@ const FOLLOW_EVERY: Duration = Duration::from_secs(2);
 const HUNG_AGAIN_MS: i64 = 1_000;
 
 /// One coordinator and its partition.
-pub struct Shard {
-    partition: Arc<Partition>,
-    /// The leadership for which it was loaded.
-    leader_epoch: LeaderEpoch,
-    inner: Mutex<Inner>,
-    /// Its timers are in the hands of its directory's threads.
-    ticking: AtomicBool,
-}
+pub type Shard = shards::Shard<Inner>;
 
-struct Inner {
+pub struct Inner {
     machine: GroupCoordinator,
     waiting: BTreeMap<Token, Arc<Slot>>,
     /// Commits for when that is committed; see `gather.rs`.
@@ -92,9 +86,7 @@ pub struct Turned<T> {
 
 /// The coordinators of this broker.
 pub struct Coordinators {
-    shards: RwLock<BTreeMap<i32, Arc<Shard>>>,
-    /// Partitions of the topic; 0 while it does not exist.
-    partitions: AtomicI32,
+    shards: Shards<Inner>,
     /// A start is under way: coordinators that are missing may be loaded yet.
     loading: AtomicBool,
     tokens: AtomicU64,
@@ -127,8 +119,7 @@ impl Coordinators {
     /// `images` is where images of the coordinators' logs are kept, if at all.
     pub fn new(clock: &dyn Clock, images: Option<Arc<dyn ImageHome>>) -> Coordinators {
         Coordinators {
-            shards: RwLock::default(),
-            partitions: AtomicI32::new(0),
+            shards: Shards::new(),
             loading: AtomicBool::new(false),
             tokens: AtomicU64::new(0),
             alarm_ms: Mutex::new(i64::MAX),
@@ -149,67 +140,33 @@ impl Coordinators {
 
     /// Loads the coordinators of partitions that are new here, from images and logs.
     pub fn host(&self, broker: &Broker, topic: &HostedTopic) {
-        if &*topic.name != OFFSETS_TOPIC {
-            return;
-        }
         let now = broker.clock.now();
-        let mut loaded = Loaded::default();
-        for partition in topic.partitions.iter().flatten() {
-            let (_, leader_epoch) = partition.leadership();
-            let known = self.shards.read().get(&partition.index).cloned();
-            let same = known.as_ref().is_some_and(|shard| {
-                Arc::ptr_eq(&shard.partition, partition) && shard.leader_epoch == leader_epoch
-            });
-            let leads = partition.is_led_here();
-            if same && leads {
-                continue;
-            }
-            if let Some(shard) = known {
-                self.shards.write().remove(&partition.index);
-                shard.end();
-            }
-            if !leads {
-                continue;
-            }
+        let (mut loaded, mut deadlines) = (Loaded::default(), Vec::new());
+        self.shards.host(topic, |partition| {
             let began = broker.clock.now();
             let times = (now, broker.clock.wall_ms());
-            let Some((mut machine, end)) = load::load(&self.images, partition, times, &mut loaded)
-            else {
-                continue;
-            };
+            let (mut machine, end) = load::load(&self.images, partition, times, &mut loaded)?;
             let took = broker.clock.now().saturating_duration_since(began);
             broker.metrics.groups.loaded(took);
             machine.finish_loading(self.now_ms(now));
-            let deadline = machine.next_deadline_ms();
-            let shard = Shard {
-                partition: Arc::clone(partition),
-                leader_epoch,
-                inner: Mutex::new(Inner {
-                    machine,
-                    waiting: BTreeMap::new(),
-                    gathered: None,
-                    end,
-                    open: true,
-                }),
-                ticking: AtomicBool::new(false),
-            };
-            self.shards.write().insert(partition.index, Arc::new(shard));
-            self.expect(deadline);
-        }
-        let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        self.partitions.store(partitions, Ordering::Release);
+            deadlines.extend(machine.next_deadline_ms());
+            Some(Inner {
+                machine,
+                waiting: BTreeMap::new(),
+                gathered: None,
+                end,
+                open: true,
+            })
+        });
+        self.expect(deadlines.into_iter().min());
         loaded.tell(broker.clock.now().saturating_duration_since(now));
     }
 
     /// The topic is deleted: its coordinators end, who waits is told to look elsewhere.
     pub fn unhost(&self, topic: &str) {
-        if topic != OFFSETS_TOPIC {
-            return;
+        if self.shards.unhost(topic) {
+            self.images.changed();
         }
-        self.partitions.store(0, Ordering::Release);
-        let shards = std::mem::take(&mut *self.shards.write());
-        shards.into_values().for_each(|shard| shard.end());
-        self.images.changed();
     }
 
     /// A start begins to load coordinators, or has loaded all of them.
@@ -224,26 +181,11 @@ impl Coordinators {
 
     /// The coordinator of a group; NOT_COORDINATOR when it is not here.
     pub fn of(&self, group: &str) -> Result<Arc<Shard>, ErrorCode> {
-        let partitions = self.partitions.load(Ordering::Acquire);
-        if partitions == 0 {
-            return Err(ErrorCode::NOT_COORDINATOR);
-        }
-        let index = partition_of(group, partitions);
-        // Asked before the look: what was loaded since is found.
-        let missing = match self.are_loading() {
-            true => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-            false => ErrorCode::NOT_COORDINATOR,
-        };
-        let shard = self.shards.read().get(&index).cloned();
-        let shard = shard.ok_or(missing)?;
-        match shard.answers() {
-            true => Ok(shard),
-            false => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
-        }
+        self.shards.of(group, self.are_loading())
     }
 
     pub fn all(&self) -> Vec<Arc<Shard>> {
-        self.shards.read().values().cloned().collect()
+        self.shards.all()
     }
 
     /// Runs one command on a shard's machine; see the module's documentation.
@@ -506,11 +448,8 @@ impl Coordinators {
     }
 
     fn logs(&self) -> Vec<Arc<Partition>> {
-        let shards = self.shards.read();
-        shards
-            .values()
-            .map(|shard| Arc::clone(&shard.partition))
-            .collect()
+        let shards = self.all().into_iter();
+        shards.map(|shard| Arc::clone(&shard.partition)).collect()
     }
 
     /// Offsets of deleted topics are dropped by the coordinators whose logs are in `place`, so that
@@ -531,36 +470,22 @@ impl Coordinators {
     }
 }
 
+impl Hosted for Inner {
+    const TOPIC: &str = OFFSETS_TOPIC;
+
+    fn close(&mut self) -> Box<dyn FnOnce()> {
+        self.open = false;
+        let (waiting, gathered) = (std::mem::take(&mut self.waiting), self.gathered.take());
+        Box::new(move || {
+            if let Some(gathered) = gathered {
+                gathered.fire();
+            }
+            waiting.values().for_each(|slot| slot.waiter().fire());
+        })
+    }
+}
+
 impl Shard {
-    /// Another broker looks after its groups, or nobody does: who waits is told to look elsewhere.
-    fn end(&self) {
-        let mut inner = self.inner.lock();
-        inner.open = false;
-        let waiting = std::mem::take(&mut inner.waiting);
-        let gathered = inner.gathered.take();
-        drop(inner);
-        if let Some(gathered) = gathered {
-            gathered.fire();
-        }
-        for slot in waiting.into_values() {
-            slot.waiter().fire();
-        }
-    }
-
-    /// What it wrote below `end` counts when this has come true.
-    fn promise(&self, end: Offset) -> Promise {
-        Promise {
-            end,
-            leader_epoch: self.leader_epoch,
-            by_all: true,
-        }
-    }
-
-    /// What has to come true before what it wrote below `end` counts.
-    pub fn kept_at(&self, end: Offset) -> (Arc<Partition>, Promise) {
-        (Arc::clone(&self.partition), self.promise(end))
-    }
-
     /// Whether its partition is still here, as far as anybody can say now.
     fn is_open(&self) -> bool {
         let inner = self
@@ -569,12 +494,6 @@ impl Shard {
             .lock(&self.inner)
             .map(|inner| inner.open);
         inner.unwrap_or(true)
-    }
-
-    /// False while it waits for a disk that hangs: then nobody else is to wait for it.
-    pub fn answers(&self) -> bool {
-        let dir = self.partition.log_dir();
-        !dir.hang.is_bounded() || (!dir.hang.hangs() && dir.lock(&self.inner).is_some())
     }
 }
 

@@ -11,39 +11,32 @@ mod endings;
 pub mod participants;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use ottla_coordinator::records::partition_of;
 use ottla_coordinator::transactions::{
     Scene, TransactionLimits, TransactionRecord, TransactionValue,
 };
 use ottla_coordinator::{TRANSACTIONS_TOPIC, TransactionCoordinator};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::types::Offset;
 use ottla_replica::clock::Clock;
+use ottla_replica::partition::Partition;
 use ottla_replica::partition::map::HostedTopic;
-use ottla_replica::partition::{Isolation, Partition, Promise};
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 use ottla_replica::sync::Mutex;
-use parking_lot::RwLock;
 
 use crate::broker::Broker;
 use crate::coordinators::journal::LogJournal;
-use crate::coordinators::replay::{Entry, ReplayError, next_records};
+use crate::coordinators::replay::{Entry, ReplayError, to_log_end};
+use crate::coordinators::shards::{self, Hosted, Shards};
 use crate::steady_clock::SteadyClock;
 use endings::{Answered, Telling};
 
 /// One coordinator and its partition.
-pub struct Shard {
-    partition: Arc<Partition>,
-    /// The leadership for which it was loaded; markers carry it as the coordinator's epoch.
-    leader_epoch: LeaderEpoch,
-    inner: Mutex<Inner>,
-}
+pub type Shard = shards::Shard<Inner>;
 
-struct Inner {
+pub struct Inner {
     machine: TransactionCoordinator,
     /// The end of what the machine has written.
     end: Offset,
@@ -61,9 +54,7 @@ type Ring = Box<dyn Fn() + Send + Sync>;
 
 /// The transaction coordinators of this broker.
 pub struct Transactions {
-    shards: RwLock<BTreeMap<i32, Arc<Shard>>>,
-    /// Partitions of the topic; 0 while it does not exist.
-    partitions: AtomicI32,
+    shards: Shards<Inner>,
     news: Arc<ConnectionSignal>,
     on_news: Arc<OnceLock<Ring>>,
     /// What other brokers have said of markers.
@@ -76,8 +67,7 @@ impl Transactions {
         let on_news: Arc<OnceLock<Ring>> = Arc::default();
         let ring = Arc::clone(&on_news);
         Transactions {
-            shards: RwLock::default(),
-            partitions: AtomicI32::new(0),
+            shards: Shards::new(),
             news: ConnectionSignal::new(move || {
                 if let Some(ring) = ring.get() {
                     ring();
@@ -96,116 +86,50 @@ impl Transactions {
 
     /// Loads the coordinators of partitions that are led here from now on.
     pub fn host(&self, broker: &Broker, topic: &HostedTopic) {
-        if &*topic.name != TRANSACTIONS_TOPIC {
-            return;
+        let load = |partition: &Arc<Partition>| {
+            let failed =
+                |error| tracing::error!(?partition, %error, "transactions cannot be loaded");
+            self.load(broker, partition).map_err(failed).ok()
+        };
+        if self.shards.host(topic, load) {
+            self.news.raise();
         }
-        for partition in topic.partitions.iter().flatten() {
-            let (_, leader_epoch) = partition.leadership();
-            let known = self.shards.read().get(&partition.index).cloned();
-            let same = known.as_ref().is_some_and(|shard| {
-                Arc::ptr_eq(&shard.partition, partition) && shard.leader_epoch == leader_epoch
-            });
-            let leads = partition.is_led_here();
-            if same && leads {
-                continue;
-            }
-            if let Some(shard) = known {
-                self.shards.write().remove(&partition.index);
-                shard.end();
-            }
-            if !leads {
-                continue;
-            }
-            match self.load(broker, partition, leader_epoch) {
-                Ok(shard) => drop(self.shards.write().insert(partition.index, Arc::new(shard))),
-                Err(error) => {
-                    tracing::error!(?partition, %error, "transactions cannot be loaded");
-                }
-            }
-        }
-        let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        self.partitions.store(partitions, Ordering::Release);
-        self.news.raise();
     }
 
-    fn load(
-        &self,
-        broker: &Broker,
-        partition: &Arc<Partition>,
-        leader_epoch: LeaderEpoch,
-    ) -> Result<Shard, ReplayError> {
+    fn load(&self, broker: &Broker, partition: &Arc<Partition>) -> Result<Inner, ReplayError> {
         let mut machine = TransactionCoordinator::new();
-        let marks = partition.marks()?;
-        let (mut offset, end) = (marks.log_start_offset, marks.log_end_offset);
-        while offset < end {
-            // What is not committed yet will be: this broker leads.
-            let next = next_records(partition, offset, Isolation::All, &mut |entry| {
-                replay(partition, &mut machine, entry);
-            })?;
-            if next <= offset {
-                break;
-            }
-            offset = next;
-        }
+        let (_, end) = to_log_end(partition, None, &mut |entry| {
+            replay(partition, &mut machine, entry)
+        })?;
         machine.finish_loading(self.time.ms(broker.clock.now()));
         let endings = machine.endings().into_iter();
         let endings = endings.filter_map(|id| {
             let telling = Telling::new(machine.ending(&id)?, end);
             Some((id, telling))
         });
-        Ok(Shard {
-            partition: Arc::clone(partition),
-            leader_epoch,
-            inner: Mutex::new(Inner {
-                endings: endings.collect(),
-                machine,
-                end,
-                open: true,
-                waiting: BTreeMap::new(),
-                deadline_ms: None,
-            }),
+        Ok(Inner {
+            endings: endings.collect(),
+            machine,
+            end,
+            open: true,
+            waiting: BTreeMap::new(),
+            deadline_ms: None,
         })
     }
 
     /// The topic is deleted.
     pub fn unhost(&self, topic: &str) {
-        if topic == TRANSACTIONS_TOPIC {
-            self.partitions.store(0, Ordering::Release);
-            let shards = std::mem::take(&mut *self.shards.write());
-            shards.into_values().for_each(|shard| shard.end());
-        }
+        self.shards.unhost(topic);
     }
 
     /// The coordinator of an id, when it is here.
     pub fn of(&self, broker: &Broker, id: &str) -> Result<Arc<Shard>, ErrorCode> {
-        let partitions = self.partitions.load(Ordering::Acquire);
-        if partitions == 0 {
-            return Err(ErrorCode::NOT_COORDINATOR);
-        }
-        // Asked before the look: what was loaded since is found.
-        let missing = match broker.coordinators.are_loading() {
-            true => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-            false => ErrorCode::NOT_COORDINATOR,
-        };
-        let shard = self
-            .shards
-            .read()
-            .get(&partition_of(id, partitions))
-            .cloned();
-        let shard = shard.ok_or(missing)?;
-        match shard.answers() {
-            true => Ok(shard),
-            false => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
-        }
-    }
-
-    fn all(&self) -> Vec<Arc<Shard>> {
-        self.shards.read().values().cloned().collect()
+        self.shards.of(id, broker.coordinators.are_loading())
     }
 
     /// Looks at every id of the coordinators here; some may still be loaded.
     pub fn for_each(&self, mut look: impl FnMut(&str, &TransactionValue)) {
-        for shard in self.all() {
+        for shard in self.shards.all() {
             let inner = shard.inner.lock();
             inner.machine.list().for_each(|(id, value)| look(id, value));
         }
@@ -266,28 +190,13 @@ fn replay(partition: &Arc<Partition>, machine: &mut TransactionCoordinator, entr
     }
 }
 
-impl Shard {
-    /// Another broker looks after its ids: who waits is told to look elsewhere.
-    fn end(&self) {
-        let mut inner = self.inner.lock();
-        inner.open = false;
-        let waiting = std::mem::take(&mut inner.waiting);
-        drop(inner);
-        waiting.values().flatten().for_each(|waiter| waiter.fire());
-    }
+impl Hosted for Inner {
+    const TOPIC: &str = TRANSACTIONS_TOPIC;
 
-    fn promise(&self, end: Offset) -> Promise {
-        Promise {
-            end,
-            leader_epoch: self.leader_epoch,
-            by_all: true,
-        }
-    }
-
-    /// False while it waits for a disk that hangs: then nobody else is to wait for it.
-    fn answers(&self) -> bool {
-        let dir = self.partition.log_dir();
-        !dir.hang.is_bounded() || (!dir.hang.hangs() && dir.lock(&self.inner).is_some())
+    fn close(&mut self) -> Box<dyn FnOnce()> {
+        self.open = false;
+        let waiting = std::mem::take(&mut self.waiting);
+        Box::new(move || waiting.values().flatten().for_each(|waiter| waiter.fire()))
     }
 }
 

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use ottla_coordinator::GroupCoordinator;
 use ottla_coordinator::records::{Decoded, GroupRecord};
 use ottla_protocol::types::Offset;
-use ottla_replica::partition::{Isolation, Partition};
+use ottla_replica::partition::Partition;
 
 use super::images::Images;
-use super::replay::{Entry, ReplayError, next_records};
+use super::replay::{Entry, to_log_end};
 
 /// The coordinator and the end of what it was built from; `None` when the log cannot be read: its
 /// groups then have no coordinator here.
@@ -34,7 +34,8 @@ pub(super) fn load(
     if applied_to.is_none() {
         machine = GroupCoordinator::new();
     }
-    match replay_log(partition, applied_to, &mut machine) {
+    let mut visit = |entry: Entry<'_>| replay(partition, &mut machine, entry);
+    match to_log_end(partition, applied_to, &mut visit) {
         Ok((from, end)) => {
             loaded.partitions += 1;
             loaded.from_images += u32::from(applied_to.is_some());
@@ -73,28 +74,6 @@ impl Loaded {
             );
         }
     }
-}
-
-/// From `applied_to`, or the log's start, to its end; returns both.
-fn replay_log(
-    partition: &Arc<Partition>,
-    applied_to: Option<Offset>,
-    machine: &mut GroupCoordinator,
-) -> Result<(Offset, Offset), ReplayError> {
-    let marks = partition.marks()?;
-    let from = applied_to.unwrap_or(marks.log_start_offset);
-    let mut offset = from;
-    while offset < marks.log_end_offset {
-        // What is not committed yet will be: this broker leads.
-        let next = next_records(partition, offset, Isolation::All, &mut |entry| {
-            replay(partition, machine, entry);
-        })?;
-        if next <= offset {
-            break;
-        }
-        offset = next;
-    }
-    Ok((from, marks.log_end_offset))
 }
 
 fn replay(partition: &Arc<Partition>, machine: &mut GroupCoordinator, entry: Entry<'_>) {

@@ -53,6 +53,26 @@ pub(crate) enum ReplayError {
     Io(#[from] std::io::Error),
 }
 
+/// From `applied_to`, or the log's start, to its end; returns both.
+pub(crate) fn to_log_end(
+    partition: &Arc<Partition>,
+    applied_to: Option<Offset>,
+    visit: &mut Visit<'_>,
+) -> Result<(Offset, Offset), ReplayError> {
+    let marks = partition.marks()?;
+    let from = applied_to.unwrap_or(marks.log_start_offset);
+    let mut offset = from;
+    while offset < marks.log_end_offset {
+        // What is not committed yet will be: this broker leads.
+        let next = next_records(partition, offset, Isolation::All, visit)?;
+        if next <= offset {
+            break;
+        }
+        offset = next;
+    }
+    Ok((from, marks.log_end_offset))
+}
+
 /// Visits the next records from `offset` on, as far as `isolation` shows them, about a megabyte of
 /// them, and returns where to go on: at `offset` again when there is nothing more. Passed over are
 /// records without a key, and those that the read says were aborted.

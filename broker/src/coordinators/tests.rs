@@ -203,7 +203,11 @@ fn fetched(broker: &TestBroker) -> Vec<(String, i32, i64)> {
 
 /// The coordinators are lost and loaded again from the logs.
 fn reload(broker: &TestBroker) {
-    broker.broker.coordinators.shards.write().clear();
+    broker
+        .broker
+        .coordinators
+        .shards
+        .unhost(ottla_coordinator::OFFSETS_TOPIC);
     let topic = broker
         .broker
         .replicas

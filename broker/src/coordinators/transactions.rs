@@ -44,10 +44,8 @@ impl Coordinators {
         (marker, epochs): (&Marker, Epochs),
         times: (Instant, i64),
     ) -> Result<Promise, PartitionError> {
-        let shard = self.shards.read().get(&partition.index).cloned();
         // Otherwise its groups are being loaded.
-        let shard = shard.filter(|shard| Arc::ptr_eq(&shard.partition, partition));
-        let shard = shard.ok_or(PartitionError::NotLeader)?;
+        let shard = self.shards.on(partition).ok_or(PartitionError::NotLeader)?;
         let (mut inner, mut after) = (shard.inner.lock(), After::default());
         self.settle(broker, &shard, &mut inner, times.0, &mut after);
         let ended = partition.end_transaction(marker, epochs, times);

@@ -96,7 +96,7 @@ impl Transactions {
             now_ms: broker.clock.wall_ms(),
             next: None,
         };
-        for shard in self.all() {
+        for shard in self.shards.all() {
             if !shard.answers() {
                 round.come_back(now + LOOK_AGAIN);
                 continue;

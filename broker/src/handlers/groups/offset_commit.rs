@@ -5,15 +5,15 @@ use ottla_controller::MetadataImage;
 use ottla_controller::image::TopicImage;
 use ottla_coordinator::command::{CommitOffsets, CommittedOffset, TopicPartitionId};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use ottla_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
-use ottla_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use ottla_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, StrBytes};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
+use crate::coordinators::Committed;
 use crate::handlers::groups::{member, owned_text};
 use crate::handlers::wire::wire_name;
 use crate::reply::Reply;
@@ -29,36 +29,14 @@ pub fn handle(
     request: OffsetCommitRequest,
 ) -> Reply<OffsetCommitResponse> {
     let image = groups.metadata.image();
-    let mut results = Vec::new();
-    let mut offsets = Vec::new();
+    let mut sorted = Sorted::default();
     for topic in &request.topics {
-        let known = named(&image, topic, ctx.version);
+        let id = (ctx.version >= TOPIC_IDS_FROM).then_some(TopicId(topic.topic_id));
+        let known = named(&image, &topic.name.0, id);
         for asked in &topic.partitions {
-            let index = asked.partition_index;
-            let topic = match known {
-                Ok(topic) if topic.partition(index).is_some() => topic,
-                Ok(_) => {
-                    results.push(Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
-                    continue;
-                }
-                Err(error) => {
-                    results.push(Some(error));
-                    continue;
-                }
-            };
-            results.push(None);
-            let partition = TopicPartitionId {
-                topic: topic.name.to_string(),
-                topic_id: topic.id,
-                partition: index,
-            };
+            let position = (asked.committed_offset, asked.committed_leader_epoch);
             let metadata = asked.committed_metadata.as_ref();
-            let committed = CommittedOffset {
-                offset: Offset(asked.committed_offset),
-                leader_epoch: LeaderEpoch(asked.committed_leader_epoch),
-                metadata: metadata.map(owned_text).unwrap_or_default(),
-            };
-            offsets.push((partition, committed));
+            sorted.add(known, asked.partition_index, position, metadata);
         }
     }
     let command = CommitOffsets {
@@ -70,35 +48,75 @@ pub fn handle(
         ),
         knows_member_epochs: ctx.version >= MEMBER_EPOCH_FROM,
         retention_ms: (request.retention_time_ms >= 0).then_some(request.retention_time_ms),
-        offsets,
+        offsets: sorted.offsets,
     };
     match groups.coordinators.of(&request.group_id.0) {
         Ok(shard) => groups
             .coordinators
             .commit(ctx, &shard, command, move |committed| {
-                response(&request, results, committed)
+                response(&request, sorted.refused, committed)
             }),
-        Err(error) => Reply::Now(response(&request, results, Err(error))),
+        Err(error) => Reply::Now(response(&request, sorted.refused, Err(error))),
+    }
+}
+
+/// The offsets of a request, in or outside a transaction: those for the coordinator, and in the
+/// order of the request why the others are refused.
+#[derive(Default)]
+pub(super) struct Sorted {
+    pub(super) offsets: Vec<(TopicPartitionId, CommittedOffset)>,
+    pub(super) refused: Vec<Option<ErrorCode>>,
+}
+
+impl Sorted {
+    pub(super) fn add(
+        &mut self,
+        topic: Result<&TopicImage, ErrorCode>,
+        index: i32,
+        (offset, leader_epoch): (i64, i32),
+        metadata: Option<&StrBytes>,
+    ) {
+        let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        let topic = topic.and_then(|topic| topic.partition(index).map(|_| topic).ok_or(unknown));
+        self.refused.push(topic.err());
+        let Ok(topic) = topic else { return };
+        let partition = TopicPartitionId {
+            topic: topic.name.to_string(),
+            topic_id: topic.id,
+            partition: index,
+        };
+        let committed = CommittedOffset {
+            offset: Offset(offset),
+            leader_epoch: LeaderEpoch(leader_epoch),
+            metadata: metadata.map(owned_text).unwrap_or_default(),
+        };
+        self.offsets.push((partition, committed));
+    }
+}
+
+/// Gives the result of one partition after the other, in the order of the request.
+pub(super) fn results(
+    refused: Vec<Option<ErrorCode>>,
+    committed: Committed,
+) -> impl FnMut() -> ErrorCode {
+    let (mut refused, mut committed) = (refused.into_iter(), committed.map(Vec::into_iter));
+    move || match (refused.next().flatten(), &mut committed) {
+        (Some(error), _) | (None, &mut Err(error)) => error,
+        (None, Ok(each)) => each.next().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
     }
 }
 
 /// The topic that the request means.
-fn named<'a>(
+pub(super) fn named<'a>(
     image: &'a MetadataImage,
-    topic: &OffsetCommitRequestTopic,
-    version: i16,
+    name: &str,
+    id: Option<TopicId>,
 ) -> Result<&'a TopicImage, ErrorCode> {
-    let (found, otherwise) = match version {
-        TOPIC_IDS_FROM.. => (
-            image.topics.by_id(TopicId(topic.topic_id)),
-            ErrorCode::UNKNOWN_TOPIC_ID,
-        ),
-        _ => (
-            image.topics.by_name(&topic.name.0),
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        ),
-    };
-    found.map(|topic| &**topic).ok_or(otherwise)
+    let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+    Ok(match id {
+        Some(id) => image.topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
+        None => image.topics.by_name(name).ok_or(unknown)?,
+    })
 }
 
 /// The id of a topic that has this partition.
@@ -111,17 +129,9 @@ pub(super) fn existing(image: &MetadataImage, topic: &str, partition: i32) -> Op
 fn response(
     request: &OffsetCommitRequest,
     refused: Vec<Option<ErrorCode>>,
-    committed: Result<Vec<ErrorCode>, ErrorCode>,
+    committed: Committed,
 ) -> OffsetCommitResponse {
-    let mut committed = committed.map(Vec::into_iter);
-    let mut refused = refused.into_iter();
-    let mut result = || match refused.next().flatten() {
-        Some(error) => error,
-        None => match &mut committed {
-            Ok(each) => each.next().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
-            Err(all) => *all,
-        },
-    };
+    let mut result = results(refused, committed);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let partitions = topic.partitions.iter().map(|asked| {

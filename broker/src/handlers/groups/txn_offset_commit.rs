@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_coordinator::OFFSETS_TOPIC;
-use ottla_coordinator::command::{CommitOffsets, CommittedOffset, TopicPartitionId};
+use ottla_coordinator::command::CommitOffsets;
 use ottla_coordinator::transactions::{Generation, Partitions, Producer};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use ottla_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};
+use ottla_protocol::types::ProducerId;
 use ottla_replica::partition::Guard;
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 
-use super::offset_commit::existing;
+use super::offset_commit::{Sorted, named, results};
 use crate::broker::{Broker, Groups};
 use crate::context::RequestContext;
 use crate::coordinators::{Committed, log_of, when_kept};
-use crate::handlers::groups::{member, owned_text};
+use crate::handlers::groups::member;
 use crate::reply::Reply;
 use crate::transactions::participants::{Joining, join};
 
@@ -45,7 +45,7 @@ pub fn handle(
         id: ProducerId(request.producer_id.0),
         epoch: request.producer_epoch,
     };
-    let (known, command) = command(&groups, &request, group);
+    let (refused, command) = command(&groups, &request, group);
     let generation = match version {
         IMPLICIT_FROM.. => Generation::Implicit,
         _ => Generation::Explicit,
@@ -54,7 +54,7 @@ pub fn handle(
     let guard = match shard.and_then(|shard| shard.last_marker(producer)) {
         Ok(_) if generation == Generation::Implicit => Guard::Epoch,
         Ok(last_marker) => Guard::Marker(last_marker),
-        Err(error) => return Reply::Now(response(&request, known, Err(error))),
+        Err(error) => return Reply::Now(response(&request, refused, Err(error))),
     };
     let joining = Joining {
         transactional_id: request.transactional_id.0.to_string(),
@@ -70,35 +70,24 @@ pub fn handle(
     });
     committed.map(move |committed| {
         let committed = committed.map_err(|error| told(error, version));
-        response(&request, known, committed)
+        response(&request, refused, committed)
     })
 }
 
-/// What exists of what is to be committed, and the command for that.
+/// Why partitions are refused, and the command for the others.
 fn command(
     groups: &Groups<'_>,
     request: &TxnOffsetCommitRequest,
     group: String,
-) -> (Vec<bool>, CommitOffsets) {
+) -> (Vec<Option<ErrorCode>>, CommitOffsets) {
     let image = groups.metadata.image();
-    let (mut known, mut offsets) = (Vec::new(), Vec::new());
+    let mut sorted = Sorted::default();
     for topic in &request.topics {
+        let found = named(&image, &topic.name.0, None);
         for asked in &topic.partitions {
-            let id = existing(&image, &topic.name.0, asked.partition_index);
-            known.push(id.is_some());
-            let Some(topic_id) = id else { continue };
-            let partition = TopicPartitionId {
-                topic: topic.name.0.to_string(),
-                topic_id,
-                partition: asked.partition_index,
-            };
+            let position = (asked.committed_offset, asked.committed_leader_epoch);
             let metadata = asked.committed_metadata.as_ref();
-            let committed = CommittedOffset {
-                offset: Offset(asked.committed_offset),
-                leader_epoch: LeaderEpoch(asked.committed_leader_epoch),
-                metadata: metadata.map(owned_text).unwrap_or_default(),
-            };
-            offsets.push((partition, committed));
+            sorted.add(found, asked.partition_index, position, metadata);
         }
     }
     let instance = request.group_instance_id.as_ref();
@@ -107,9 +96,9 @@ fn command(
         member: member(&request.member_id, instance, request.generation_id),
         knows_member_epochs: true,
         retention_ms: None,
-        offsets,
+        offsets: sorted.offsets,
     };
-    (known, command)
+    (sorted.refused, command)
 }
 
 fn commit(
@@ -143,15 +132,10 @@ fn told(error: ErrorCode, version: i16) -> ErrorCode {
 
 fn response(
     request: &TxnOffsetCommitRequest,
-    known: Vec<bool>,
+    refused: Vec<Option<ErrorCode>>,
     committed: Committed,
 ) -> TxnOffsetCommitResponse {
-    let (mut known, mut committed) = (known.into_iter(), committed.map(Vec::into_iter));
-    let mut result = || match (known.next(), &mut committed) {
-        (Some(false), _) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        (_, Ok(each)) => each.next().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
-        (_, Err(all)) => *all,
-    };
+    let mut result = results(refused, committed);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let partitions = topic.partitions.iter().map(|asked| {
