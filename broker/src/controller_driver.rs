@@ -19,6 +19,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use ottla_controller::decide::ReportedEnds;
 use ottla_controller::record::BrokerEpoch;
 use ottla_controller::{
     Command, CommandReply, Controller, ControllerError, Event, QuorumState, Refusal, StepError,
@@ -275,6 +276,7 @@ pub struct ControllerDriver {
     awake_since: Option<Instant>,
     asked_back_at: Option<Instant>,
     registered: Option<BrokerEpoch>,
+    reported_ends: ReportedEnds,
 }
 
 impl ControllerDriver {
@@ -292,6 +294,7 @@ impl ControllerDriver {
             awake_since: None,
             asked_back_at: None,
             registered: None,
+            reported_ends: ReportedEnds::default(),
         }
     }
 
@@ -433,8 +436,12 @@ impl ControllerDriver {
     fn place(&mut self, mut posted: Posted, now: Instant, now_ms: i64) {
         let (leader, own) = (self.controller.leader(), self.controller.node_id());
         if self.company.is_none() || self.controller.is_leader() || posted.is_foreign {
-            let command = posted.command.clone();
+            let mut command = posted.command.clone();
             let kept = (self.company.is_some() && !posted.is_foreign).then(|| command.clone());
+            if let Command::ElectLongest { partitions } = &mut command {
+                self.reported_ends
+                    .complete(&self.controller.image(), partitions, now);
+            }
             let ticket = self.controller.submit(command, now_ms);
             self.owed.insert(ticket, (kept, posted));
             return;

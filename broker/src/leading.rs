@@ -1,12 +1,12 @@
 //! What the leader of partitions, and the leader of the quorum, has to ask the controller for:
-//! other ISRs, and leaders where the operator wanted them.
+//! other ISRs, leaders after an unclean start, and leaders where the operator wanted them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_config::InternalTopic;
-use ottla_controller::command::{AlterPartitions, Reassignment};
+use ottla_controller::command::{AlterPartitions, LogEnd, LogEnds, Reassignment, ReplicaEnd};
 use ottla_controller::{Command, CommandReply, MetadataImage};
 use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::types::{BrokerId, TopicId};
@@ -43,6 +43,61 @@ pub fn propose_isr(broker: &Arc<Broker>, all: bool, now: Instant) {
         };
         broker.controller.submit(command, Box::new(done));
     }
+}
+
+/// What the controller has to hear of this broker's logs: which of them may have lost committed
+/// records, and where those end that are being compared. Repeated until the metadata shows it.
+pub fn reports_of_logs(broker: &Broker) -> Vec<Command> {
+    let doubted = broker.replicas.isr_changes.doubted();
+    let doubts = doubted
+        .chunks(PARTITIONS_MAX)
+        .map(|some| Command::DoubtLogs {
+            broker_id: broker.node_id,
+            partitions: some.to_vec(),
+        });
+    let ends = log_ends(broker);
+    let elections = ends
+        .chunks(PARTITIONS_MAX)
+        .map(|some| Command::ElectLongest {
+            partitions: some.to_vec(),
+        });
+    doubts.chain(elections).collect()
+}
+
+fn log_ends(broker: &Broker) -> Vec<LogEnds> {
+    let (image, mut ends) = (broker.metadata.image(), Vec::new());
+    let Some(own) = image.brokers.get(broker.node_id) else {
+        return ends;
+    };
+    for topic in image.topics.iter() {
+        for (index, p) in (0i32..)
+            .zip(&topic.partitions)
+            .filter(|(_, p)| p.compares_logs())
+        {
+            let Some(replica) = broker.replicas.partitions.get(&topic.name, index) else {
+                continue;
+            };
+            let from = replica.follow_from();
+            let log = from.map(|from| LogEnd {
+                start_offset: from.log_start_offset,
+                last_epoch: from.last_epoch,
+                end_offset: from.offset,
+            });
+            ends.push(LogEnds {
+                topic_id: replica.topic_id,
+                partition: index,
+                // The replica's own: it may still be fetching in an earlier one.
+                leader_epoch: from.map_or(p.leader_epoch, |from| from.leader_epoch),
+                replicas: vec![ReplicaEnd {
+                    broker_id: own.id,
+                    broker_epoch: own.epoch,
+                    log,
+                }],
+                is_overdue: false,
+            });
+        }
+    }
+    ends
 }
 
 /// Leads partitions back to their first replicas, where they are led elsewhere. One broker does it

@@ -12,7 +12,7 @@ use std::process::Command;
 const IMAGE_BYTES: u64 = 400 << 20;
 
 /// Tells the kernel to shut down the file system that a directory is on: `EXT4_IOC_SHUTDOWN`
-/// without a flush of the journal. The process named after it is frozen first: it must not see how
+/// without a flush of the journal. The processes named after it are frozen first: none may see how
 /// its calls end, because an `fdatasync` that the shutdown overtakes can return 0 (the extents it
 /// waits for are not converted any more, and nobody tells it), which no power cut could do.
 const SHUTDOWN: &str = r#"
@@ -36,11 +36,11 @@ static int runs(const char *pid, const char *thread) {
     return name_end == NULL || strchr("TDtZX", name_end[2]) == NULL;
 }
 
-static int freeze(const char *pid) {
+static int await_stop(const char *pid) {
     char path[100];
     snprintf(path, sizeof path, "/proc/%s/task", pid);
     DIR *threads = opendir(path);
-    if (threads == NULL || kill(atoi(pid), SIGSTOP) != 0) return -1;
+    if (threads == NULL) return -1;
     for (struct dirent *entry; (entry = readdir(threads)) != NULL;)
         while (entry->d_name[0] != '.' && runs(pid, entry->d_name)) {}
     return 0;
@@ -49,8 +49,10 @@ static int freeze(const char *pid) {
 int main(int count, char **words) {
     uint32_t without_log = 2;
     int fd = count >= 2 ? open(words[1], O_RDONLY) : -1;
-    if (fd < 0 || (count == 3 && freeze(words[2]) != 0)
-        || ioctl(fd, _IOR('X', 125, uint32_t), &without_log) != 0) {
+    int failed = fd < 0;
+    for (int at = 2; at < count; at++) failed |= kill(atoi(words[at]), SIGSTOP);
+    for (int at = 2; at < count; at++) failed |= await_stop(words[at]);
+    if (failed || ioctl(fd, _IOR('X', 125, uint32_t), &without_log) != 0) {
         perror("shutdown");
         return 1;
     }
@@ -147,12 +149,12 @@ impl Disk {
         Ok(())
     }
 
-    /// From now on nothing reaches the disk. The process of this number is frozen in that moment,
-    /// as in a power cut; it can only be killed.
-    pub fn cut(&self, frozen: Option<u32>) -> Result<()> {
+    /// From now on nothing reaches the disk. These processes are frozen in that moment, as in a
+    /// power cut; they can only be killed.
+    pub fn cut(&self, frozen: impl IntoIterator<Item = u32>) -> Result<()> {
         let mut shutdown = Command::new(&self.shutdown);
         shutdown.arg(&self.mount);
-        shutdown.args(frozen.map(|pid| pid.to_string()));
+        shutdown.args(frozen.into_iter().map(|pid| pid.to_string()));
         run(&mut shutdown)
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_protocol::topic_name::TopicNameError;
-use ottla_protocol::types::{BrokerId, LeaderEpoch, ProducerId, TopicId};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -38,6 +38,15 @@ pub enum Command {
     /// Partitions without a leader get one, even if it misses records.
     ElectUnclean {
         partitions: Vec<(TopicId, i32)>,
+    },
+    /// The broker may have lost committed records of these partitions.
+    DoubtLogs {
+        broker_id: BrokerId,
+        partitions: Vec<(TopicId, i32)>,
+    },
+    /// Partitions that compare their logs get the longest as leader, once all ends are known.
+    ElectLongest {
+        partitions: Vec<LogEnds>,
     },
     Reassign {
         partitions: Vec<Reassignment>,
@@ -98,6 +107,34 @@ pub struct IsrChange {
     /// Each with the registration under which it was seen to be in sync: after a restart it may
     /// have lost what it had.
     pub isr: Vec<(BrokerId, BrokerEpoch)>,
+}
+
+/// Where the logs of a partition without a leader end.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LogEnds {
+    pub topic_id: TopicId,
+    pub partition: i32,
+    pub leader_epoch: LeaderEpoch,
+    /// A broker names its own; [`crate::decide::ReportedEnds`] adds the others.
+    pub replicas: Vec<ReplicaEnd>,
+    /// Offline replicas outside the ELR were waited for long enough.
+    pub is_overdue: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ReplicaEnd {
+    pub broker_id: BrokerId,
+    pub broker_epoch: BrokerEpoch,
+    /// `None`: the log is offline.
+    pub log: Option<LogEnd>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LogEnd {
+    pub start_offset: Offset,
+    /// Of the last record; `NONE` without any.
+    pub last_epoch: LeaderEpoch,
+    pub end_offset: Offset,
 }
 
 /// Other replicas for a partition.

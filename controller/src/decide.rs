@@ -10,6 +10,7 @@
 mod brokers;
 mod configs;
 mod features;
+mod longest_log;
 mod partitions;
 mod placement;
 mod producer_ids;
@@ -28,6 +29,7 @@ use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
 pub use features::{FEATURES, bootstrap, supported_features};
+pub use longest_log::ReportedEnds;
 pub use producer_ids::PRODUCER_ID_BLOCK_COUNT;
 
 /// Bounds that keep one request from exhausting everybody's memory.
@@ -83,8 +85,15 @@ pub fn decide(
             broker_epoch,
         } => brokers::unfence(image, limits, *broker_id, *broker_epoch),
         Command::AlterPartitions(request) => replicas::alter(image, limits, request),
-        Command::ElectPreferred { partitions } => replicas::elect_preferred(image, partitions),
+        Command::ElectPreferred { partitions } => {
+            replicas::elect_preferred(image, limits, partitions)
+        }
         Command::ElectUnclean { partitions } => replicas::elect_unclean(image, limits, partitions),
+        Command::DoubtLogs {
+            broker_id,
+            partitions,
+        } => longest_log::doubt(image, limits, *broker_id, partitions),
+        Command::ElectLongest { partitions } => longest_log::elect(image, limits, partitions),
         Command::Reassign {
             partitions,
             may_change_factor,

@@ -95,6 +95,7 @@ pub fn assignment(replicas: &ReplicaManager, partition: &PartitionImage) -> Assi
         replicas: partition.replicas.clone(),
         isr: partition.isr.clone(),
         elr: partition.elr.clone(),
+        is_doubted: false,
     }
 }
 
@@ -193,7 +194,7 @@ fn take_role(
 
 /// Whoever fetches learns whom to ask.
 fn follow(replicas: &ReplicaManager, partition: &Arc<Partition>, role: &Assignment) {
-    let follows = !role.is_led_here() && role.leader != BrokerId::NONE;
+    let follows = role.leader != role.me && role.leader != BrokerId::NONE;
     if role.replicas.len() > 1 {
         replicas
             .following
@@ -247,6 +248,9 @@ pub fn partition(
         }
     });
     partition.lead_under(Arc::clone(&replicas.lease));
+    if known.is_doubted {
+        replicas.isr_changes.doubt(&partition);
+    }
     follow(replicas, &partition, &known);
     partition
 }

@@ -410,7 +410,8 @@ pub fn finish_dir(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> Result<(), St
     let registered = image.brokers.get(replicas.node_id);
     let epoch = registered.map_or(NEVER_REGISTERED, |registered| registered.epoch);
     write_files_of(replicas, dir)?;
-    if dir.is_clean() {
+    // What the controller has not heard of an unclean start, the next start has to tell it.
+    if dir.is_clean() && replicas.isr_changes.doubted().is_empty() {
         layout::write_clean_shutdown(&*dir.disk, epoch.0)?;
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! The partitions whose leader, this broker, wants another ISR. The controller decides; whoever has
-//! a way to it takes the changes from here and brings back what was refused.
+//! a way to it takes the changes from here and brings back what was refused. So also
+//! the partitions whose ISR and ELR this broker has to leave after its start.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -20,6 +21,7 @@ const SILENT_FETCHES: u32 = 4;
 #[derive(Default)]
 pub struct IsrChanges {
     wanted: Mutex<BTreeMap<Key, Arc<Partition>>>,
+    doubted: Mutex<Vec<Arc<Partition>>>,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -36,6 +38,20 @@ impl IsrChanges {
         if let (None, Some(wake)) = (known, self.wake.get()) {
             wake();
         }
+    }
+
+    pub(crate) fn doubt(&self, partition: &Arc<Partition>) {
+        self.doubted.lock().push(Arc::clone(partition));
+    }
+
+    /// The logs that may have lost committed records, and that the controller still relies on.
+    pub fn doubted(&self) -> Vec<Key> {
+        let mut doubted = self.doubted.lock();
+        doubted.retain(|partition| partition.is_doubted());
+        doubted
+            .iter()
+            .map(|one| (one.topic_id, one.index))
+            .collect()
     }
 
     /// What is to be proposed now: for those that are wanted, or for all that this broker leads,

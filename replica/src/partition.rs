@@ -66,6 +66,11 @@ pub enum PartitionError {
     TooFewInSync { in_sync: usize },
     #[error("fewer replicas than min.insync.replicas were in sync after the records were written")]
     TooFewInSyncAfterAppend,
+    #[error(
+        "this broker hears neither all replicas in sync nor a majority of the controllers, which \
+         could shrink the ISR: start the missing nodes, or mend the network"
+    )]
+    InMinority,
     #[error("the transaction that the batch belongs to has ended")]
     TransactionEnded,
     #[error("the partition is changing its log directory; try again")]
@@ -430,6 +435,15 @@ impl Partition {
             inner.fire_produces(effects);
         }
         self.became_readable(inner, readable, effects);
+    }
+
+    /// See [`Assignment::is_doubted`]; taken to be so while its disk hangs.
+    pub(crate) fn is_doubted(&self) -> bool {
+        let doubted = self.with_soon(|inner, _| {
+            let is_deleted = matches!(inner.slot, LogSlot::Closed(None));
+            Ok(inner.state.insync.assignment().is_doubted && !is_deleted)
+        });
+        doubted.unwrap_or(true)
     }
 
     /// From now on it acknowledges for itself only while that lease holds. Only the first counts.

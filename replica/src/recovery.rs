@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ottla_config::TopicConfig;
+use ottla_config::{Durability, TopicConfig};
 use ottla_controller::MetadataImage;
 use ottla_controller::image::TopicImage;
 use ottla_protocol::types::{Offset, TopicId, TopicPartition};
@@ -181,10 +181,13 @@ impl Recovery {
         };
         let name = (Arc::clone(&task.topic.name), task.topic.id, task.index);
         let assigned = &task.topic.partitions[task.index as usize];
-        let role = assignments::assignment(&self.replicas, assigned);
+        let mut role = assignments::assignment(&self.replicas, assigned);
         let committed = self.committed(&task);
         let (log, scanned_bytes) = match self.open_log(&task) {
-            Ok((log, scanned_bytes)) => (Ok(log), scanned_bytes),
+            Ok((log, report)) => {
+                role.is_doubted = role.is_relied_on() && self.may_have_lost(&task, &report);
+                (Ok(log), report.checked_bytes)
+            }
             Err(error) if error.is_out_of_descriptors() && !task.again => {
                 task.again = true;
                 self.tasks.lock()[0].push_back(task);
@@ -212,6 +215,15 @@ impl Recovery {
             self.load_coordinator(&task.topic, &partition);
         }
         true
+    }
+
+    /// Whether records that this replica had confirmed may be missing.
+    fn may_have_lost(&self, task: &Task, report: &RecoveryReport) -> bool {
+        let was_closed = match task.place {
+            Place::In(number, _) => self.checkpoints[number].clean,
+            Place::New(_) | Place::Nowhere(..) => self.is_clean(),
+        };
+        report.is_corrupt() || !(was_closed || task.config.durability == Durability::Commit)
     }
 
     /// Whose log this is.
@@ -267,8 +279,8 @@ impl Recovery {
         (0..count).find_map(|n| queues[(turn + n) % count].pop_front())
     }
 
-    /// The log, and how many bytes of it had to be checked.
-    fn open_log(&self, task: &Task) -> Result<(Log, u64), LogError> {
+    /// The log, and what was found in it.
+    fn open_log(&self, task: &Task) -> Result<(Log, RecoveryReport), LogError> {
         let name = TopicPartition::new(Arc::clone(&task.topic.name), task.index);
         let dir = layout::partition_dir(&name);
         let config = assignments::log_config(&self.replicas, &task.config);
@@ -276,14 +288,16 @@ impl Recovery {
             Place::In(number, seat) => (*number, seat),
             Place::New(seat) => {
                 let promised = self.recovery_point(&name);
+                let mut report = RecoveryReport::default();
                 if promised > Offset::ZERO {
+                    report.lost_below_recovery_point = Some(promised);
                     tracing::error!(
                         %name, recovery_point = %promised,
                         "the log of this partition is gone"
                     );
                 }
                 let log = assignments::new_log(&self.replicas, seat, &name, task.topic.id, config)?;
-                return Ok((log, 0));
+                return Ok((log, report));
             }
             Place::Nowhere(_, why) => {
                 let source = std::io::Error::other(why.clone());
@@ -304,7 +318,7 @@ impl Recovery {
             log.set_compacted_to(compacted_to);
         }
         note(&name, &report);
-        Ok((log, report.checked_bytes))
+        Ok((log, report))
     }
 
     /// What was known to be on all replicas in sync.

@@ -77,10 +77,14 @@ pub enum Defect {
     MarkersHaveNoGeneration,
     /// Consumed offsets are committed beside the transaction.
     OffsetsAreCommittedBeside,
+    /// In class `memory` a broker that lost its power is relied on like one that was stopped.
+    UncleanStartsAreTrusted,
+    /// When nobody is left, all replicas report the same end.
+    LogsAreNotCompared,
 }
 
 impl Defect {
-    pub const ALL: [Defect; 8] = [
+    pub const ALL: [Defect; 10] = [
         Defect::FollowersDoNotWaitForTheirDisk,
         Defect::FetchesNameNoEpoch,
         Defect::RestartsGoUnnoticed,
@@ -89,6 +93,8 @@ impl Defect {
         Defect::OneReplicaIsEnough,
         Defect::MarkersHaveNoGeneration,
         Defect::OffsetsAreCommittedBeside,
+        Defect::UncleanStartsAreTrusted,
+        Defect::LogsAreNotCompared,
     ];
 }
 
@@ -121,6 +127,8 @@ struct World {
     rng: StdRng,
     plan: Plan,
     defect: Option<Defect>,
+    /// Without them a leader that is cut off goes on: `acks=all` must be safe all the same.
+    has_leases: bool,
     clock: Arc<SimClock>,
     wires: Arc<Wires>,
     seats: Vec<Seat>,
@@ -173,7 +181,14 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Result<Summary, Failure> {
 impl World {
     fn new(seed: u64, defect: Option<Defect>) -> World {
         let mut rng = StdRng::seed_from_u64(seed);
-        let plan = Plan::of(&mut rng);
+        let mut plan = Plan::of(&mut rng);
+        let of_memory = matches!(
+            defect,
+            Some(Defect::UncleanStartsAreTrusted | Defect::LogsAreNotCompared)
+        );
+        if of_memory || (defect.is_none() && seed % 8 == 7) {
+            plan = plan.in_class_memory();
+        }
         let clock = Arc::new(SimClock::default());
         let min_isr = match defect {
             Some(Defect::OneReplicaIsEnough) => "1",
@@ -203,6 +218,7 @@ impl World {
             noted: Offset(0),
             known: BTreeMap::new(),
             defect,
+            has_leases: defect.is_some() || seed % 3 != 2,
             plan,
             rng,
         }
@@ -278,7 +294,13 @@ impl World {
         let answered = Arc::clone(&created);
         let done = move |reply| *answered.lock() = Some(reply);
         let ledger = transactor::TOPICS.map(str::to_owned);
-        let command = Command::CreateTopics(create(&[&self.topics[..], &ledger].concat()));
+        let mut wanted = create(&[&self.topics[..], &ledger].concat());
+        if self.plan.is_class_memory {
+            wanted.topics[0]
+                .configs
+                .insert("ottla.durability".into(), "memory".into());
+        }
+        let command = Command::CreateTopics(wanted);
         if let Some(mailbox) = self.seats[0].mailbox() {
             mailbox.submit(command, Box::new(done));
         }
@@ -399,7 +421,9 @@ impl World {
                     continue;
                 };
                 let session = Duration::from_millis(1_500);
-                mailbox.heard(greeting.node, to.id, session, to.clock.now());
+                if self.has_leases {
+                    mailbox.heard(greeting.node, to.id, session, to.clock.now());
+                }
                 mailbox.tell(News::Greeted {
                     node: greeting.node,
                     incarnation: greeting.incarnation,
@@ -438,7 +462,7 @@ impl World {
             let mut chance = me.chance(&mut self.rng, defect);
             self.seats[at].begin(&greetings, &self.wires, &mut chance, defect)
         } else {
-            self.seats[at].turn(&mut self.rng)
+            self.seats[at].turn(&mut self.rng, defect)
         };
         let seat = &mut self.seats[at];
         if worked.is_err() || seat.is_down() {

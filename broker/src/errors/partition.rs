@@ -17,7 +17,9 @@ impl ToErrorCode for PartitionError {
                 ErrorCode::NOT_LEADER_OR_FOLLOWER
             }
             PartitionError::TransactionEnded => ErrorCode::INVALID_TXN_STATE,
-            PartitionError::TooFewInSync { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,
+            PartitionError::TooFewInSync { .. } | PartitionError::InMinority => {
+                ErrorCode::NOT_ENOUGH_REPLICAS
+            }
             PartitionError::TooFewInSyncAfterAppend => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
             PartitionError::FencedLeaderEpoch { .. } => ErrorCode::FENCED_LEADER_EPOCH,
             PartitionError::UnknownLeaderEpoch { .. } => ErrorCode::UNKNOWN_LEADER_EPOCH,

@@ -159,6 +159,9 @@ impl Crews {
             let is_round = now >= next_round;
             if is_round {
                 next_round = now + ISR_ROUND;
+                for report in leading::reports_of_logs(&leader) {
+                    leader.controller.submit(report, Box::new(drop));
+                }
             }
             leading::propose_isr(&leader, is_round, now);
             let known = leader.metadata.image().applied;

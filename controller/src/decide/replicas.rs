@@ -69,11 +69,13 @@ fn check_isr(
     Ok(wanted.isr.iter().map(|(id, _)| *id).collect())
 }
 
-pub(super) fn elect_preferred(image: &MetadataImage, partitions: &[(TopicId, i32)]) -> Decision {
-    let mut records = Vec::new();
-    let decided = partitions.iter().map(|(topic_id, index)| {
-        let found = partition(image, *topic_id, *index);
-        let p = found.ok_or(ElectLeaderError::UnknownPartition)?;
+pub(super) fn elect_preferred(
+    image: &MetadataImage,
+    limits: &Limits,
+    partitions: &[(TopicId, i32)],
+) -> Decision {
+    let asked = partitions.iter().map(|key| (*key, ()));
+    decide_each(image, limits, asked, |p, _, ()| {
         let preferred = p.replicas.first().copied().unwrap_or(BrokerId::NONE);
         if !p.isr.contains(&preferred) || !image.brokers.is_alive(preferred) {
             return Err(ElectLeaderError::NotAvailable);
@@ -81,16 +83,12 @@ pub(super) fn elect_preferred(image: &MetadataImage, partitions: &[(TopicId, i32
         if p.leader == preferred {
             return Err(ElectLeaderError::NotNeeded);
         }
-        let next = Next {
+        Ok(Next {
             isr: p.isr.clone(),
             elr: p.elr.clone(),
             leader: preferred,
-        };
-        records.extend(change(*topic_id, *index, p, next));
-        Ok(())
-    });
-    let reply = CommandReply::LeadersElected(decided.collect());
-    Decision { records, reply }
+        })
+    })
 }
 
 /// Only for partitions without a leader. Whoever has everything comes first all the same.
@@ -100,22 +98,35 @@ pub(super) fn elect_unclean(
     partitions: &[(TopicId, i32)],
 ) -> Decision {
     let alive = |id: BrokerId| image.brokers.is_alive(id);
-    let mut records = Vec::new();
-    let decided = partitions.iter().map(|(topic_id, index)| {
-        let topic = image.topics.by_id(*topic_id);
-        let found = topic.and_then(|topic| Some((topic, topic.partition(*index)?)));
-        let (topic, p) = found.ok_or(ElectLeaderError::UnknownPartition)?;
+    let asked = partitions.iter().map(|key| (*key, ()));
+    decide_each(image, limits, asked, |p, rules, ()| {
         if alive(p.leader) {
             return Err(ElectLeaderError::NotNeeded);
         }
-        let rules = Rules::of(image, limits, &topic.name);
         let mut complete = p.isr.iter().chain(&p.elr).copied();
         let next = match complete.find(|id| alive(*id)) {
+            Some(heir) if p.compares_logs() => succession::unclean(p, |id| id == heir),
             Some(heir) => succession::with_back(p, heir, alive, rules),
             None => succession::unclean(p, alive),
         };
-        let next = next.ok_or(ElectLeaderError::NobodyThere)?;
-        records.extend(change(*topic_id, *index, p, next));
+        next.ok_or(ElectLeaderError::NobodyThere)
+    })
+}
+
+/// An election in each partition that is asked for, each by itself.
+pub(super) fn decide_each<T>(
+    image: &MetadataImage,
+    limits: &Limits,
+    asked: impl Iterator<Item = ((TopicId, i32), T)>,
+    next: impl Fn(&PartitionImage, Rules, T) -> Result<Next, ElectLeaderError>,
+) -> Decision {
+    let mut records = Vec::new();
+    let decided = asked.map(|((topic_id, index), detail)| {
+        let topic = image.topics.by_id(topic_id);
+        let found = topic.and_then(|topic| Some((topic, topic.partition(index)?)));
+        let (topic, p) = found.ok_or(ElectLeaderError::UnknownPartition)?;
+        let next = next(p, Rules::of(image, limits, &topic.name), detail)?;
+        records.extend(change(topic_id, index, p, next));
         Ok(())
     });
     let reply = CommandReply::LeadersElected(decided.collect());

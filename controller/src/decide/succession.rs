@@ -6,6 +6,7 @@
 //! *eligible leader replica* (ELR, KIP-966) and leads when nobody in sync is there. The leader
 //! commits nothing while there is one, whatever its own configuration says. Without any of them a
 //! partition has no leader, unless `unclean.leader.election.enable` allows one that misses records.
+//! Beside an empty ISR the ELR promises less: `longest_log.rs` elects then.
 
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 
@@ -44,7 +45,7 @@ impl Rules {
     }
 
     /// Of those that have everything committed, who may lead beside this ISR.
-    fn eligible(
+    pub(super) fn eligible(
         self,
         p: &PartitionImage,
         isr: &[BrokerId],
@@ -95,7 +96,8 @@ pub(super) fn without(
         };
     }
     let mut replicas = p.replicas.iter().copied();
-    if let Some(heir) = replicas.find(|id| p.elr.contains(id) && is_there(*id)) {
+    let heir = replicas.find(|id| p.elr.contains(id) && is_there(*id));
+    if let Some(heir) = heir.filter(|_| !p.compares_logs()) {
         return Next {
             isr: vec![heir],
             elr: rules.eligible(p, &[heir], complete),
@@ -119,6 +121,29 @@ pub(super) fn without(
     }
 }
 
+/// The partition when `doubted` may have lost committed records; `None`: nobody relied on it.
+pub(super) fn with_doubt(
+    p: &PartitionImage,
+    doubted: BrokerId,
+    alive: impl Fn(BrokerId) -> bool,
+    rules: Rules,
+) -> Option<Next> {
+    let complete = with_all_committed(p);
+    if p.replicas.len() == 1 || p.compares_logs() || !complete.contains(&doubted) {
+        return None;
+    }
+    // The longest log is a better choice than any log, also where any is allowed.
+    let rules = Rules {
+        unclean: false,
+        ..rules
+    };
+    let mut next = without(p, doubted, true, alive, rules);
+    if next.leader == BrokerId::NONE {
+        (next.isr, next.elr) = (Vec::new(), complete);
+    }
+    Some(next)
+}
+
 /// A partition without a leader when `back` is there; `None`: it has to go on waiting.
 pub(super) fn with_back(
     p: &PartitionImage,
@@ -126,6 +151,9 @@ pub(super) fn with_back(
     alive: impl Fn(BrokerId) -> bool,
     rules: Rules,
 ) -> Option<Next> {
+    if p.compares_logs() {
+        return None;
+    }
     let complete = with_all_committed(p);
     if !complete.contains(&back) {
         let allowed = rules.unclean && p.replicas.contains(&back);

@@ -2,6 +2,7 @@
 //! sequence of commands.
 
 pub(crate) mod laws;
+mod longest_log;
 mod reassignment;
 mod replicas;
 

@@ -27,6 +27,13 @@ pub struct PartitionImage {
     pub partition_epoch: PartitionEpoch,
 }
 
+impl PartitionImage {
+    /// Nobody is in sync, and the ELR names whom to wait for; see `decide/longest_log.rs`.
+    pub fn compares_logs(&self) -> bool {
+        self.isr.is_empty() && !self.elr.is_empty()
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicImage {
     pub id: TopicId,

@@ -31,6 +31,9 @@ pub struct Assignment {
     pub isr: Vec<BrokerId>,
     /// Others that may lead because they have everything committed: nothing more is, meanwhile.
     pub elr: Vec<BrokerId>,
+    /// This replica may have lost committed records, and the metadata does not show it yet. It
+    /// must not lead: its followers would cut off what it has lost.
+    pub is_doubted: bool,
 }
 
 impl Assignment {
@@ -44,11 +47,18 @@ impl Assignment {
             replicas: vec![me],
             isr: vec![me],
             elr: Vec::new(),
+            is_doubted: false,
         }
     }
 
     pub fn is_led_here(&self) -> bool {
-        self.leader == self.me
+        self.leader == self.me && !self.is_doubted
+    }
+
+    /// The controller would let this replica lead others without a look at its log.
+    pub fn is_relied_on(&self) -> bool {
+        let is_eligible = !self.isr.is_empty() && self.elr.contains(&self.me);
+        self.replicas.len() > 1 && (is_eligible || self.isr.contains(&self.me))
     }
 }
 
@@ -114,13 +124,22 @@ impl InSync {
         self.has_min_isr() && self.assignment.elr.is_empty()
     }
 
+    /// Nothing is committed until the controller takes a silent or slow follower out of the ISR.
+    pub(super) fn waits_to_shrink(&self) -> bool {
+        let isr = &self.assignment.isr;
+        self.proposed
+            .as_ref()
+            .is_some_and(|proposed| isr.iter().any(|id| !proposed.contains(id)))
+    }
+
     fn has_min_isr(&self) -> bool {
         let min = self.min_isr.min(self.assignment.replicas.len());
         self.assignment.isr.len() >= min
     }
 
     /// News of the metadata. What followers had told an earlier leadership does not count.
-    pub(super) fn assign(&mut self, assignment: Assignment, now: Instant) {
+    pub(super) fn assign(&mut self, mut assignment: Assignment, now: Instant) {
+        assignment.is_doubted = self.assignment.is_doubted && assignment.is_relied_on();
         if assignment.leader_epoch != self.assignment.leader_epoch {
             self.followers.clear();
             self.led_since = Some(now);

@@ -210,6 +210,26 @@ impl Partition {
         })
     }
 
+    /// Without its lease a leader promises nothing alone, and nothing that needs the controller.
+    fn check_lease(
+        &self,
+        inner: &mut Inner,
+        batch: &RecordBatch,
+        by_all: bool,
+        now: Instant,
+    ) -> Result<(), PartitionError> {
+        let has_lapsed = || self.lease.get().is_some_and(|lease| !lease.holds(now));
+        let insync = &inner.state.insync;
+        if !by_all && insync.is_replicated() && has_lapsed() {
+            return Err(PartitionError::NotLeader);
+        }
+        if insync.waits_to_shrink() && has_lapsed() {
+            inner.log_mut()?.refused(batch.header());
+            return Err(PartitionError::InMinority);
+        }
+        Ok(())
+    }
+
     fn append_locked(
         &self,
         (inner, effects): (&mut Inner, &mut Effects),
@@ -220,10 +240,7 @@ impl Partition {
     ) -> Result<Appended, PartitionError> {
         let at = inner.append_at(origin, now_ms);
         let by_all = inner.may_append(origin, &batch, wait.as_deref())?;
-        let is_promised_alone = !by_all && inner.state.insync.is_replicated();
-        if is_promised_alone && self.lease.get().is_some_and(|lease| !lease.holds(now)) {
-            return Err(PartitionError::NotLeader);
-        }
+        self.check_lease(inner, &batch, by_all, now)?;
         let appended = inner.log_mut()?.append(batch, &at);
         let done = appended.map_err(|error| self.not_written(inner, error, effects))?;
         inner.seat.space.took(u64::from(done.size_bytes));

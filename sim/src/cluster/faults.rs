@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, MemoryDisk, Operation};
+use ottla_storage::layout;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::World;
+use super::{Defect, World};
 
 /// What the swarm chose for this seed: a kind of fault comes once in so many turns, or never.
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
     pub(super) brokers: i32,
     pub(super) topics: u32,
+    /// Of the first topic; all else is of class `commit`.
+    pub(super) is_class_memory: bool,
     kills: u32,
     stops: u32,
     freezes: u32,
@@ -38,6 +41,7 @@ impl Plan {
         Plan {
             brokers: [3, 3, 3, 5][rng.random_range(0..4)],
             topics: rng.random_range(1..=3),
+            is_class_memory: false,
             kills: often(rng, 500),
             stops: often(rng, 1_000),
             freezes: often(rng, 700),
@@ -48,6 +52,19 @@ impl Plan {
             cuts: often(rng, 400),
             clock_jumps: often(rng, 1_000),
             slow_disks: often(rng, 200),
+        }
+    }
+
+    /// That class loses nothing as long as one replica keeps its page cache, so what is not synced
+    /// is lost in blackouts only, which spare one machine.
+    pub(super) fn in_class_memory(self) -> Plan {
+        Plan {
+            is_class_memory: true,
+            blackouts: 1_500,
+            power_cuts: 0,
+            new_disks: 0,
+            disk_faults: 0,
+            ..self
         }
     }
 }
@@ -90,8 +107,7 @@ impl World {
             self.summary.power_cuts += 1;
         }
         if self.strikes(plan.blackouts) {
-            (0..self.seats.len()).for_each(|at| self.cut_power(at));
-            self.summary.blackouts += 1;
+            self.black_out();
         }
         if self.strikes(plan.new_disks) {
             self.replace_disk();
@@ -161,6 +177,38 @@ impl World {
             }
         }
         self.summary.cuts += 1;
+    }
+
+    /// All brokers end at once.
+    fn black_out(&mut self) {
+        let mut spared = None;
+        if self.plan.is_class_memory {
+            let Some(longest) = self.longest_log() else {
+                return;
+            };
+            spared = Some(longest);
+        }
+        for at in 0..self.seats.len() {
+            if spared == Some(at) {
+                self.crash(at, Crash::Process);
+            } else if self.defect == Some(Defect::UncleanStartsAreTrusted) {
+                // Nothing is torn, so that only the marker is wrong.
+                self.crash(at, Crash::PowerLossOfAllUnsynced);
+                layout::write_clean_shutdown(&self.seats[at].disk, 0).expect("the disk works");
+            } else {
+                self.cut_power(at);
+            }
+        }
+        self.summary.blackouts += 1;
+    }
+
+    /// The leader of the first topic, while it serves: it has all that was acknowledged.
+    fn longest_log(&self) -> Option<usize> {
+        let topic = self.topics.first()?;
+        let leader = self.known.get(topic)?.first()?.leader;
+        let at = self.seats.iter().position(|seat| seat.id == leader)?;
+        let replica = self.seats[at].broker()?.replicas.partitions.get(topic, 0)?;
+        replica.is_led_here().then_some(at)
     }
 
     fn cut_power(&mut self, at: usize) {

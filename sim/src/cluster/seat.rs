@@ -14,7 +14,7 @@ use ottla_broker::peers::{Greeting, Standing};
 use ottla_config::Config;
 use ottla_controller::{Command, Controller};
 use ottla_metrics::Metrics;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, LeaderEpoch};
 use ottla_replica::clock::Clock as _;
 use ottla_storage::disk::memory::{Crash, MemoryDisk};
 use ottla_storage::layout;
@@ -214,7 +214,7 @@ impl Seat {
     }
 
     /// Lets the process work. An error means that it has ended.
-    pub(super) fn turn(&mut self, rng: &mut StdRng) -> Result<(), String> {
+    pub(super) fn turn(&mut self, rng: &mut StdRng, defect: Option<Defect>) -> Result<(), String> {
         let (now, now_ms) = (self.clock.now(), self.clock.wall_ms());
         match std::mem::replace(&mut self.process, Process::Down) {
             Process::Arriving(mut arrival, home) => {
@@ -226,7 +226,7 @@ impl Seat {
             }
             Process::Up(mut up) => {
                 let is_slow = self.slow_until > self.clock.elapsed();
-                if up.turn(is_slow, rng)? {
+                if up.turn(is_slow, rng, defect)? {
                     self.process = Process::Up(up);
                 } else {
                     up.node.stop();
@@ -266,7 +266,12 @@ impl Seat {
 
 impl Up {
     /// False when it has stopped as an operator wanted it to.
-    fn turn(&mut self, is_slow: bool, rng: &mut StdRng) -> Result<bool, String> {
+    fn turn(
+        &mut self,
+        is_slow: bool,
+        rng: &mut StdRng,
+        defect: Option<Defect>,
+    ) -> Result<bool, String> {
         self.node.run_controller()?;
         let jobs = if is_slow {
             0
@@ -283,6 +288,17 @@ impl Up {
         let is_round = now >= self.next_isr_round;
         if is_round {
             self.next_isr_round = now + ISR_ROUND;
+            for mut report in leading::reports_of_logs(broker) {
+                if let (Some(Defect::LogsAreNotCompared), Command::ElectLongest { partitions }) =
+                    (defect, &mut report)
+                {
+                    let replicas = partitions.iter_mut().flat_map(|one| &mut one.replicas);
+                    for log in replicas.filter_map(|replica| replica.log.as_mut()) {
+                        (log.last_epoch, log.end_offset) = (LeaderEpoch::NONE, log.start_offset);
+                    }
+                }
+                self.mailbox.submit(report, Box::new(drop));
+            }
         }
         leading::propose_isr(broker, is_round, now);
         Ok(!self.has_left(now))

@@ -18,13 +18,13 @@ pub(super) fn epoch(cluster: &Cluster, id: i32) -> BrokerEpoch {
 }
 
 /// Leader, ISR and leader epoch.
-fn state(cluster: &Cluster, id: TopicId) -> (i32, Vec<i32>, i32) {
+pub(super) fn state(cluster: &Cluster, id: TopicId) -> (i32, Vec<i32>, i32) {
     let p = &cluster.image.topics.by_id(id).unwrap().partitions[0];
     let isr = p.isr.iter().map(|id| id.0).collect();
     (p.leader.0, isr, p.leader_epoch.0)
 }
 
-fn fence(cluster: &mut Cluster, id: i32) {
+pub(super) fn fence(cluster: &mut Cluster, id: i32) {
     let (broker_id, broker_epoch) = (BrokerId(id), epoch(cluster, id));
     let command = Command::FenceBroker {
         broker_id,
@@ -36,7 +36,7 @@ fn fence(cluster: &mut Cluster, id: i32) {
     assert_eq!(records, [], "once is enough");
 }
 
-fn unfence(cluster: &mut Cluster, id: i32) {
+pub(super) fn unfence(cluster: &mut Cluster, id: i32) {
     let (broker_id, broker_epoch) = (BrokerId(id), epoch(cluster, id));
     let (_, reply) = cluster.run(&Command::UnfenceBroker {
         broker_id,
@@ -185,7 +185,7 @@ pub(super) fn in_sync(
     }
 }
 
-fn eligible(cluster: &Cluster, id: TopicId) -> Vec<i32> {
+pub(super) fn eligible(cluster: &Cluster, id: TopicId) -> Vec<i32> {
     let p = &cluster.image.topics.by_id(id).unwrap().partitions[0];
     p.elr.iter().map(|id| id.0).collect()
 }
@@ -230,8 +230,7 @@ fn a_broker_with_a_new_disk_leads_nothing_that_it_shared() {
     cluster.run(&Command::RegisterBroker(anew));
     assert_eq!(state(&cluster, id), (-1, vec![], 3));
     assert_eq!(state(&cluster, alone).0, 3, "nobody else has it");
-    unfence(&mut cluster, 2);
-    assert_eq!(state(&cluster, id), (2, vec![2], 4));
+    assert_eq!(eligible(&cluster, id), [2], "it is waited for");
 }
 
 #[test]

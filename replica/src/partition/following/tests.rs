@@ -25,6 +25,7 @@ fn role(me: i32, leader: i32, epoch: i32) -> Assignment {
         replicas: vec![BrokerId(1), BrokerId(2)],
         isr: vec![BrokerId(1), BrokerId(2)],
         elr: Vec::new(),
+        is_doubted: false,
     }
 }
 

@@ -1,0 +1,231 @@
+//! All three brokers of a cluster end: at once by a power cut on real file systems, with logs that
+//! have lost their ends, or one after the other. And a broker with very many producers is killed.
+
+use anyhow::{Result, ensure};
+use ottla_compat_tests::batch::{self, Batch, Rec};
+use ottla_compat_tests::broker::{Broker, Settings};
+use ottla_compat_tests::cluster::Cluster;
+use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
+use ottla_compat_tests::power::{self, Disk};
+use ottla_compat_tests::rust_client::{self as client, Producer};
+use ottla_compat_tests::wire::{Raw, record_batch};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+const ALL: [i32; 3] = [1, 2, 3];
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// A number that a long run sets in the environment.
+fn wanted(name: &str, otherwise: i64) -> Result<i64> {
+    Ok(std::env::var(name).map_or(Ok(otherwise), |text| text.parse())?)
+}
+
+fn start(cluster: &mut Cluster, numbers: &[i32]) -> Result<()> {
+    numbers
+        .iter()
+        .try_for_each(|number| cluster.begin(*number))?;
+    cluster.wait_until_ready()
+}
+
+fn kill_all(cluster: &mut Cluster) -> Result<()> {
+    ALL.iter()
+        .try_for_each(|number| cluster.take(*number)?.kill().map(drop))
+}
+
+/// Three brokers that have their data on a file system each.
+fn on_disks(folder: &Path) -> Result<(Vec<Disk>, Cluster)> {
+    let mut cluster = Cluster::planned(folder, 3)?;
+    let mut disks = Vec::new();
+    for number in ALL {
+        let settings = cluster.settings(number);
+        let disk = Disk::new(&settings.folder)?;
+        std::fs::create_dir(disk.path().join("data"))?;
+        std::fs::File::open(disk.path())?.sync_all()?;
+        std::os::unix::fs::symlink(disk.path().join("data"), settings.data())?;
+        disks.push(disk);
+    }
+    start(&mut cluster, &ALL)?;
+    Ok((disks, cluster))
+}
+
+/// All brokers end in one moment and start again; only `spared` keeps its page cache.
+fn black_out(cluster: &mut Cluster, disks: &mut [Disk], spared: Option<i32>) -> Result<()> {
+    let pids = ALL.iter().map(|number| cluster.pid(*number));
+    let pids = pids.collect::<Result<Vec<_>>>()?;
+    let mut cut: Vec<_> = ALL.into_iter().zip(disks).collect();
+    cut.retain(|(number, _)| Some(*number) != spared);
+    cut.iter()
+        .try_for_each(|(_, disk)| disk.cut(pids.iter().copied()))?;
+    kill_all(cluster)?;
+    cut.iter_mut().try_for_each(|(_, disk)| disk.restore())?;
+    start(cluster, &ALL)
+}
+
+/// Strikes so many times while an idempotent producer sends with acks=all. Every record must be
+/// acknowledged, and be there once, in order, and on all replicas.
+fn under_load(
+    cluster: &mut Cluster,
+    class: &str,
+    rounds: i64,
+    mut strike: impl FnMut(&mut Cluster, i32) -> Result<()>,
+) -> Result<()> {
+    client::create_topic(
+        &cluster.bootstrap,
+        TOPIC,
+        PARTITIONS,
+        &[("ottla.durability", class)],
+    )?;
+    let producer = Producer::patient(&cluster.bootstrap)?;
+    let next = AtomicU64::new(0);
+    for number in ALL.into_iter().cycle().take(rounds as usize) {
+        cluster.wait_until_whole(TOPIC)?;
+        let (stop, known) = (AtomicBool::new(false), producer.deliveries.len());
+        std::thread::scope(|scope| {
+            let sender = scope.spawn(|| numbers::send(&producer, &next, &stop));
+            let give_up_at = Instant::now() + LIMIT;
+            while producer.deliveries.len() < known + 3_000 && Instant::now() < give_up_at {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            let struck = strike(cluster, number);
+            stop.store(true, Ordering::Relaxed);
+            sender
+                .join()
+                .expect("the sender does not panic")
+                .and(struck)
+        })?;
+        producer.flush(LIMIT)?;
+    }
+    cluster.wait_until_whole(TOPIC)?;
+    let stored = numbers::read(&cluster.bootstrap)?;
+    let acknowledged = numbers::check(&producer.deliveries.all(), &stored)?;
+    let sent = next.load(Ordering::Relaxed) as usize;
+    ensure!(acknowledged == sent, "{acknowledged} of {sent}");
+    println!("class {class}, {rounds} rounds: {acknowledged} acknowledged, none lost");
+    kill_all(cluster)?;
+    cluster.check_replicas(TOPIC, PARTITIONS)
+}
+
+#[test]
+fn power_cuts_of_all_brokers_at_once_lose_nothing_in_class_commit() -> Result<()> {
+    if !power::is_possible("power_cuts_of_all_brokers_at_once_lose_nothing_in_class_commit") {
+        return Ok(());
+    }
+    let folder = tempfile::tempdir()?;
+    let (mut disks, mut cluster) = on_disks(folder.path())?;
+    let cuts = wanted("OTTLA_POWER_CUTS", 3)?;
+    under_load(&mut cluster, "commit", cuts, |cluster, _| {
+        black_out(cluster, &mut disks, None)
+    })
+}
+
+#[test]
+fn class_memory_loses_nothing_when_one_machine_keeps_its_power() -> Result<()> {
+    if !power::is_possible("class_memory_loses_nothing_when_one_machine_keeps_its_power") {
+        return Ok(());
+    }
+    let folder = tempfile::tempdir()?;
+    let (mut disks, mut cluster) = on_disks(folder.path())?;
+    under_load(&mut cluster, "memory", 2, |cluster, spared| {
+        black_out(cluster, &mut disks, Some(spared))
+    })
+}
+
+#[test]
+fn no_send_fails_in_a_rolling_restart() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(folder.path(), 3)?;
+    under_load(&mut cluster, "commit", 3, |cluster, number| {
+        cluster.take(number)?.stop()?;
+        start(cluster, &[number])
+    })
+}
+
+#[test]
+fn the_last_replicas_in_sync_do_not_lead_with_damaged_logs() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(folder.path(), 3)?;
+    client::create_topic(&cluster.bootstrap, TOPIC, 1, &[])?;
+    let records = [client::value_record(b"kept")];
+    client::produce(&cluster.bootstrap, TOPIC, 0, &records, &[("acks", "all")])?;
+    cluster.wait_until_whole(TOPIC)?;
+    // The first to stop leaves ISR and ELR, and is the only one whose log stays whole.
+    cluster.take(1)?.stop()?;
+    for number in [2, 3] {
+        let data = cluster.take(number)?.stop()?.data();
+        std::fs::write(data.join(format!("{TOPIC}-0/{:020}.log", 0)), b"")?;
+    }
+    start(&mut cluster, &ALL)?;
+    cluster.wait_until_whole(TOPIC)?;
+    ensure!(client::read_all(&cluster.bootstrap, TOPIC, 0)?.len() == 1);
+    cluster.check_replicas(TOPIC, 1)
+}
+
+#[test]
+fn a_leader_in_a_minority_says_why_it_takes_nothing() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(folder.path(), 3)?;
+    client::create_topic(&cluster.bootstrap, TOPIC, 1, &[])?;
+    client::produce(
+        &cluster.bootstrap,
+        TOPIC,
+        0,
+        &[client::value_record(b"v")],
+        &[],
+    )?;
+    let leader = cluster.places(TOPIC)?[0].leader;
+    for other in ALL.into_iter().filter(|number| *number != leader) {
+        cluster.take(other)?.kill()?;
+    }
+    // Its followers count as silent after two seconds. A request before that runs out of time.
+    std::thread::sleep(Duration::from_secs(4));
+    let address = format!("127.0.0.1:{}", cluster.settings(leader).port);
+    let ask = || batch::produce(&mut Raw::connect(&address)?, TOPIC, &record_batch(&[b"v"]));
+    let answer = ask()
+        .ok()
+        .filter(|answer| answer.error != 7)
+        .map_or_else(ask, Ok)?;
+    let says_why = answer
+        .message
+        .as_ref()
+        .is_some_and(|why| why.contains("majority"));
+    ensure!(answer.error == 19 && says_why, "{answer:?}");
+    Ok(())
+}
+
+#[test]
+fn more_producers_than_stay_in_memory_are_all_known_after_a_kill() -> Result<()> {
+    let count = wanted("OTTLA_PRODUCER_IDS", 21_000)?;
+    let folder = tempfile::tempdir()?;
+    let mut broker = Broker::start(Settings::new(folder.path())?)?;
+    client::create_topic(
+        broker.bootstrap(),
+        TOPIC,
+        1,
+        &[("ottla.durability", "memory")],
+    )?;
+    let plain = Batch::new(0, &[Rec::default()])?;
+    // The second time they are retries, and are answered with the offsets of the first.
+    for step in [1, 37] {
+        let mut connection = Raw::connect(broker.bootstrap())?;
+        for producer_id in (0..count).step_by(step) {
+            let one = Batch {
+                producer_id,
+                producer_epoch: 0,
+                base_sequence: 0,
+                ..plain.clone()
+            };
+            let answer = batch::produce(&mut connection, TOPIC, &one.bytes())?;
+            ensure!(
+                (answer.error, answer.base_offset) == (0, producer_id),
+                "{answer:?}"
+            );
+        }
+        println!(
+            "{count} producers: {} MB resident",
+            broker.resident_bytes()? / 1_000_000
+        );
+        broker = Broker::start(broker.kill()?)?;
+    }
+    Ok(())
+}

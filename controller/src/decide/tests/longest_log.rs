@@ -1,0 +1,137 @@
+//! Partitions whose replicas may have lost the ends of their logs.
+
+use std::time::{Duration, Instant};
+
+use super::replicas::{eligible, epoch, fence, shared, state, unfence};
+use super::*;
+
+struct Story {
+    cluster: Cluster,
+    id: TopicId,
+    heard: ReportedEnds,
+    now: Instant,
+}
+
+impl Story {
+    /// All three are gone: broker 3 was the last in sync, and 2 is eligible.
+    fn after_blackout() -> Story {
+        let (mut cluster, id) = shared();
+        cluster.limits.min_insync_replicas = 2;
+        (1..=3).for_each(|broker| fence(&mut cluster, broker));
+        Story {
+            cluster,
+            id,
+            heard: ReportedEnds::default(),
+            now: Instant::now(),
+        }
+    }
+
+    fn start_unclean(&mut self, brokers: &[i32]) {
+        for broker in brokers.iter().copied() {
+            let incarnation = 100 + self.cluster.image.applied.0 as u128;
+            self.cluster
+                .run(&Command::RegisterBroker(registration(broker, incarnation)));
+            self.cluster.run(&Command::DoubtLogs {
+                broker_id: BrokerId(broker),
+                partitions: vec![(self.id, 0)],
+            });
+        }
+    }
+
+    /// The leader after a broker has reported its offsets and the epoch of its last record.
+    fn report(&mut self, broker: i32, offsets: std::ops::Range<i64>, last_epoch: i32) -> i32 {
+        let log = LogEnd {
+            start_offset: Offset(offsets.start),
+            last_epoch: LeaderEpoch(last_epoch),
+            end_offset: Offset(offsets.end),
+        };
+        let mut partitions = vec![LogEnds {
+            topic_id: self.id,
+            partition: 0,
+            leader_epoch: LeaderEpoch(state(&self.cluster, self.id).2),
+            replicas: vec![ReplicaEnd {
+                broker_id: BrokerId(broker),
+                broker_epoch: epoch(&self.cluster, broker),
+                log: Some(log),
+            }],
+            is_overdue: false,
+        }];
+        self.heard
+            .complete(&self.cluster.image, &mut partitions, self.now);
+        self.cluster.run(&Command::ElectLongest { partitions });
+        state(&self.cluster, self.id).0
+    }
+}
+
+#[test]
+fn the_highest_epoch_and_then_the_highest_end_leads_whoever_comes_back_last() {
+    for order in [
+        [1, 2, 3],
+        [1, 3, 2],
+        [2, 1, 3],
+        [2, 3, 1],
+        [3, 1, 2],
+        [3, 2, 1],
+    ] {
+        let mut story = Story::after_blackout();
+        story.start_unclean(&order);
+        assert_eq!(story.report(1, 0..90, 0), -1);
+        assert_eq!(story.report(2, 0..60, 1), -1);
+        assert_eq!(story.report(3, 0..50, 1), 2, "{order:?}");
+        assert_eq!(eligible(&story.cluster, story.id), [0; 0]);
+    }
+}
+
+#[test]
+fn the_last_isr_is_waited_for_without_end_and_other_replicas_for_a_minute() {
+    for (back, leader) in [([1, 2], -1), ([1, 3], -1), ([2, 3], 3)] {
+        let mut story = Story::after_blackout();
+        story.start_unclean(&back);
+        story.report(back[0], 0..10, 0);
+        assert_eq!(story.report(back[1], 0..20, 0), -1);
+        story.now += Duration::from_secs(60);
+        assert_eq!(story.report(back[1], 0..20, 0), leader);
+        story.cluster.limits.unclean_elections = true;
+        assert_eq!(story.report(back[1], 0..20, 0), back[1]);
+    }
+}
+
+#[test]
+fn an_unclean_election_ends_the_wait() {
+    let mut story = Story::after_blackout();
+    story.start_unclean(&[2]);
+    let partitions = vec![(story.id, 0)];
+    story.cluster.run(&Command::ElectUnclean { partitions });
+    assert_eq!(state(&story.cluster, story.id).0, 2);
+}
+
+#[test]
+fn a_replica_that_has_lost_nothing_leads_without_a_comparison() {
+    let mut story = Story::after_blackout();
+    unfence(&mut story.cluster, 3);
+    unfence(&mut story.cluster, 2);
+    story.start_unclean(&[3]);
+    assert_eq!(state(&story.cluster, story.id).0, 2);
+    assert_eq!(eligible(&story.cluster, story.id), [0; 0]);
+}
+
+#[test]
+fn what_an_earlier_process_reported_does_not_count() {
+    let mut story = Story::after_blackout();
+    story.start_unclean(&[1, 2, 3]);
+    story.report(1, 0..90, 0);
+    story.start_unclean(&[1]);
+    story.report(2, 0..50, 0);
+    assert_eq!(story.report(3, 0..50, 0), -1);
+    assert_eq!(story.report(1, 0..10, 0), 2);
+    assert_eq!(eligible(&story.cluster, story.id), [3]);
+}
+
+#[test]
+fn a_log_that_retention_has_emptied_is_ahead_of_those_that_end_before_it() {
+    let mut story = Story::after_blackout();
+    story.start_unclean(&[1, 2, 3]);
+    story.report(1, 0..40, 0);
+    story.report(2, 0..0, -1);
+    assert_eq!(story.report(3, 70..70, -1), 3);
+}
