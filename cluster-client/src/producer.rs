@@ -193,6 +193,10 @@ impl Producer {
         let mut told = response.topics.into_iter().next().unwrap_or_default();
         let refused = |code: ErrorCode| Fault::broker(&format!("topic \"{topic}\""), code.0, None);
         match ErrorCode(told.error_code) {
+            _ if told.is_internal => {
+                let why = "only the cluster itself writes to it";
+                return Err(refused(ErrorCode::INVALID_TOPIC_EXCEPTION).why(why));
+            }
             ErrorCode::NONE if !told.partitions.is_empty() => {}
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION if !self.cluster.makes_missing_topics() => {
                 return Err(self.cluster.unknown_topic(topic));

@@ -91,7 +91,9 @@ pub fn time_ms(text: &str, now: SystemTime) -> Outcome<i64> {
     {
         return Ok(epoch_ms(now.checked_sub(duration).unwrap_or(UNIX_EPOCH)));
     }
-    let mut stamp = text.trim().replace(' ', "T");
+    let stamp = text.trim().replace(' ', "T");
+    let (stamp, ahead_ms) = without_zone(&stamp).unwrap_or((&stamp, 0));
+    let mut stamp = stamp.to_owned();
     if !stamp.contains('T') {
         stamp.push_str("T00:00:00");
     }
@@ -102,12 +104,26 @@ pub fn time_ms(text: &str, now: SystemTime) -> Outcome<i64> {
         stamp.push('Z');
     }
     humantime::parse_rfc3339(&stamp)
-        .map(epoch_ms)
+        .map(|time| (epoch_ms(time) - ahead_ms).max(0))
         .map_err(|error| {
             Fault::usage(format!("\"{text}\" is not a point in time"))
                 .why(error.to_string())
                 .hint("write 2026-11-24T09:30:00Z, a date, epoch milliseconds, or -2h")
         })
+}
+
+/// A time that ends as in `+02:00` without that end, and how far it is ahead of UTC.
+fn without_zone(stamp: &str) -> Option<(&str, i64)> {
+    let (local, zone) = stamp.split_at(stamp.rfind(['+', '-'])?);
+    let (hours, minutes) = zone[1..].split_once(':')?;
+    let (hours @ 0..24, minutes @ 0..60): (i64, i64) = (hours.parse().ok()?, minutes.parse().ok()?)
+    else {
+        return None;
+    };
+    let sign = if zone.starts_with('-') { -1 } else { 1 };
+    local
+        .contains('T')
+        .then_some((local, sign * (hours * 60 + minutes) * 60_000))
 }
 
 /// Milliseconds since the epoch as RFC 3339 in UTC; `-` where a record has no time.
@@ -145,6 +161,9 @@ mod tests {
         assert_eq!(ms("1970-01-02"), 86_400_000);
         assert_eq!(ms("1970-01-01 00:01"), 60_000);
         assert_eq!(ms("1970-01-01T00:01:02Z"), 62_000);
+        assert_eq!(ms("1970-01-01T02:01:02+02:00"), 62_000);
+        assert_eq!(ms("1970-01-01 00:00-00:30"), 1_800_000);
+        assert!(time_ms("1970-01-02T00:00+25:00", now).is_err());
         assert_eq!(ms("-1h"), 1_000_000_000 - 3_600_000);
         assert!(time_ms("tomorrow", now).is_err());
     }

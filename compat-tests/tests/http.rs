@@ -124,6 +124,7 @@ fn a_refused_message_takes_no_other_along_unless_they_are_a_transaction() -> Res
     );
     http.post("/produce/t?transactional=true", good(0), 400);
     http.post("/produce/t", large, 413);
+    http.post("/produce/__transaction_state", good(0), 400);
     let huge = json!({"value": "x".repeat(5 << 20)}).to_string();
     assert_eq!(
         http.ask("POST", "/produce/t", &["transfer-encoding: chunked"], &huge)
