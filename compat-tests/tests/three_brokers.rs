@@ -228,3 +228,31 @@ fn controllers_may_be_apart_and_a_topic_gets_more_replicas() -> Result<()> {
     ensure!(client::read_all(&bootstrap, "t", 0)?.len() == 500);
     Ok(())
 }
+
+#[test]
+fn a_broker_joins_the_only_voter() -> Result<()> {
+    for roles in ["broker,controller", "controller"] {
+        let folders = [tempfile::tempdir()?, tempfile::tempdir()?];
+        let address = format!("127.0.0.1:{}", free_port()?);
+        let node = |id: usize, roles: &str| -> Result<Settings> {
+            Ok(Settings::new(folders[id - 1].path())?
+                .with("node.id", id)
+                .with("process.roles", roles)
+                .with("controller.listener.names", "CONTROLLER")
+                .with("controller.quorum.voters", format!("1@{address}")))
+        };
+        let mut voter = node(1, roles)?;
+        voter
+            .properties
+            .retain(|(key, _)| key != "advertised.listeners");
+        let mut listeners = format!("CONTROLLER://{address}");
+        if roles.contains("broker") {
+            listeners += &format!(",PLAINTEXT://127.0.0.1:{}", voter.port);
+        }
+        let _voter = Broker::begin(voter.with("listeners", listeners))?;
+        let broker = Broker::start(node(2, "broker")?).context(roles)?;
+        let (code, said) = ottla(broker.bootstrap(), &["produce", "t", "hello"])?;
+        ensure!(code == 0, "{roles}: {said}");
+    }
+    Ok(())
+}

@@ -391,6 +391,8 @@ impl Builder<'_> {
             let id = BrokerId(config.node_id);
             let voter = |Address { host, port }| Voter { id, host, port };
             config.replication.voters = own.map(voter).collect();
+        }
+        if matches!(&config.replication.voters[..], [only] if only.id.0 == config.node_id) {
             config.replication.is_open = !config.controller_listeners.is_empty();
         }
         if !config.replication.is_controller || !config.has_company() {
