@@ -12,4 +12,5 @@ pub mod health;
 pub mod partitioner;
 pub mod producer;
 pub mod record;
+pub mod topics;
 pub mod values;

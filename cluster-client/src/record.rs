@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use memchr::memmem;
 use ottla_protocol::batch::BatchBuilder;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
@@ -31,12 +32,13 @@ impl Record {
         size(&self.key) + size(&self.value) + headers + OVERHEAD_BYTES
     }
 
-    /// Whether its key, its value or a header has these bytes in it.
-    pub fn contains(&self, text: &[u8]) -> bool {
-        let headers = self.headers.iter();
-        let headers = headers.flat_map(|(key, value)| std::iter::once(key).chain(value));
+    /// Whether it has exactly this key, and this text in its key, its value or a header's value.
+    pub fn matches(&self, key: Option<&str>, text: Option<&str>) -> bool {
+        let headers = self.headers.iter().flat_map(|(_, value)| value);
         let mut parts = self.key.iter().chain(&self.value).chain(headers);
-        parts.any(|part| memchr::memmem::find(part, text).is_some())
+        let has_text = |text: &str| parts.any(|part| memmem::find(part, text.as_bytes()).is_some());
+        key.is_none_or(|key| self.key.as_deref() == Some(key.as_bytes()))
+            && text.is_none_or(has_text)
     }
 
     /// `now_ms` is for a record without a timestamp.

@@ -1,19 +1,19 @@
-//! The requests that create, grow and delete topics, for every command that does so. Nothing is
-//! printed here.
+//! Creating, growing and deleting topics.
 
 use std::time::{Duration, Instant};
 
-use ottla_cluster_client::cluster::{Cluster, said, str_bytes, topic_name};
-use ottla_cluster_client::fault::{Fault, Outcome};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
 
+use crate::cluster::{Cluster, said, str_bytes, topic_name};
+use crate::fault::{Fault, Outcome};
+
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// -1 is the broker's default, of either number.
-pub(crate) fn new_topic(
+pub fn new_topic(
     name: &str,
     partitions: i32,
     replication_factor: i16,
@@ -31,7 +31,7 @@ pub(crate) fn new_topic(
         .with_configs(configs.collect())
 }
 
-pub(super) fn create_all(
+pub fn create_all(
     cluster: &mut Cluster,
     topics: Vec<CreatableTopic>,
     dry_run: bool,
@@ -43,7 +43,7 @@ pub(super) fn create_all(
     cluster.on_controller(|_version| request)
 }
 
-pub(crate) fn create(cluster: &mut Cluster, topic: CreatableTopic, dry_run: bool) -> Outcome {
+pub fn create(cluster: &mut Cluster, topic: CreatableTopic, dry_run: bool) -> Outcome {
     let name = topic.name.0.to_string();
     for result in create_all(cluster, vec![topic], dry_run)?.topics {
         accepted(
@@ -61,12 +61,7 @@ pub(crate) fn create(cluster: &mut Cluster, topic: CreatableTopic, dry_run: bool
 }
 
 /// Up to `total`.
-pub(crate) fn add_partitions(
-    cluster: &mut Cluster,
-    name: &str,
-    total: i32,
-    dry_run: bool,
-) -> Outcome {
+pub fn add_partitions(cluster: &mut Cluster, name: &str, total: i32, dry_run: bool) -> Outcome {
     let topic = CreatePartitionsTopic::default()
         .with_name(topic_name(name))
         .with_count(total)
@@ -91,10 +86,7 @@ pub(crate) fn add_partitions(
 }
 
 /// What came of each.
-pub(crate) fn delete_all(
-    cluster: &mut Cluster,
-    names: &[String],
-) -> Outcome<Vec<(String, Outcome)>> {
+pub fn delete_all(cluster: &mut Cluster, names: &[String]) -> Outcome<Vec<(String, Outcome)>> {
     let request = api::DeleteTopicsRequest::default().with_timeout_ms(cluster.timeout_ms());
     let names = names.iter().map(|name| topic_name(name));
     let named = |name| DeleteTopicState::default().with_name(Some(name));
@@ -113,7 +105,7 @@ pub(crate) fn delete_all(
     Ok(results.collect())
 }
 
-fn accepted(doing: &str, topic: &str, code: i16, message: Option<&api::StrBytes>) -> Outcome {
+pub fn accepted(doing: &str, topic: &str, code: i16, message: Option<&api::StrBytes>) -> Outcome {
     match code {
         0 => Ok(()),
         code => Err(Fault::broker(

@@ -129,7 +129,7 @@ fn a_refused_message_takes_no_other_along_unless_they_are_a_transaction() -> Res
     assert_eq!(
         http.ask("POST", "/produce/t", &["transfer-encoding: chunked"], &huge)
             .1["id"],
-        "E1503"
+        "E1603"
     );
     http.post("/produce/t", good(5), 200);
     eventually(|| numbers(&http.get("/api/v1/topics/t/records")["records"]) == [1, 2, 3, 4, 5]);
@@ -151,7 +151,7 @@ fn requests_with_one_idempotency_key_write_once_also_at_the_same_time() -> Resul
     assert_eq!(stored(broker.bootstrap(), 0), [1]);
     assert_eq!(
         http.post("/admin/topics/t/compact", json!({}), 409)["id"],
-        "E1509"
+        "E1609"
     );
     Ok(())
 }

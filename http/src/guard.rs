@@ -38,7 +38,7 @@ pub(crate) fn admit_address(access: Access, peer: IpAddr, config: &Config) -> An
     }
     let detail = "this broker's listeners serve only its own machine, and so does this route";
     let hint = "to open it, put the name or address by which it is reached into ottla.http.hosts";
-    Err(Problem::new(StatusCode::FORBIDDEN, "E1501", detail, hint))
+    Err(Problem::new(StatusCode::FORBIDDEN, "E1601", detail, hint))
 }
 
 pub(crate) fn admit(
@@ -58,7 +58,7 @@ pub(crate) fn admit(
         return Ok(());
     }
     let refused =
-        |detail: String, hint| Err(Problem::new(StatusCode::FORBIDDEN, "E1501", detail, hint));
+        |detail: String, hint| Err(Problem::new(StatusCode::FORBIDDEN, "E1601", detail, hint));
     if !is_known(name_in(host), config) {
         let hint = "use its address, or add the name to ottla.http.hosts";
         return refused(format!("this broker does not know the name {host}"), hint);

@@ -61,7 +61,7 @@ impl Keys {
                 let hint = "give each request a key of its own, and repeat it byte for byte";
                 return Err(Problem::new(
                     StatusCode::UNPROCESSABLE_ENTITY,
-                    "E1507",
+                    "E1607",
                     detail,
                     hint,
                 ));

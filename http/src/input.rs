@@ -162,7 +162,7 @@ pub(crate) fn too_large(bytes_max: usize) -> Problem {
     let detail = format!("the body is larger than {bytes_max} bytes");
     Problem::new(
         StatusCode::PAYLOAD_TOO_LARGE,
-        "E1503",
+        "E1603",
         detail,
         "send it in several requests",
     )

@@ -229,7 +229,7 @@ impl Consumer {
 fn absent(group: &str, id: &str) -> Problem {
     Problem::new(
         StatusCode::NOT_FOUND,
-        "E1506",
+        "E1606",
         format!("consumer \"{id}\" never joined group \"{group}\" on this broker, or has left"),
         "join with POST /consumers/{group}, and send all of a consumer's requests to one broker",
     )

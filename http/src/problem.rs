@@ -62,7 +62,7 @@ impl Problem {
     /// A bound on what runs at once is reached.
     pub(crate) fn busy(detail: impl AsRef<str>) -> Problem {
         let hint = "try again later, ask another broker, or use a Kafka client";
-        Problem::new(StatusCode::TOO_MANY_REQUESTS, "E1505", detail, hint)
+        Problem::new(StatusCode::TOO_MANY_REQUESTS, "E1605", detail, hint)
     }
 
     /// The work for a request ended without an answer.

@@ -94,7 +94,7 @@ fn admit(node: &Node, route: &Route, peer: Peer, request: &Request) -> Answer<()
 pub(crate) fn not_found(path: &str) -> Problem {
     Problem::new(
         StatusCode::NOT_FOUND,
-        "E1502",
+        "E1602",
         format!("nothing is served at {path}"),
         SEE_DOCS,
     )
@@ -102,5 +102,5 @@ pub(crate) fn not_found(path: &str) -> Problem {
 
 fn not_allowed(method: &Method, uri: &Uri) -> Problem {
     let detail = format!("{method} is not served at {}", uri.path());
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "E1502", detail, SEE_DOCS)
+    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "E1602", detail, SEE_DOCS)
 }

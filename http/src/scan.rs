@@ -49,7 +49,7 @@ pub(crate) struct Selection {
     partition: Option<i32>,
     /// Only records with this key.
     key: Option<String>,
-    /// Only records with this text in their key, their value or a header.
+    /// Only records with this text in their key, their value or a header's value.
     #[serde(rename = "match")]
     text: Option<String>,
     /// So many records at most.
@@ -57,17 +57,6 @@ pub(crate) struct Selection {
     pub(crate) limit: Option<u32>,
     /// `read_uncommitted` also shows the records of open and aborted transactions.
     isolation: Option<Isolation>,
-}
-
-impl Selection {
-    fn admits(&self, record: &Record) -> bool {
-        let has_key = |key: &String| record.key.as_deref() == Some(key.as_bytes());
-        self.key.as_ref().is_none_or(has_key)
-            && self
-                .text
-                .as_ref()
-                .is_none_or(|text| record.contains(text.as_bytes()))
-    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -216,7 +205,11 @@ impl Scan {
                 }
             })?;
         }
-        let is_search = self.selection.key.is_some() || self.selection.text.is_some();
+        let (key, text) = (
+            self.selection.key.as_deref(),
+            self.selection.text.as_deref(),
+        );
+        let is_search = key.or(text).is_some();
         let records = if is_search {
             PORTION.records
         } else {
@@ -228,7 +221,7 @@ impl Scan {
             .into_iter();
         let looked_at = read.by_ref().inspect(|_| self.scanned += 1);
         let found = looked_at
-            .filter(|record| self.selection.admits(record))
+            .filter(|record| record.matches(key, text))
             .take(at_most)
             .collect();
         self.reader.put_back(read.as_slice());

@@ -113,7 +113,7 @@ impl Node {
             let what = "this node is only a controller";
             Problem::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "E1504",
+                "E1604",
                 what,
                 "ask a broker",
             )
@@ -174,7 +174,7 @@ pub(crate) async fn in_turn<T: Send + 'static>(
 fn not_ready() -> Problem {
     Problem::new(
         StatusCode::SERVICE_UNAVAILABLE,
-        "E1504",
+        "E1604",
         "the broker starts or stops",
         "try again, or ask another broker; GET /ready tells how far it is",
     )

@@ -11,13 +11,14 @@ use clap::Args;
 use ottla_cluster_client::cluster::Cluster;
 use ottla_cluster_client::configuration::{Resource, change};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::topics;
 use ottla_protocol::error::ErrorCode;
 use serde_json::json;
 
 use super::configure;
 use super::first_of;
 use super::produce::counted;
-use super::topic::{replicas, requests};
+use super::topic::replicas;
 use crate::arguments::ClientArgs;
 use crate::output::{OutputFormat, Table, say};
 use difference::{Difference, Present};
@@ -139,8 +140,8 @@ fn remove(cluster: &mut Cluster, difference: &Difference, dry_run: bool) -> Outc
             .iter()
             .filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
         let (partitions, copies) = (partitions.unwrap_or(-1), replication_factor.unwrap_or(-1));
-        let topic = requests::new_topic(name, partitions, copies, &Vec::from_iter(config));
-        return requests::create(cluster, topic, dry_run).map_err(in_files_words);
+        let topic = topics::new_topic(name, partitions, copies, &Vec::from_iter(config));
+        return topics::create(cluster, topic, dry_run).map_err(in_files_words);
     };
     if let Some(total) = *partitions {
         let has = present.replicas.len();
@@ -152,7 +153,7 @@ fn remove(cluster: &mut Cluster, difference: &Difference, dry_run: bool) -> Outc
                     "write {has} in the file; `ottla topic copy` fills a smaller topic"
                 )));
         }
-        requests::add_partitions(cluster, name, total, dry_run)?;
+        topics::add_partitions(cluster, name, total, dry_run)?;
     }
     if let Some(count) = *replication_factor {
         replicas::set_count(cluster, name, count as usize, dry_run).map_err(in_files_words)?;

@@ -11,6 +11,7 @@ use ottla_cluster_client::consumer::place::Place;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::health::troubles;
 use ottla_cluster_client::record::Record;
+use ottla_cluster_client::topics::{create, delete_all, new_topic};
 use ottla_protocol::messages::MetadataResponse;
 use serde_json::json;
 
@@ -18,7 +19,6 @@ use super::consume::feed::{Feed, Step};
 use super::produce::counted;
 use super::produce::sender::{Sender, SenderOptions};
 use super::produce::tally::Tally;
-use super::topic::requests::{create, delete_all, new_topic};
 use super::{first_of, scratch_name};
 use crate::arguments::{BOOTSTRAP, ClientArgs};
 use crate::http;

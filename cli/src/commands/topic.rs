@@ -9,7 +9,6 @@ mod create;
 mod describe;
 mod digest;
 pub(super) mod replicas;
-pub(super) mod requests;
 mod trim;
 
 use clap::Subcommand;

@@ -167,7 +167,7 @@ pub(crate) async fn consume(
             consumer.id
         );
         let hint = "join again with all of its topics, or name another one with &consumer=";
-        return Err(Problem::new(StatusCode::CONFLICT, "E1508", detail, hint));
+        return Err(Problem::new(StatusCode::CONFLICT, "E1608", detail, hint));
     }
     let until = Instant::now() + Duration::from_millis(wait_ms.into());
     // In short steps, between which the member sends its heartbeats and takes commits.
@@ -216,7 +216,7 @@ async fn meant(node: &Arc<Node>, topic: &str, poll: &Poll) -> Answer<Arc<Consume
                 several.len()
             );
             let hint = "add &consumer=, and in a shell put the address in quotes";
-            return Err(Problem::new(StatusCode::BAD_REQUEST, "E1506", detail, hint));
+            return Err(Problem::new(StatusCode::BAD_REQUEST, "E1606", detail, hint));
         }
     };
     if let Ok(there) = node.members.get(&poll.group, id) {
@@ -266,7 +266,7 @@ pub(crate) async fn commit(
                 "\"{topic}\" partition {partition} is not assigned to this consumer; nothing was committed"
             );
             let hint = "leave it out: its owner goes on at the last committed offset";
-            return Err(Problem::new(StatusCode::CONFLICT, "E1508", detail, hint));
+            return Err(Problem::new(StatusCode::CONFLICT, "E1608", detail, hint));
         }
         let offsets = named.unwrap_or(own);
         seat.member.commit_now(&mut seat.reader.cluster, &offsets)?;

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::http::StatusCode;
 use ottla_cluster_client::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
-use ottla_cluster_client::cluster::{Cluster, name_of, said, str_bytes, topic_name};
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::cluster::{Cluster, name_of};
+use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::topics::{accepted, create_all, delete_all, new_topic};
 use ottla_protocol::messages as api;
-use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_replica::cleaner::CompactRefused;
 use schemars::JsonSchema;
@@ -51,30 +50,17 @@ pub(crate) async fn create(
     Body(new): Body<NewTopic>,
 ) -> Answer<(StatusCode, Json<Created>)> {
     check_topic(&new.name)?;
-    let configs = new
-        .config
-        .changed()?
-        .into_iter()
-        .filter_map(|(key, value)| {
-            let config = CreatableTopicConfig::default().with_name(str_bytes(&key));
-            Some(config.with_value(Some(str_bytes(&value?))))
-        });
+    let configs = new.config.changed()?.into_iter();
+    let configs = Vec::from_iter(configs.filter_map(|(key, value)| Some((key, value?))));
     // Brokers that are away count: a restart must not make a topic with fewer copies for ever.
     let brokers = node.broker()?.metadata.image().brokers.iter().count();
     let asked = new.replication_factor.unwrap_or(-1);
     let factor = asked.min(i16::try_from(brokers).unwrap_or(i16::MAX));
-    let topic = CreatableTopic::default()
-        .with_name(topic_name(&new.name))
-        .with_num_partitions(new.partitions.unwrap_or(-1))
-        .with_replication_factor(factor)
-        .with_configs(configs.collect());
+    let topic = new_topic(&new.name, new.partitions.unwrap_or(-1), factor, &configs);
     node.ask(move |cluster| {
-        let request = api::CreateTopicsRequest::default()
-            .with_timeout_ms(cluster.timeout_ms() / 2)
-            .with_topics(vec![topic]);
-        let made = cluster.on_controller(|_version| request)?.topics.pop();
+        let made = create_all(cluster, vec![topic], false)?.topics.pop();
         let made = made.ok_or_else(Problem::defect)?;
-        check(
+        accepted(
             "creating",
             &new.name,
             made.error_code,
@@ -105,32 +91,12 @@ pub(crate) async fn delete(node: This, Path(topic): Path<String>) -> Answer<Stat
                 problem.told_as(StatusCode::BAD_REQUEST, "delete groups one by one instead")
             );
         }
-        let named = DeleteTopicState::default().with_name(Some(topic_name(&topic)));
-        let request = api::DeleteTopicsRequest::default()
-            .with_timeout_ms(cluster.timeout_ms() / 2)
-            .with_topics(vec![named]);
-        for one in cluster.on_controller(|_version| request)?.responses {
-            check(
-                "deleting",
-                &topic,
-                one.error_code,
-                one.error_message.as_ref(),
-            )?;
+        for (_, deleted) in delete_all(cluster, &[topic])? {
+            deleted?;
         }
         Ok(StatusCode::NO_CONTENT)
     })
     .await
-}
-
-fn check(doing: &str, topic: &str, code: i16, message: Option<&api::StrBytes>) -> Outcome {
-    match code {
-        0 => Ok(()),
-        _ => Err(Fault::broker(
-            &format!("{doing} topic \"{topic}\""),
-            code,
-            said(message),
-        )),
-    }
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -299,11 +265,11 @@ pub(crate) async fn compact(
                 ),
                 CompactRefused::NotCompacted => (
                     StatusCode::CONFLICT,
-                    "E1509",
+                    "E1609",
                     "PATCH /admin/topics/{topic}/config sets cleanup.policy",
                 ),
                 CompactRefused::Disabled => {
-                    (StatusCode::CONFLICT, "E1509", "set log.cleaner.enable=true")
+                    (StatusCode::CONFLICT, "E1609", "set log.cleaner.enable=true")
                 }
             };
             Problem::new(

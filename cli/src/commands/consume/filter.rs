@@ -1,7 +1,6 @@
 //! Which records are wanted, by key and by text. Brokers do not filter: everything is read.
 
 use clap::Args;
-use memchr::memmem;
 use ottla_cluster_client::record::Record;
 
 #[derive(Debug, Clone, Default, Args)]
@@ -16,14 +15,6 @@ pub(crate) struct Filter {
 
 impl Filter {
     pub(super) fn passes(&self, record: &Record) -> bool {
-        let headers = record.headers.iter().map(|(_, value)| value);
-        let mut parts = [&record.key, &record.value]
-            .into_iter()
-            .chain(headers)
-            .flatten();
-        let has_key = |key: &String| record.key.as_deref() == Some(key.as_bytes());
-        let has_text =
-            |text: &String| parts.any(|part| memmem::find(part, text.as_bytes()).is_some());
-        self.key.as_ref().is_none_or(has_key) && self.text.as_ref().is_none_or(has_text)
+        record.matches(self.key.as_deref(), self.text.as_deref())
     }
 }

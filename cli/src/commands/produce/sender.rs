@@ -5,7 +5,7 @@
 //! others arrive, in their order.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use ottla_cluster_client::cluster::offsets::At;
@@ -16,7 +16,8 @@ use ottla_cluster_client::partitioner::partition_of_key;
 use ottla_cluster_client::producer::{
     ABOUT_RECORDS, BATCH_SIZE_BYTES, PRODUCE_VERSION_MAX, built, sequence_after,
 };
-use ottla_cluster_client::record::Record;
+use ottla_cluster_client::record::{OVERHEAD_BYTES, Record};
+use ottla_cluster_client::values::epoch_ms;
 use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
@@ -29,8 +30,6 @@ use super::{Acks, Codec};
 use crate::output::say;
 
 const BATCH_HEADER_BYTES: usize = 61;
-/// At most what a record takes beside its key, value and headers.
-const RECORD_OVERHEAD_BYTES: usize = 36;
 /// At most what a request holds beside its one batch.
 const REQUEST_OVERHEAD_BYTES: usize = 1024;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -240,7 +239,7 @@ impl Sender {
         }
         let room = self.limit.size_bytes.saturating_sub(BATCH_HEADER_BYTES);
         let room = room.min(BATCH_SIZE_BYTES);
-        let size_bytes = record_size_bytes(&record);
+        let size_bytes = record.size_bytes();
         let waiting = self.pending.get(&partition);
         if waiting.is_some_and(|waiting| waiting.size_bytes + size_bytes > room) {
             self.send(partition)?;
@@ -265,7 +264,7 @@ impl Sender {
         let Some(pending) = self.pending.remove(&partition) else {
             return Ok(());
         };
-        let payload_bytes = pending.size_bytes - RECORD_OVERHEAD_BYTES * pending.records.len();
+        let payload_bytes = pending.size_bytes - OVERHEAD_BYTES * pending.records.len();
         // Runs of records that are still to be sent, the first one last.
         let mut runs = vec![pending.records];
         let mut elsewhere = Vec::new();
@@ -379,24 +378,9 @@ impl Sender {
                 .producer(producer_id, epoch, sequence)
                 .transactional(self.transactions.is_some());
         }
-        let now_ms = now_ms();
+        let now_ms = epoch_ms(SystemTime::now());
         for (_, record) in records {
-            let timestamp = if record.timestamp_ms >= 0 {
-                record.timestamp_ms
-            } else {
-                now_ms
-            };
-            let headers: Vec<(&[u8], Option<&[u8]>)> = record
-                .headers
-                .iter()
-                .map(|(key, value)| (&key[..], value.as_deref()))
-                .collect();
-            builder.append(
-                timestamp,
-                record.key.as_deref(),
-                record.value.as_deref(),
-                &headers,
-            );
+            record.append_to(&mut builder, now_ms);
         }
         built(&builder)
     }
@@ -622,22 +606,4 @@ fn refused(answered: &api::produce_response::PartitionProduceResponse) -> Refuse
     });
     let named = named.collect();
     Refused { why, named }
-}
-
-/// At most what the record takes in a batch.
-fn record_size_bytes(record: &Record) -> usize {
-    let size = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
-    let headers: usize = record
-        .headers
-        .iter()
-        .map(|(key, value)| key.len() + size(value) + 10)
-        .sum();
-    size(&record.key) + size(&record.value) + headers + RECORD_OVERHEAD_BYTES
-}
-
-fn now_ms() -> i64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

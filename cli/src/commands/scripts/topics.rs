@@ -5,12 +5,12 @@ mod describe;
 use clap::{ArgGroup, Args, value_parser};
 use ottla_cluster_client::cluster::Cluster;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::topics::{self, add_partitions, delete_all, new_topic};
 use ottla_cluster_client::values::key_value;
 
 use super::{Connect, topics_like};
 use crate::commands::first_of;
 use crate::commands::topic::change::spare_internal;
-use crate::commands::topic::requests::{self, add_partitions, delete_all, new_topic};
 use crate::output::put;
 
 #[derive(Debug, Args)]
@@ -118,7 +118,7 @@ fn create(args: &TopicsArgs, name: &str, cluster: &mut Cluster) -> Outcome {
         args.replication_factor.unwrap_or(-1),
         &configs,
     );
-    match requests::create(cluster, topic, false) {
+    match topics::create(cluster, topic, false) {
         Err(Fault {
             exit: Exit::Conflict,
             ..

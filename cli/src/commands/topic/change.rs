@@ -2,10 +2,10 @@
 
 use clap::Args;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::topics::{add_partitions, delete_all};
 use serde_json::json;
 
 use super::matching;
-use super::requests::{add_partitions, delete_all};
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::output::{Table, confirmed, say};

@@ -9,10 +9,10 @@ use clap::Args;
 use ottla_cluster_client::consumer::place::Place;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::record::Record;
+use ottla_cluster_client::topics::{create, new_topic};
 use ottla_cluster_client::values::time_ms;
 use serde_json::json;
 
-use super::requests::{create, new_topic};
 use crate::arguments::ClientArgs;
 use crate::commands::consume::feed::{Feed, Step};
 use crate::commands::consume::filter::Filter;

@@ -3,11 +3,11 @@
 use clap::Args;
 use ottla_cluster_client::cluster::said;
 use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::topics::{create_all, new_topic};
 use ottla_cluster_client::values::{config_value, key_value};
 use ottla_protocol::messages as api;
 use serde_json::json;
 
-use super::requests::{create_all, new_topic};
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::output::{OutputFormat, Table, say};
