@@ -15,6 +15,7 @@ pub mod density;
 pub mod drain;
 pub mod fsync;
 pub mod groups;
+pub mod http;
 pub mod member;
 pub mod paced;
 pub mod peer;

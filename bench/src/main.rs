@@ -5,8 +5,8 @@ use clap::{Args, Parser, Subcommand};
 use ottla_bench::peer::{Kind, Places};
 use ottla_bench::report::Report;
 use ottla_bench::{
-    cold, commits, compaction, density, drain, fsync, groups, process, recovery, replay, replicas,
-    side_by_side, spread, sync, transactions, views, wire,
+    cold, commits, compaction, density, drain, fsync, groups, http, process, recovery, replay,
+    replicas, side_by_side, spread, sync, transactions, views, wire,
 };
 use ottla_protocol::batch::Compression;
 use std::path::{Path, PathBuf};
@@ -37,6 +37,8 @@ enum Command {
     Views(Views),
     /// A consumer catches up on data that is not in memory while a producer goes on
     Cold(Cold),
+    /// Single records over HTTP, the console and scrapes; needs wrk and chromium
+    Http(Http),
     /// Compact a log while a producer writes to another
     Compaction(Compaction),
     /// Commit offsets of many groups and compare what that costs
@@ -167,6 +169,14 @@ struct Fsync {
     /// How long each turn is measured, about
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
+}
+
+#[derive(Args)]
+struct Http {
+    #[command(flatten)]
+    common: Common,
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(5..))]
+    scrapes: u32,
 }
 
 #[derive(Args)]
@@ -329,6 +339,10 @@ fn main() -> Result<()> {
         Command::Fsync(arguments) => synced(&arguments),
         Command::Sync(arguments) => sync::run(&arguments.data, arguments.rounds),
         Command::Views(arguments) => views::run(&arguments.data, arguments.mebibytes),
+        Command::Http(Http { common, scrapes }) => {
+            let load = process::load_average();
+            print(&http::run(&places(&common)?, scrapes)?, &common, load)
+        }
         Command::Cold(arguments) => catch_up(&arguments),
         Command::Compaction(arguments) => compact(&arguments),
         Command::Commits(arguments) => commit(&arguments),

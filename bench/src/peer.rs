@@ -161,6 +161,11 @@ impl Peer {
         ask().unwrap_or(false)
     }
 
+    /// Where Ottla answers HTTP.
+    pub fn http(&self) -> String {
+        format!("127.0.0.1:{}", self.second_port)
+    }
+
     pub fn pid(&self) -> u32 {
         self.child.id()
     }

@@ -1,0 +1,168 @@
+//! Ottla's HTTP: single records from many clients, the console with many topics, and what scrapes
+//! of many partitions do to a producer. Apache Kafka has nothing to put beside it.
+
+use anyhow::{Context as _, Result, ensure};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use crate::paced::{Load, Paced, quantile_ms};
+use crate::peer::{Kind, Peer, Places};
+use crate::replay;
+use crate::report::Report;
+use crate::spread::{self, Topics};
+
+const TOPIC: &str = "live";
+const CONNECTIONS: &str = "128";
+const SPAN: Duration = Duration::from_secs(5);
+/// Times with and without scrapes take turns, so that both meet the same neighbours.
+const TURNS: u32 = 5;
+
+pub fn run(places: &Places, scrapes: u32) -> Result<Report> {
+    let mut report = Report::default();
+    for _ in 0..3 {
+        first_message(places, &mut report)?;
+        produce(places, &mut report)?;
+    }
+    let mut peer = Peer::start_with(Kind::Ottla, places, &["ottla.durability=memory"])?;
+    let many = Topics {
+        name: "many".to_owned(),
+        topics: 1_000,
+        partitions: 10,
+    };
+    for names in many.names().chunks(100) {
+        let refused = peer.client()?.create_topics(names, many.partitions, &[])?;
+        ensure!(refused.is_empty(), "{refused:?}");
+    }
+    spread::write_each(&peer.bootstrap, &many, &replay::batch(1_000, 100)?.0)?;
+    let console = places.kafka_server.with_file_name("console");
+    let site = format!("http://{}", peer.http());
+    for line in printed(Command::new(console).args(["time", &site]))?.lines() {
+        let (figure, value) = line.split_once('\t').context(line.to_owned())?;
+        report.add(Kind::Ottla, figure, value.parse()?);
+    }
+    scrape(&peer, scrapes / TURNS, &mut report)?;
+    peer.stop()?;
+    Ok(report)
+}
+
+fn printed(command: &mut Command) -> Result<String> {
+    let output = command
+        .output()
+        .with_context(|| format!("{command:?} must be installed"))?;
+    ensure!(
+        output.status.success(),
+        "{command:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// The three commands of a newcomer, without the time to type them.
+fn first_message(places: &Places, report: &mut Report) -> Result<()> {
+    let began = Instant::now();
+    let mut peer = Peer::start(Kind::Ottla, places)?;
+    let ottla = |words: &[&str]| {
+        printed(
+            Command::new(&places.ottla)
+                .args(["-b", &peer.bootstrap])
+                .args(words),
+        )
+    };
+    ottla(&["produce", TOPIC, "hello"])?;
+    ensure!(ottla(&["consume", TOPIC, "-n", "1"])? == "hello\n");
+    report.add(
+        Kind::Ottla,
+        "start, produce and consume, ms",
+        began.elapsed().as_secs_f64() * 1e3,
+    );
+    peer.stop()?;
+    Ok(())
+}
+
+/// The whole broker on one core, wrk on another.
+fn produce(places: &Places, report: &mut Report) -> Result<()> {
+    let mut peer = Peer::start(Kind::Ottla, places)?;
+    peer.client()?.create_topic(TOPIC, 1, &[])?;
+    printed(Command::new("taskset").args(["-apc", "0", &peer.pid().to_string()]))?;
+    let script = peer.folder().join("post.lua");
+    let value = "x".repeat(100);
+    std::fs::write(
+        &script,
+        format!("wrk.method = 'POST' wrk.body = '{{\"value\": \"{value}\"}}'"),
+    )?;
+    let mut wrk = Command::new("taskset");
+    wrk.args([
+        "-c",
+        "1",
+        "wrk",
+        "-t1",
+        "-c",
+        CONNECTIONS,
+        "-d",
+        &SPAN.as_secs().to_string(),
+        "-s",
+    ]);
+    wrk.arg(script)
+        .arg(format!("http://{}/produce/{TOPIC}", peer.http()));
+    let began = Instant::now();
+    let (said, cpu, _) = peer.cpu_of(|| printed(&mut wrk))?;
+    let seconds = began.elapsed().as_secs_f64();
+    ensure!(
+        !said.contains("Non-2xx") && !said.contains("errors"),
+        "{said}"
+    );
+    let stored = peer.client()?.end_offset(TOPIC, 0)? as f64;
+    report.add(
+        Kind::Ottla,
+        "single records stored a second, on one core",
+        stored / seconds,
+    );
+    report.add(
+        Kind::Ottla,
+        "broker CPU for each, microseconds",
+        cpu * 1e6 / stored,
+    );
+    peer.stop()?;
+    Ok(())
+}
+
+fn scrape(peer: &Peer, each_turn: u32, report: &mut Report) -> Result<()> {
+    peer.client()?.create_topic(TOPIC, 1, &[])?;
+    let load = Load {
+        bootstrap: peer.bootstrap.clone(),
+        topic: TOPIC.to_owned(),
+        record_bytes: 100,
+        batch_bytes: 1_000,
+        bytes_per_second: 1e6,
+    };
+    let once = |_| {
+        let mut stream = TcpStream::connect(peer.http())?;
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
+        let mut answer = Vec::new();
+        stream.read_to_end(&mut answer)?;
+        ensure!(answer.starts_with(b"HTTP/1.0 200"));
+        Ok(())
+    };
+    for _ in 0..TURNS {
+        let paced = Paced::start(&load)?;
+        std::thread::sleep(SPAN);
+        let (alone, began) = (paced.finish()?, Instant::now());
+        let ((), beside) = Paced::during(&load, || (0..each_turn).try_for_each(once))?;
+        let mut add = |figure: &str, value| report.add(Kind::Ottla, figure, value);
+        add(
+            "a scrape of 10,000 partitions, ms",
+            began.elapsed().as_secs_f64() * 1e3 / f64::from(each_turn),
+        );
+        for (name, quantile) in [("median", 0.5), ("99th percentile", 0.99)] {
+            let [alone, beside] = [&alone, &beside].map(|latency| quantile_ms(latency, quantile));
+            add(&format!("produce alone, ms: {name}"), alone);
+            add(
+                &format!("produce beside scrapes, times as long: {name}"),
+                beside / alone,
+            );
+        }
+    }
+    Ok(())
+}
