@@ -338,3 +338,22 @@ fn any_broker_serves_the_cluster_and_a_leader_that_dies_costs_no_request() -> Re
     eventually(|| one.get("/api/v1/cluster")["verdict"] == "unavailable");
     Ok(())
 }
+
+#[test]
+fn scrapes_of_many_partitions_share_an_answer_but_not_for_ever() -> Result<()> {
+    let broker = Broker::start_ours(|settings| {
+        settings
+            .with("ottla.metrics.partition.limit", 1)
+            .with("num.partitions", 2)
+    })?;
+    let http = Http(broker.settings().http_port);
+    let scrape = || broker.http_get("/metrics").unwrap().1;
+    let mut before = String::new();
+    eventually(|| {
+        before = scrape();
+        http.post("/produce/t", json!({"value": 1}), 200);
+        scrape() == before
+    });
+    eventually(|| scrape() != before);
+    Ok(())
+}

@@ -15,6 +15,7 @@ use ottla_cluster_client::cluster::{ClientOptions, Cluster};
 use ottla_config::Config;
 use ottla_metrics::{Metrics, Observation};
 use ottla_replica::readiness::{Phase, Readiness};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::LOGGER;
@@ -24,6 +25,7 @@ use crate::input::LARGE_BODIES_BYTES;
 use crate::members::Members;
 use crate::problem::{Answer, Problem};
 use crate::producers::Producers;
+use crate::routes::metrics::LastScrape;
 
 /// How long a broker may take to answer.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,6 +52,7 @@ pub(crate) struct Node {
     pub(crate) streams: Arc<Semaphore>,
     /// One at a time, so that however many there are they take one core at most.
     pub(crate) scrapes: Arc<Semaphore>,
+    pub(crate) last_scrape: Mutex<Option<LastScrape>>,
     pub(crate) large_bodies: Arc<Semaphore>,
     requests: Arc<Semaphore>,
     broker: OnceLock<Weak<Broker>>,
@@ -73,6 +76,7 @@ impl Node {
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             scrapes: Arc::new(Semaphore::new(1)),
+            last_scrape: Mutex::default(),
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_BYTES)),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             broker: OnceLock::new(),

@@ -1,7 +1,9 @@
 //! `/metrics`, made beside the listeners' thread: with many partitions it takes a while.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use axum::body::Bytes;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use ottla_broker::observe::groups;
@@ -13,6 +15,16 @@ use crate::input::{Query, accepted};
 use crate::problem::Answer;
 use crate::process;
 use crate::state::{Node, This, in_turn};
+
+/// With more partitions than are shown one by one an answer takes a core for many milliseconds,
+/// during which producers may wait for it. So it also serves those who ask soon after.
+const SHARED_FOR: Duration = Duration::from_secs(1);
+
+pub(crate) struct LastScrape {
+    at: Instant,
+    asked: (Detail, TextFormat),
+    text: Bytes,
+}
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -42,7 +54,14 @@ pub(crate) async fn scrape(
     Ok(([(header::CONTENT_TYPE, format.content_type())], text).into_response())
 }
 
-fn render(node: &Node, detail: Detail, format: TextFormat) -> String {
+fn render(node: &Node, detail: Detail, format: TextFormat) -> Bytes {
+    let (at, asked, mut last) = (Instant::now(), (detail, format), node.last_scrape.lock());
+    if let Some(last) = &*last
+        && last.asked == asked
+        && at < last.at + SHARED_FOR
+    {
+        return last.text.clone();
+    }
     let (counters, process) = (node.metrics.snapshot(), process::sample());
     let mut observation = node.observation();
     let (groups, offsets) = match detail {
@@ -53,8 +72,15 @@ fn render(node: &Node, detail: Detail, format: TextFormat) -> String {
         observation.groups = groups::sample(&broker, GroupBounds { groups, offsets });
     }
     let text = metrics::render(&counters, &observation, process.as_ref(), detail);
-    match format {
+    let text = Bytes::from(match format {
         TextFormat::Plain => metrics::plain(&text),
         _ => text,
-    }
+    });
+    let is_dear = observation.partitions.len() > node.config.metrics_partition_limit;
+    *last = is_dear.then(|| LastScrape {
+        at,
+        asked,
+        text: text.clone(),
+    });
+    text
 }
