@@ -51,7 +51,9 @@ fn partitions(
     cluster: &mut Cluster,
     concerned: impl Fn(&MetadataResponsePartition) -> bool,
 ) -> Outcome<Vec<Partition>> {
-    let all = cluster.metadata(None, false)?;
+    let mut all = cluster.metadata(None, false)?;
+    // Only the first few are shown, and people look for their own.
+    all.topics.sort_by_key(|topic| topic.is_internal);
     let mut found = Vec::new();
     for topic in &all.topics {
         for told in topic.partitions.iter().filter(|one| concerned(one)) {
@@ -90,7 +92,7 @@ pub fn troubles(cluster: &mut Cluster) -> Outcome<Findings> {
     let mut findings = Findings::default();
     findings.add(
         "brokers that are registered and not there",
-        fenced(cluster)?,
+        fenced(cluster)?.iter().map(i32::to_string).collect(),
     );
     let voters = voters(cluster);
     let silent = voters.iter().filter(|voter| !voter.is_up_to_date);
@@ -151,7 +153,7 @@ pub fn harm_of_stopping(cluster: &mut Cluster, id: i32) -> Outcome<Findings> {
     Ok(findings)
 }
 
-fn fenced(cluster: &mut Cluster) -> Outcome<Vec<String>> {
+pub(crate) fn fenced(cluster: &mut Cluster) -> Outcome<Vec<i32>> {
     if !cluster.serves(DESCRIBE_CLUSTER) {
         return Ok(Vec::new());
     }
@@ -161,9 +163,7 @@ fn fenced(cluster: &mut Cluster) -> Outcome<Vec<String>> {
         request
     })?;
     let fenced = response.brokers.iter().filter(|broker| broker.is_fenced);
-    Ok(fenced
-        .map(|broker| broker.broker_id.0.to_string())
-        .collect())
+    Ok(fenced.map(|broker| broker.broker_id.0).collect())
 }
 
 struct Voter {

@@ -40,6 +40,8 @@ const BEFORE_APPEND: [ErrorCode; 3] = [
     ErrorCode::LEADER_NOT_AVAILABLE,
     ErrorCode::NOT_ENOUGH_REPLICAS,
 ];
+/// For all attempts together; longer than one may take, since a frozen leader answers none.
+const PATIENCE: Duration = Duration::from_secs(15);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// New partitions of a topic are used after so long.
 const LEADERS_KEPT: Duration = Duration::from_secs(1);
@@ -140,13 +142,13 @@ impl Producer {
 
     /// The fate of each record, with `acks=all`. With an error nothing was sent.
     pub fn send(&mut self, topic: &str, records: &[Record]) -> Outcome<Vec<Fate>> {
-        let give_up_at = Instant::now() + self.cluster.timeout();
+        let give_up_at = Instant::now() + PATIENCE;
         if self.leaders_since.elapsed() > CONNECTIONS_KEPT {
             self.cluster.hang_up();
         }
         let mut leaders = patiently(give_up_at, || self.leaders_of(topic))?;
         if self.needs_new_id || self.sequences.len() > SEQUENCES_MAX {
-            self.id = Some(self.cluster.new_producer_id()?);
+            self.id = Some(patiently(give_up_at, || self.cluster.new_producer_id())?);
             self.sequences.clear();
             self.needs_new_id = false;
         }

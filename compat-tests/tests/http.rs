@@ -283,24 +283,25 @@ fn a_stop_ends_streams_and_memberships_and_events_go_on_where_they_were() -> Res
 }
 
 #[test]
-fn any_broker_serves_the_cluster_and_a_leader_that_dies_costs_no_request() -> Result<()> {
+fn any_broker_serves_the_cluster_and_a_leader_that_freezes_or_dies_costs_no_request() -> Result<()>
+{
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::start(folder.path(), 3)?;
     let [one, two] = [1, 2].map(|number| Http(cluster.settings(number).http_port));
-    eventually(|| {
-        one.ask(
-            "POST",
-            "/admin/topics",
-            &[],
-            r#"{"name": "t", "partitions": 3}"#,
-        )
-        .0 == 201
-    });
+    let topic = r#"{"name": "t", "partitions": 3}"#;
+    eventually(|| one.ask("POST", "/admin/topics", &[], topic).0 == 201);
+    cluster.wait_until_whole("t")?;
+    one.post("/produce/t", numbered(0..3, 3), 200);
+    let pid = cluster.pid(2)?.to_string();
+    let signal = |name| process::run_ok(Command::new("kill").args([name, &pid]), b"");
+    signal("-STOP")?;
+    one.post("/produce/t", numbered(3..6, 3), 200);
+    signal("-CONT")?;
     cluster.wait_until_whole("t")?;
     let take = || numbers(&two.get("/consume/t?group=g")["messages"]);
     let mut taken = BTreeSet::from_iter(take());
     let writer = std::thread::spawn(move || {
-        for round in 0..60 {
+        for round in 2..60 {
             one.post("/produce/t", numbered(round * 3..round * 3 + 3, 3), 200);
         }
     });
@@ -308,7 +309,7 @@ fn any_broker_serves_the_cluster_and_a_leader_that_dies_costs_no_request() -> Re
         taken.extend(take());
         taken.len() >= count
     };
-    eventually(|| has(9));
+    eventually(|| has(15));
     cluster.take(3)?.kill()?;
     writer.join().unwrap();
     eventually(|| has(180));

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::problem::{Answer, Problem};
-use crate::state::Node;
+use crate::state::{Node, TIMEOUT};
 
 pub(crate) const MEMBERS_MAX: usize = 128;
 /// For so long a group waits for the members of a broker that died.
@@ -194,7 +194,7 @@ impl Consumer {
         let session = Duration::from_millis(session_ms.unsigned_abs().into());
         let mut seat = Seat {
             member: Member::new(&self.group, &topics, start, None).with_session(session),
-            reader: Reader::new(node.connect(&self.id)?, reading),
+            reader: Reader::new(node.connect(&self.id, TIMEOUT)?, reading),
         };
         let served = self.serve(node, &mut seat, waiting);
         seat.member.leave(&mut seat.reader.cluster);

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_cluster_client::producer::{Fate, Producer};
 use ottla_cluster_client::record::Record;
@@ -13,6 +14,8 @@ use crate::input::LARGE_BODY_BYTES_MAX;
 use crate::problem::{Answer, Problem};
 use crate::state::{CLIENT_ID, Node, in_turn};
 
+/// A leader that is silent for so long has usually been replaced.
+const ATTEMPT: Duration = Duration::from_secs(3);
 /// So many topics are written at once, each by a producer with a thread.
 const PRODUCERS_MAX: usize = 16;
 /// Requests go on when their clients have gone, so the number of connections does not bound them.
@@ -115,7 +118,7 @@ fn deliver(node: &Node, topic: &str, records: &[Record]) -> Answer<Vec<Fate>> {
     let idle = node.producers.idle.lock().pop();
     let mut producer = match idle {
         Some(producer) => producer,
-        None => Producer::new(node.connect(CLIENT_ID)?),
+        None => Producer::new(node.connect(CLIENT_ID, ATTEMPT)?),
     };
     let fates = producer.send(topic, records);
     node.producers.idle.lock().push(producer);

@@ -111,7 +111,7 @@ impl Node {
     }
 
     /// A new client of this broker. It waits, so this is not for the thread of the listeners.
-    pub(crate) fn connect(&self, client_id: &str) -> Answer<Cluster> {
+    pub(crate) fn connect(&self, client_id: &str, timeout: Duration) -> Answer<Cluster> {
         self.must_be_ready()?;
         let kafka = self.kafka.ok_or_else(|| {
             let what = "this node is only a controller";
@@ -125,7 +125,7 @@ impl Node {
         let options = ClientOptions {
             bootstrap: vec![kafka.to_string()],
             client_id: client_id.to_owned(),
-            timeout: TIMEOUT,
+            timeout,
             say: |remark| tracing::debug!(target: LOGGER, "{remark}"),
         };
         Ok(Cluster::connect_inside(self.config.node_id, options)?)
@@ -145,7 +145,10 @@ impl Node {
         work: impl FnOnce(Cluster) -> Answer<T> + Send + 'static,
     ) -> Answer<T> {
         let node = Arc::clone(self);
-        in_turn(&self.requests, move || work(node.connect(CLIENT_ID)?)).await
+        in_turn(&self.requests, move || {
+            work(node.connect(CLIENT_ID, TIMEOUT)?)
+        })
+        .await
     }
 
     pub(crate) fn drain(&self) {

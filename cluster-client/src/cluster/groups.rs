@@ -9,6 +9,7 @@ use ottla_protocol::messages::{Request, Response};
 
 use super::{Cluster, str_bytes};
 use crate::fault::{Exit, Fault, Outcome};
+use crate::health::fenced;
 
 const GROUP_KEY: i8 = 0;
 /// Loading, not available yet, moved; the last transaction is still ending.
@@ -147,17 +148,12 @@ impl Cluster {
         states: &[String],
         types: &[String],
     ) -> Outcome<Vec<ListedGroup>> {
-        let brokers = self.broker_ids()?;
-        self.list_groups_of(brokers, states, types)
-    }
-
-    /// The same of some brokers.
-    pub fn list_groups_of(
-        &mut self,
-        brokers: Vec<i32>,
-        states: &[String],
-        types: &[String],
-    ) -> Outcome<Vec<ListedGroup>> {
+        let mut brokers = self.broker_ids()?;
+        if brokers.len() > 1 {
+            // Metadata names a dead broker for a while longer; its groups have moved on.
+            let away = fenced(self)?;
+            brokers.retain(|id| !away.contains(id));
+        }
         let mut groups = Vec::new();
         for id in brokers {
             let (version, response) = self.groups_of(id, states, types)?;

@@ -49,14 +49,8 @@ struct GroupRow {
 }
 
 pub(crate) async fn list(node: This, Query(listing): Query<Listing>) -> Answer<Json<Groups>> {
-    // Metadata names a dead broker for a while longer; its groups have moved on.
-    let image = node.broker()?.metadata.image();
-    let alive = image.brokers.iter().filter(|broker| !broker.fenced);
-    let alive: Vec<i32> = alive.map(|broker| broker.id.0).collect();
     node.ask(move |cluster| {
-        let mut brokers = cluster.broker_ids()?;
-        brokers.retain(|id| alive.contains(id));
-        let mut listed = cluster.list_groups_of(brokers, &[], &[])?;
+        let mut listed = cluster.list_groups(&[], &[])?;
         listed.retain(|one| {
             listing
                 .text
