@@ -293,7 +293,7 @@ fn any_broker_serves_the_cluster_and_a_leader_that_freezes_or_dies_costs_no_requ
     cluster.wait_until_whole("t")?;
     one.post("/produce/t", numbered(0..3, 3), 200);
     let pid = cluster.pid(2)?.to_string();
-    let signal = |name| process::run_ok(Command::new("kill").args([name, &pid]), b"");
+    let signal = |name: &str| process::run_ok(Command::new("kill").args([name, &pid]), b"");
     signal("-STOP")?;
     one.post("/produce/t", numbered(3..6, 3), 200);
     signal("-CONT")?;
