@@ -90,6 +90,11 @@ pub struct TopicConfig {
     pub unclean_leader_election: bool,
     pub durability: Durability,
     pub validation: Validation,
+    pub state_index: bool,
+    pub state_snapshot_count: i32,
+    pub state_snapshot_interval_ms: i64,
+    pub state_snapshot_retention_ms: i64,
+    pub state_window_ms: i64,
 }
 
 impl TopicConfig {
@@ -167,6 +172,11 @@ impl TopicConfig {
             unclean_leader_election: false,
             durability: Durability::Commit,
             validation: Validation::Header,
+            state_index: false,
+            state_snapshot_count: 0,
+            state_snapshot_interval_ms: 0,
+            state_snapshot_retention_ms: 0,
+            state_window_ms: 0,
         }
     }
 }

@@ -7,7 +7,11 @@ use std::path::Path;
 const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("client", &["ottla-protocol"]),
-    ("cluster-client", &["ottla-protocol", "ottla-client"]),
+    (
+        "cluster-client",
+        &["ottla-protocol", "ottla-client", "ottla-state"],
+    ),
+    ("state", &["ottla-protocol", "ottla-storage"]),
     ("storage", &["ottla-protocol"]),
     ("coordinator", &["ottla-protocol"]),
     ("controller", &["ottla-protocol", "ottla-storage"]),
@@ -30,6 +34,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "broker",
         &[
+            "ottla-state",
             "ottla-protocol",
             "ottla-client",
             "ottla-storage",
@@ -43,6 +48,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "http",
         &[
+            "ottla-state",
             "ottla-protocol",
             "ottla-cluster-client",
             "ottla-controller",
@@ -55,6 +61,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
+            "ottla-state",
             "ottla-cluster-client",
             "ottla-http",
             "ottla-protocol",
@@ -69,6 +76,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "sim",
         &[
+            "ottla-state",
             "ottla-protocol",
             "ottla-storage",
             "ottla-coordinator",
@@ -92,6 +100,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("protocol", &["tokio", "rustix", "socket2", "parking_lot"]),
     ("client", &["tokio", "rustix", "socket2", "parking_lot"]),
     ("storage", &["tokio", "socket2", "axum"]),
+    ("state", &["tokio", "socket2", "axum", "rustix"]),
     (
         "coordinator",
         &["tokio", "socket2", "axum", "rustix", "parking_lot"],

@@ -250,6 +250,34 @@ pub(super) const KEYS: &[Key] = &[
     )
     .one_of(&["warn", "refuse"])
     .combined(),
+    boolean(
+        "ottla.state.index",
+        "false",
+        "Keep the last offset of each key in an image, so that the latest record of a key and \
+         the latest digest are there at once. Topics may set it for themselves.",
+    ).cluster_wide().topic_default(),
+    int(
+        "ottla.state.snapshot.count",
+        "2",
+        "How many snapshots of its state a partition keeps. Topics may set it for themselves.",
+    ).at_least(1).cluster_wide().topic_default(),
+    long(
+        "ottla.state.snapshot.interval.ms",
+        "0",
+        "How often a partition that has new records takes a snapshot of its state; 0 for never. \
+         Topics may set it for themselves.",
+    ).at_least(0).cluster_wide().topic_default(),
+    long(
+        "ottla.state.snapshot.retention.ms",
+        "604800000",
+        "How long a snapshot of a state is kept. Topics may set it for themselves.",
+    ).at_least(1).cluster_wide().topic_default(),
+    long(
+        "ottla.state.window.ms",
+        "0",
+        "How long compaction leaves superseded records and tombstones alone, so that every \
+         state of that time can be rebuilt. Topics may set it for themselves.",
+    ).at_least(0).cluster_wide().topic_default(),
     text(
         "ottla.validation",
         "header",

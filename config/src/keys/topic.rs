@@ -275,6 +275,47 @@ pub const TOPIC_KEYS: &[Key] = &[
             _ => Durability::Commit,
         }
     }),
+    boolean(
+        "ottla.state.index",
+        "false",
+        "Keep the last offset of each key in an image, so that the latest record of a key and \
+         the latest digest are there at once.",
+    )
+    .synonyms(&[("ottla.state.index", 1)])
+    .sets_topic(|t, v| t.state_index = v.boolean()),
+    int(
+        "ottla.state.snapshot.count",
+        "2",
+        "How many snapshots of its state a partition keeps.",
+    )
+    .at_least(1)
+    .synonyms(&[("ottla.state.snapshot.count", 1)])
+    .sets_topic(|t, v| t.state_snapshot_count = v.i32()),
+    long(
+        "ottla.state.snapshot.interval.ms",
+        "0",
+        "How often a partition that has new records takes a snapshot of its state; 0 for never.",
+    )
+    .at_least(0)
+    .synonyms(&[("ottla.state.snapshot.interval.ms", 1)])
+    .sets_topic(|t, v| t.state_snapshot_interval_ms = v.i64()),
+    long(
+        "ottla.state.snapshot.retention.ms",
+        "604800000",
+        "How long a snapshot of a state is kept.",
+    )
+    .at_least(1)
+    .synonyms(&[("ottla.state.snapshot.retention.ms", 1)])
+    .sets_topic(|t, v| t.state_snapshot_retention_ms = v.i64()),
+    long(
+        "ottla.state.window.ms",
+        "0",
+        "How long compaction leaves superseded records and tombstones alone, so that every \
+         state of that time can be rebuilt.",
+    )
+    .at_least(0)
+    .synonyms(&[("ottla.state.window.ms", 1)])
+    .sets_topic(|t, v| t.state_window_ms = v.i64()),
     text(
         "ottla.validation",
         "header",

@@ -1,0 +1,1 @@
+//! The state of a keyed topic at any cut of its log.
