@@ -298,7 +298,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .at_least(0)
     .synonyms(&[("ottla.state.snapshot.interval.ms", 1)])
-    .sets_topic(|t, v| t.state_snapshot_interval_ms = v.i64()),
+    .sets_topic(|t, v| t.state_snapshot_interval_ms = v.integer()),
     long(
         "ottla.state.snapshot.retention.ms",
         "604800000",
@@ -306,7 +306,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .at_least(1)
     .synonyms(&[("ottla.state.snapshot.retention.ms", 1)])
-    .sets_topic(|t, v| t.state_snapshot_retention_ms = v.i64()),
+    .sets_topic(|t, v| t.state_snapshot_retention_ms = v.integer()),
     long(
         "ottla.state.window.ms",
         "0",
@@ -315,7 +315,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .at_least(0)
     .synonyms(&[("ottla.state.window.ms", 1)])
-    .sets_topic(|t, v| t.state_window_ms = v.i64()),
+    .sets_topic(|t, v| t.state_window_ms = v.integer()),
     text(
         "ottla.validation",
         "header",
