@@ -72,6 +72,8 @@ pub struct Scene<'a> {
 pub struct Ending {
     pub producer: Producer,
     pub committed: bool,
+    /// When it was decided: the same for whoever replays the log, and never twice for one producer.
+    pub stamp_ms: i64,
     pub generation: Generation,
     pub partitions: Partitions,
 }
@@ -164,6 +166,7 @@ impl TransactionCoordinator {
         value.state.is_prepared().then(|| Ending {
             producer: value.producer,
             committed: value.state == State::PrepareCommit,
+            stamp_ms: value.updated_ms,
             generation: value.generation,
             partitions: value.partitions.clone(),
         })
@@ -346,7 +349,13 @@ impl TransactionCoordinator {
         id: &str,
         mut value: TransactionValue,
     ) -> Result<(), ErrorCode> {
-        value.updated_ms = scene.now_ms;
+        // Within an epoch each decision is later than the one before, whatever the clocks say.
+        let before = self
+            .describe(id)
+            .filter(|before| before.producer == value.producer);
+        let step_ms = i64::from(value.state.is_prepared());
+        let least_ms = before.map_or(i64::MIN, |before| before.updated_ms.saturating_add(step_ms));
+        value.updated_ms = scene.now_ms.max(least_ms);
         let is_open = value.state == State::Ongoing;
         let record = TransactionRecord {
             id: id.to_owned(),

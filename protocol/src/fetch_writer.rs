@@ -23,6 +23,9 @@ const FLEXIBLE_FROM: i16 = 12;
 const TOPIC_ID_FROM: i16 = 13;
 const ENDPOINTS_FROM: i16 = 16;
 
+/// Our tagged field in a partition's answer to a follower: append times and the window.
+pub const HERITAGE_TAG: i32 = 10_002;
+
 /// A transaction whose records a read-committed consumer must drop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
@@ -54,6 +57,8 @@ pub struct FetchPartitionResponse<'a> {
     pub diverging_epoch: Option<DivergingEpoch>,
     /// From version 12.
     pub current_leader: Option<CurrentLeader>,
+    /// See [`HERITAGE_TAG`]; from version 12.
+    pub heritage: Option<&'a [u8]>,
 }
 
 impl FetchPartitionResponse<'_> {
@@ -69,6 +74,7 @@ impl FetchPartitionResponse<'_> {
             preferred_read_replica: BrokerId::NONE,
             diverging_epoch: None,
             current_leader: None,
+            heritage: None,
         }
     }
 }
@@ -191,7 +197,8 @@ impl<B: Body> FetchWriter<B> {
 
     fn partition_tags(&mut self, partition: &FetchPartitionResponse<'_>) {
         let count = u8::from(partition.diverging_epoch.is_some())
-            + u8::from(partition.current_leader.is_some());
+            + u8::from(partition.current_leader.is_some())
+            + u8::from(partition.heritage.is_some());
         self.buf.put_u8(count);
         if let Some(diverging) = partition.diverging_epoch {
             put_unsigned_varint(&mut self.buf, 0);
@@ -202,6 +209,11 @@ impl<B: Body> FetchWriter<B> {
         }
         if let Some(leader) = partition.current_leader {
             put_current_leader(&mut self.buf, 1, leader);
+        }
+        if let Some(heritage) = partition.heritage {
+            put_unsigned_varint(&mut self.buf, HERITAGE_TAG as u32);
+            put_unsigned_varint(&mut self.buf, heritage.len() as u32);
+            self.buf.put_slice(heritage);
         }
     }
 

@@ -113,6 +113,12 @@ impl TopicId {
         self.0.is_nil()
     }
 
+    /// When the topic was created: our ids are UUIDs of version 7. Those of Kafka and of earlier
+    /// releases are of version 4, and do not tell.
+    pub fn created_ms(self) -> Option<i64> {
+        (self.0.get_version_num() == 7).then(|| (self.0.as_u128() >> 80) as i64)
+    }
+
     /// Parses the 22 characters that [`fmt::Display`] prints.
     pub fn parse(text: &str) -> Option<TopicId> {
         let text = text.as_bytes();

@@ -248,6 +248,7 @@ pub fn partition(
         }
     });
     partition.lead_under(Arc::clone(&replicas.lease));
+    partition.date_by(Arc::clone(&replicas.clock));
     if known.is_doubted {
         replicas.isr_changes.doubt(&partition);
     }
@@ -434,6 +435,7 @@ pub fn log_config(replicas: &ReplicaManager, topic: &TopicConfig) -> LogConfig {
         preallocate: topic.preallocate,
         producer_id_expiration_ms: live.producer_id_expiration_ms,
         compacted: topic.cleanup_policy.compact,
+        keeps_history: true,
         validation: match topic.validation {
             config::Validation::Header => Validation::Header,
             config::Validation::Strict => Validation::Strict,

@@ -124,6 +124,9 @@ impl Cleaner {
                 self.compact_fully(replicas, &candidate.partition, pause);
             }
         }
+        for partition in scope.partitions(replicas) {
+            partition.shrink_history(&|| !self.is_stopping());
+        }
         replicas.clock.now() + Duration::from_millis(config.log_cleaner_backoff_ms)
     }
 

@@ -14,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use ottla_controller::record::BrokerEpoch;
 use ottla_protocol::batch::{RecordBatch, RecordBatchView};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::fetch_writer::HERITAGE_TAG;
 use ottla_protocol::messages::fetch_request::{
     FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
 };
@@ -24,6 +25,7 @@ use ottla_protocol::messages::{
     StrBytes, TopicName,
 };
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
+use ottla_storage::log::Heritage;
 
 use crate::following::Key;
 use crate::manager::ReplicaManager;
@@ -332,7 +334,7 @@ fn take(
     replicas: &ReplicaManager,
     partition: &Arc<Partition>,
     told: FollowFrom,
-    data: PartitionData,
+    mut data: PartitionData,
     times: (Instant, i64),
 ) -> Result<Option<Offset>, Refused> {
     match ErrorCode(data.error_code) {
@@ -347,9 +349,11 @@ fn take(
         tracing::info!(?partition, %end, "cut off what its leader does not have");
         return Ok(None);
     }
+    let heritage = data.unknown_tagged_fields.remove(&HERITAGE_TAG);
     let leader = LeaderMarks {
         high_watermark: Offset(data.high_watermark),
         log_start_offset: Offset(data.log_start_offset),
+        heritage: heritage.and_then(|bytes| Heritage::decode(&bytes)),
     };
     let batches = batches(data.records.unwrap_or_default())?;
     let end = batches

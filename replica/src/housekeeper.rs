@@ -25,6 +25,8 @@ use crate::retention::Keeper;
 const SWEEP_EVERY: Duration = Duration::from_secs(2);
 /// How often the room on the disks is looked at.
 const SPACE_EVERY: Duration = Duration::from_secs(1);
+/// How often append times are written: a process that is killed loses those since.
+const HISTORY_EVERY: Duration = Duration::from_secs(1);
 /// When so much was appended since the last look, the next one comes soon.
 const BUSY_BYTES: u64 = 6 << 20;
 const BUSY_EVERY: Duration = Duration::from_millis(100);
@@ -118,6 +120,9 @@ pub struct Housekeeper {
     next_files: Instant,
     next_idle: Instant,
     next_space: Instant,
+    next_history: Instant,
+    /// What had been appended when times were written last.
+    history_bytes: u64,
     growth: Growth,
     full_every: Duration,
     files_every: Duration,
@@ -142,6 +147,8 @@ impl Housekeeper {
             next_files: now + files_every,
             next_idle: now + IDLE_EVERY,
             next_space: now,
+            next_history: now,
+            history_bytes: 0,
             growth: Growth {
                 unchecked: UNCHECKED,
                 next_look: now,
@@ -158,6 +165,7 @@ impl Housekeeper {
 
     /// Does what is due; returns when it wants to be called again.
     pub fn run(&mut self, replicas: &Arc<ReplicaManager>, now: Instant) -> Instant {
+        self.write_new_times(replicas, now);
         if now >= self.next_full_checkpoint {
             self.next_full_checkpoint = now + self.full_every;
             checkpoint_logs(replicas, &self.scope);
@@ -173,6 +181,8 @@ impl Housekeeper {
         }
         if now >= self.next_files {
             self.next_files = now + self.files_every;
+            // Windows move without appends, too.
+            write_histories(replicas, &self.scope);
             self.write_changed_files(replicas);
         }
         if now >= self.next_idle {
@@ -193,6 +203,18 @@ impl Housekeeper {
             .min(self.next_files)
             .min(self.next_idle)
             .min(self.next_space)
+            .min(self.next_history)
+    }
+
+    fn write_new_times(&mut self, replicas: &ReplicaManager, now: Instant) {
+        if now < self.next_history {
+            return;
+        }
+        self.next_history = now + HISTORY_EVERY;
+        let appended = self.scope.appended_bytes(replicas);
+        if std::mem::replace(&mut self.history_bytes, appended) != appended {
+            write_histories(replicas, &self.scope);
+        }
     }
 
     fn look_at_growth(&mut self, replicas: &ReplicaManager, now: Instant) {
@@ -285,6 +307,13 @@ fn digest_of_marks(replicas: &ReplicaManager, scope: &Scope) -> u64 {
         }
     }
     hasher.finish()
+}
+
+/// Append times and windows, of the logs where they are new.
+pub(crate) fn write_histories(replicas: &ReplicaManager, scope: &Scope) {
+    for partition in scope.partitions(replicas) {
+        partition.write_history();
+    }
 }
 
 fn release_idle(replicas: &ReplicaManager, scope: &Scope) {

@@ -16,6 +16,7 @@ use ottla_storage::checkpoint::{self, CheckpointError, PartitionOffsets};
 use parking_lot::Mutex;
 
 use crate::flusher::Job;
+use crate::housekeeper::{Scope, write_histories};
 use crate::log_dirs::LogDir;
 use crate::manager::ReplicaManager;
 use crate::purgatory::Waiter;
@@ -186,6 +187,7 @@ pub fn write_for_waiting(replicas: &Weak<ReplicaManager>, dir: &Arc<LogDir>) {
     *waiting = elsewhere;
     drop(waiting);
     let here: Vec<(Arc<LogDir>, Arc<Writing>)> = here;
+    write_histories(&replicas, &Scope::One(Arc::clone(dir)));
     let result = write(&replicas, dir);
     if let Err(error) = &result {
         tracing::error!(log_dir = %dir.path, %error, "the log starts could not be written");

@@ -281,7 +281,11 @@ impl<'a, 'p> Move<'a, 'p> {
             .batches(Some(copy.log_end_offset()), STEP_BYTES)?;
         let bytes = bytes_of(&batches.data).map_err(reading)?;
         to.admit(bytes.len() as u64)?;
+        let from = copy.log_end_offset();
         let copied = copy.append_copies(&bytes, self.replicas.clock.wall_ms())?;
+        let timeline = self.partition.timeline()?;
+        copy.inherit(&timeline.heritage(&(from..copy.log_end_offset())));
+        copy.timeline().write()?;
         to.space.took(copied);
         Ok(copied)
     }

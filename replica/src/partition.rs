@@ -14,6 +14,7 @@
 
 mod compacting;
 mod following;
+mod history;
 pub mod insync;
 pub mod map;
 mod moving;
@@ -37,6 +38,7 @@ use ottla_metrics::PartitionCounters;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::{AppendError, Log, LogConfig, LogError, ReadError, RecordWork};
 
+use crate::clock::Clock;
 use crate::dirty::DirtyShare;
 use crate::lease::Lease;
 use crate::log_dirs::{LogDir, NoRoom, Seat};
@@ -139,6 +141,7 @@ pub struct Partition {
     /// Not deleted or closed; known without the lock.
     hosted: AtomicBool,
     lease: OnceLock<Arc<Lease>>,
+    clock: OnceLock<Arc<dyn Clock>>,
     config: ArcSwap<TopicConfig>,
     /// Taken after `inner`, and never held while anybody waits for a disk.
     fetches: Mutex<Watches>,
@@ -309,6 +312,7 @@ impl Partition {
             record_work: ArcSwap::from_pointee(work),
             hosted: AtomicBool::new(true),
             lease: OnceLock::new(),
+            clock: OnceLock::new(),
             config: ArcSwap::new(config),
             fetches: Mutex::default(),
             follower_fetches: Mutex::default(),
@@ -427,6 +431,7 @@ impl Partition {
                     false => log.forget_unused_epochs(),
                 }
             }
+            self.note_deletion(inner);
             // What an earlier leadership promised this one cannot keep.
             inner.fire_produces(effects);
             self.changed();

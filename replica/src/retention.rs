@@ -219,6 +219,7 @@ impl Keeper {
                 continue;
             }
             partition.log_start_saved(expired.log_start_offset);
+            partition.write_history();
             replicas.metrics.expired(&expired.segments);
             moved.push(partition);
         }

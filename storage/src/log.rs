@@ -40,6 +40,8 @@ mod control;
 mod copy;
 mod epochs;
 mod error;
+mod headers;
+mod history;
 mod index;
 pub mod inspect;
 mod lookup;
@@ -74,6 +76,7 @@ pub use epochs::EpochHistory;
 pub use error::{
     AppendError, BadRecord, BadRecords, Fault, InvalidRecord, LogError, ReadError, RecordRule,
 };
+pub use history::{Edge, Heritage, History, Reached, Shrinking, Span, Timeline};
 pub use index::AbortedTransaction;
 pub use lookup::{ByTime, TimeSearch, TimestampOffset};
 pub use open::OpenLog;
@@ -89,6 +92,7 @@ pub use zeros::ZEROS_FROM_BYTES;
 
 use ahead::Ahead;
 use compact::PendingSwap;
+use history::OwnTimeline;
 use producers::idle::IdleProducers;
 use segment::Segment;
 use tail::Tail;
@@ -125,6 +129,8 @@ pub struct LogConfig {
     /// How many producers stay in memory; beyond, those that wrote longest ago move to files.
     pub producer_count_max: usize,
     pub compacted: bool,
+    /// Append times and the window are kept beside the log (`log/history.rs`).
+    pub keeps_history: bool,
     pub validation: Validation,
     /// The codec that batches of clients are stored in; `None`: the producer's.
     pub recompression: Option<Codec>,
@@ -151,6 +157,7 @@ impl Default for LogConfig {
             producer_id_expiration_ms: 24 * 60 * 60 * 1_000,
             producer_count_max: 20_000,
             compacted: false,
+            keeps_history: false,
             validation: Validation::Header,
             recompression: None,
             record_limits: RecordLimits::default(),
@@ -212,6 +219,7 @@ pub struct Log {
     cut_pending: bool,
     ahead: Ahead,
     zeros: Zeros,
+    timeline: OwnTimeline,
 }
 
 /// What a sync of the directory would make durable.
@@ -242,6 +250,7 @@ impl Log {
 
     fn empty(disk: Arc<dyn Disk>, dir: &str, config: LogConfig, start: Offset) -> Log {
         Log {
+            timeline: OwnTimeline(Arc::new(Timeline::new(Arc::clone(&disk), dir))),
             disk,
             dir: Arc::from(dir),
             topic_id: TopicId::ZERO,
@@ -416,6 +425,7 @@ impl Log {
     /// [`Log::begin_idle_checkpoint`] would let it release more.
     pub fn release_caches(&mut self) -> bool {
         self.tail.clear();
+        self.timeline().release();
         if self.poisoned {
             return false;
         }

@@ -237,6 +237,7 @@ impl Telling {
             producer_epoch: self.ending.producer.epoch,
             committed: self.ending.committed,
             coordinator_epoch: shard.leader_epoch.0,
+            stamp_ms: Some(self.ending.stamp_ms),
         };
         let epochs = match self.ending.generation {
             Generation::Explicit => Epochs::Shared(Some(self.after.0)),

@@ -43,6 +43,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const OWN_EPOCH_TAG: i32 = 10_000;
 /// The same of other markers: the number of the transaction.
 const NUMBER_TAG: i32 = 10_001;
+/// The timestamp that the marker is to carry.
+const STAMP_TAG: i32 = 10_002;
 
 /// A producer is about to write to partitions that this broker leads.
 #[derive(Clone, Debug)]
@@ -217,32 +219,32 @@ impl WireMarker {
             .with_transaction_result(marker.committed)
             .with_coordinator_epoch(marker.coordinator_epoch)
             .with_topics(topics.collect());
+        let field = |tag, number: i64| (tag, Bytes::copy_from_slice(&number.to_be_bytes()));
         let tag = match epochs {
             Epochs::OneEach => Some((OWN_EPOCH_TAG, Bytes::from_static(&[1]))),
-            Epochs::Shared(number) => number.map(|number| {
-                let number = number.to_be_bytes();
-                (NUMBER_TAG, Bytes::copy_from_slice(&number))
-            }),
+            Epochs::Shared(number) => number.map(|number| field(NUMBER_TAG, number)),
         };
-        wire.unknown_tagged_fields.extend(tag);
+        let stamp = marker.stamp_ms.map(|stamp_ms| field(STAMP_TAG, stamp_ms));
+        wire.unknown_tagged_fields
+            .extend(tag.into_iter().chain(stamp));
         WireMarker(wire)
     }
 }
 
 /// What a marker of another broker, or of an operator, asks for.
 pub fn marker_of(wire: &WritableTxnMarker) -> (Marker, Epochs) {
+    let tags = &wire.unknown_tagged_fields;
+    let number = |tag| Some(i64::from_be_bytes(tags.get(&tag)?[..].try_into().ok()?));
     let marker = Marker {
         producer_id: ProducerId(wire.producer_id.0),
         producer_epoch: wire.producer_epoch,
         committed: wire.transaction_result,
         coordinator_epoch: wire.coordinator_epoch,
+        stamp_ms: number(STAMP_TAG).filter(|stamp_ms| *stamp_ms >= 0),
     };
-    let tags = &wire.unknown_tagged_fields;
-    let number = tags.get(&NUMBER_TAG);
-    let number = number.and_then(|bytes| Some(i64::from_be_bytes(bytes[..].try_into().ok()?)));
     let epochs = match tags.contains_key(&OWN_EPOCH_TAG) {
         true => Epochs::OneEach,
-        false => Epochs::Shared(number),
+        false => Epochs::Shared(number(NUMBER_TAG)),
     };
     (marker, epochs)
 }

@@ -411,3 +411,18 @@ fn a_clock_that_was_ahead_keeps_no_transaction_open() {
     story.now_ms = 65_000;
     assert_eq!(story.run(|machine, scene| machine.tick(scene)).len(), 1);
 }
+
+#[test]
+fn no_two_transactions_of_one_epoch_share_a_stamp_whatever_the_clock_does() {
+    let mut story = Story::new();
+    let producer = story.init(None).unwrap();
+    let stamps = [2_000, 2_000, 1_500, 3_000].map(|now_ms| {
+        story.add(producer, OLD).unwrap();
+        story.now_ms = now_ms;
+        story.end(producer, true, OLD).unwrap();
+        let stamp_ms = story.machine.ending(ID).unwrap().stamp_ms;
+        story.told();
+        stamp_ms
+    });
+    assert_eq!(stamps, [2_000, 2_001, 2_002, 3_000]);
+}

@@ -1,8 +1,9 @@
 //! Compaction as far as it touches a partition: when its log is due, and the door of a round to the
 //! log. A log that a round left poisoned takes the partition offline, like any failed sync.
 
-use ottla_storage::log::Log;
+use ottla_protocol::types::Offset;
 use ottla_storage::log::compact::{Cleanable, CompactionPolicy, LogAccess};
+use ottla_storage::log::{Log, Reached};
 
 use super::{LogSlot, Partition, PartitionError};
 
@@ -23,17 +24,26 @@ impl LogAccess for Partition {
 impl Partition {
     /// What a round of compaction could do here; `None` when the topic is not compacted.
     pub fn cleanable(&self, now_ms: i64) -> Result<Option<Cleanable>, PartitionError> {
+        let config = self.config();
+        if !config.cleanup_policy.compact {
+            return Ok(None);
+        }
+        // What was appended within `ottla.state.window.ms`, or may have been, supersedes nothing.
+        let old_end = match config.state_window_ms {
+            ..=0 => Offset(i64::MAX),
+            window_ms => match self.reached(now_ms.saturating_sub(window_ms))? {
+                Reached::Exactly(offset) => offset,
+                Reached::Within(unknown) => unknown.start,
+            },
+        };
         self.with(|inner, _| {
-            if !inner.config.cleanup_policy.compact {
-                return Ok(None);
-            }
             let policy = CompactionPolicy {
                 min_lag_ms: inner.config.min_compaction_lag_ms,
                 max_lag_ms: inner.config.max_compaction_lag_ms,
             };
-            let high_watermark = inner.state.high_watermark();
+            let end = inner.state.high_watermark().min(old_end);
             let log = inner.log_mut()?;
-            Ok(Some(log.cleanable(&policy, high_watermark, now_ms)?))
+            Ok(Some(log.cleanable(&policy, end, now_ms)?))
         })
     }
 

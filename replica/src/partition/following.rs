@@ -10,7 +10,7 @@ use std::time::Instant;
 use ottla_config::Durability;
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_storage::log::{AppendAt, Origin};
+use ottla_storage::log::{AppendAt, Edge, Heritage, Origin};
 
 use super::state::FlushDue;
 use super::{Effects, Inner, Partition, PartitionError, PartitionWriteBack};
@@ -27,10 +27,34 @@ pub struct FollowFrom {
 }
 
 /// Where the leader stands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderMarks {
     pub high_watermark: Offset,
     pub log_start_offset: Offset,
+    /// Of the batches that came; a leader of an earlier release sends none.
+    pub heritage: Option<Heritage>,
+}
+
+impl LeaderMarks {
+    /// What compaction has done to batches that follow `end`. Where the leader does not say,
+    /// missing offsets do.
+    fn compaction(&self, mut end: Offset, batches: &[RecordBatch], now_ms: i64) -> Edge {
+        if let Some(heritage) = &self.heritage {
+            return heritage.compaction;
+        }
+        let is_dense = batches.iter().map(RecordBatch::header).all(|header| {
+            let from = std::mem::replace(&mut end, header.last_offset().next());
+            end - from <= i64::from(header.record_count)
+        });
+        match is_dense {
+            true => Edge::default(),
+            false => Edge {
+                below: self.high_watermark,
+                cut: self.high_watermark,
+                time_ms: Some(now_ms),
+            },
+        }
+    }
 }
 
 /// What is left to do after records were appended.
@@ -68,47 +92,69 @@ impl Partition {
         leader: LeaderMarks,
         (now, now_ms): (Instant, i64),
     ) -> Result<Replicated, PartitionError> {
-        self.with_soon(|inner, effects| {
+        let end = self.marks()?.log_end_offset;
+        self.inherit_compaction(leader.compaction(end, &batches, now_ms))?;
+        let (done, is_crowded) = self.with_soon(|inner, effects| {
             inner.check_follows(epoch)?;
             inner.check_not_held()?;
-            inner.used |= !batches.is_empty();
-            let mut done = Replicated {
-                flush: FlushDue::No,
-                write_backs: Vec::new(),
-                rolled: false,
-            };
-            let at = AppendAt {
-                leader_epoch: epoch,
-                now_ms,
-                origin: Origin::Replica,
-            };
-            for batch in batches {
-                if batch.header().last_offset() < inner.log()?.log_end_offset() {
-                    continue;
-                }
-                let appended = inner.log_mut()?.append(batch, &at);
-                let appended = appended.map_err(|error| self.not_written(inner, error, effects))?;
-                let size_bytes = u64::from(appended.size_bytes);
-                inner.seat.space.took(size_bytes);
-                inner.dirty.appended(size_bytes);
-                let end = appended.last_offset.next();
-                let (_, due) = inner.state.appended(end, size_bytes, now);
-                if due != FlushDue::No {
-                    done.flush = due;
-                }
-                done.rolled |= appended.rolled;
-                done.write_backs
-                    .extend(appended.write_back.map(|work| inner.write_back_of(work)));
+            let done = self.append_copies((inner, effects), epoch, batches, (now, now_ms));
+            // Also when only some of them were written.
+            if let Some(heritage) = &leader.heritage {
+                inner.log_mut()?.inherit(heritage);
             }
-            self.learn(inner, leader, effects)?;
-            Ok(done)
-        })
+            let done = done?;
+            self.learn(inner, &leader, effects)?;
+            Ok((done, inner.log()?.timeline().is_crowded()))
+        })?;
+        if is_crowded {
+            self.write_history();
+        }
+        Ok(done)
+    }
+
+    fn append_copies(
+        &self,
+        (inner, effects): (&mut Inner, &mut Effects),
+        epoch: LeaderEpoch,
+        batches: Vec<RecordBatch>,
+        (now, now_ms): (Instant, i64),
+    ) -> Result<Replicated, PartitionError> {
+        inner.used |= !batches.is_empty();
+        let mut done = Replicated {
+            flush: FlushDue::No,
+            write_backs: Vec::new(),
+            rolled: false,
+        };
+        let at = AppendAt {
+            leader_epoch: epoch,
+            now_ms,
+            origin: Origin::Replica,
+        };
+        for batch in batches {
+            if batch.header().last_offset() < inner.log()?.log_end_offset() {
+                continue;
+            }
+            let appended = inner.log_mut()?.append(batch, &at);
+            let appended = appended.map_err(|error| self.not_written(inner, error, effects))?;
+            let size_bytes = u64::from(appended.size_bytes);
+            inner.seat.space.took(size_bytes);
+            inner.dirty.appended(size_bytes);
+            let end = appended.last_offset.next();
+            let (_, due) = inner.state.appended(end, size_bytes, now);
+            if due != FlushDue::No {
+                done.flush = due;
+            }
+            done.rolled |= appended.rolled;
+            done.write_backs
+                .extend(appended.write_back.map(|work| inner.write_back_of(work)));
+        }
+        Ok(done)
     }
 
     fn learn(
         &self,
         inner: &mut Inner,
-        leader: LeaderMarks,
+        leader: &LeaderMarks,
         effects: &mut Effects,
     ) -> Result<(), PartitionError> {
         let before = inner.state.high_watermark();

@@ -191,6 +191,7 @@ impl Partition {
             copy.advance_log_start_offset(original.log_start_offset())?;
             copy.assign_leader_epoch(inner.state.leader_epoch());
             inner.slot = LogSlot::Open(Box::new(copy));
+            self.note_deletion(inner);
             inner.seat = dir.seat();
             self.place.store(Arc::clone(dir));
             inner.moving = None;

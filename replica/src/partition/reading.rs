@@ -2,17 +2,19 @@
 //! epoch, and the registration of fetches that wait for more. Nothing here changes the log.
 
 use std::convert::Infallible;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use std::time::Instant;
 
+use bytes::Bytes;
 use ottla_controller::record::BrokerEpoch;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId};
 use ottla_storage::disk::RecordData;
 use ottla_storage::log::{
-    AbortedTransaction, ByTime, ColdRead, Log, LogRead, ProducerEntry, ReadError, Resident, Stamp,
-    TimeSearch, TimestampOffset,
+    AbortedTransaction, ByTime, ColdRead, Heritage, Log, LogRead, ProducerEntry, ReadError,
+    Resident, Stamp, TimeSearch, Timeline, TimestampOffset,
 };
 
 use super::{DiskTrouble, Effects, Inner, Partition, PartitionError, Suspicion, copy_of};
@@ -97,6 +99,8 @@ pub struct PartitionRead {
     pub aborted: Vec<AbortedTransaction>,
     /// The reader's tail is not ours: it has to truncate to this epoch and offset.
     pub diverging: Option<(LeaderEpoch, Offset)>,
+    /// For a follower: the [`Heritage`] of the records, encoded.
+    pub heritage: Option<Bytes>,
 }
 
 /// A read that must not wait for the disk.
@@ -109,9 +113,16 @@ pub enum Reading {
 /// What of a read has to wait; see [`Partition::warm`].
 #[derive(Debug)]
 pub struct ColdPart {
-    work: Box<ColdRead>,
+    work: ColdWork,
     /// Its records, if these are known.
     found: Option<LogRead>,
+}
+
+#[derive(Debug)]
+enum ColdWork {
+    Log(Box<ColdRead>),
+    /// The append times of these offsets.
+    Times(Arc<Timeline>, Range<Offset>, Stamp),
 }
 
 /// What was found by waiting; for the next attempt of the same read, if the log is still the same
@@ -119,6 +130,7 @@ pub struct ColdPart {
 #[derive(Debug)]
 pub struct Warmed {
     read: Result<Option<LogRead>, ReadError>,
+    heritage: Option<Bytes>,
     stamp: Stamp,
 }
 
@@ -144,6 +156,7 @@ impl PartitionRead {
             is_partial: false,
             aborted: Vec::new(),
             diverging,
+            heritage: None,
         }
     }
 }
@@ -181,12 +194,27 @@ impl Partition {
     /// Waits for the disk, without the partition's lock, for what a read found cold. The threads
     /// that do this serve all directories.
     pub fn warm(&self, ColdPart { work, found }: ColdPart) -> Warmed {
+        let work = match work {
+            ColdWork::Log(work) => work,
+            ColdWork::Times(timeline, offsets, stamp) => {
+                let heritage = Some(timeline.heritage(&offsets).encode());
+                return Warmed {
+                    read: Ok(found),
+                    heritage,
+                    stamp,
+                };
+            }
+        };
         let (read, stamp) = (work.run(), work.stamp().clone());
         // Whether the log has changed meanwhile the next attempt sees. Who holds the lock may wait
         // for a disk that hangs: then nothing is kept.
         let _ = self.with_soon(|inner, _| Ok(inner.log_mut()?.adopt(*work)));
         let read = read.map(|read| read.or(found));
-        Warmed { read, stamp }
+        Warmed {
+            read,
+            heritage: None,
+            stamp,
+        }
     }
 
     fn note_failure<T>(
@@ -239,13 +267,14 @@ impl Partition {
         }
         let upper = marks.upper(from.isolation);
         if from.offset >= upper {
-            let nothing = PartitionRead::nothing(marks, from.offset, None);
+            let mut nothing = PartitionRead::nothing(marks, from.offset, None);
+            nothing.heritage = heritage(inner.log()?, from, from.offset);
             return Ok(Ok(nothing));
         }
         inner.used = true;
         let log = inner.log()?;
         let found = find(log, upper)?;
-        Ok(found.map(|(read, aborted)| PartitionRead {
+        Ok(found.map(|(read, aborted, heritage)| PartitionRead {
             marks,
             size_bytes: u64::from(read.size_bytes),
             data: read.data,
@@ -253,6 +282,7 @@ impl Partition {
             is_partial: read.is_partial,
             aborted,
             diverging: None,
+            heritage,
         }))
     }
 
@@ -311,8 +341,16 @@ impl Partition {
         by: ByTime,
         isolation: Isolation,
     ) -> Result<Option<TimestampOffset>, PartitionError> {
+        self.search_with(|inner| inner.search(by, isolation))
+    }
+
+    /// `begin` makes the search, and says below which offset its result counts.
+    pub(super) fn search_with(
+        &self,
+        begin: impl Fn(&mut Inner) -> Result<(TimeSearch, Offset), PartitionError>,
+    ) -> Result<Option<TimestampOffset>, PartitionError> {
         for _ in 0..SEARCHES_MAX {
-            let (search, upper) = self.with_soon(|inner, _| inner.search(by, isolation))?;
+            let (search, upper) = self.with_soon(|inner, _| begin(inner))?;
             let found = search.run();
             let counts = self.with_soon(|inner, _| Ok(inner.log()?.adopt_search(search)))?;
             if counts {
@@ -321,7 +359,7 @@ impl Partition {
         }
         // The log changes all the time: once more, and it has to wait.
         let (found, upper) = self.with_soon(|inner, _| {
-            let (search, upper) = inner.search(by, isolation)?;
+            let (search, upper) = begin(inner)?;
             let _inside = inner.seat.enter().ok_or(PartitionError::Hangs)?;
             Ok((search.run(), upper))
         })?;
@@ -405,8 +443,36 @@ impl Partition {
     }
 }
 
-/// Records and what of them was aborted.
-type Records = (LogRead, Vec<AbortedTransaction>);
+/// Records, what of them was aborted, and their heritage.
+type Records = (LogRead, Vec<AbortedTransaction>, Option<Bytes>);
+
+/// What a follower gets with the records up to `end`. Without any it waits for no disk.
+fn heritage(log: &Log, from: &ReadFrom, end: Offset) -> Option<Bytes> {
+    matches!(from.isolation, Isolation::Follower(_))
+        .then(|| log.timeline().heritage(&(from.offset..end)).encode())
+}
+
+fn with_heritage(
+    log: &Log,
+    from: Offset,
+    read: LogRead,
+    warmed: Option<Bytes>,
+) -> Result<Records, ColdPart> {
+    let (timeline, offsets) = (log.timeline(), from..read.next_offset);
+    let resident = || {
+        timeline
+            .heritage_resident(&offsets)
+            .as_ref()
+            .map(Heritage::encode)
+    };
+    match warmed.or_else(resident) {
+        Some(heritage) => Ok((read, Vec::new(), Some(heritage))),
+        None => Err(ColdPart {
+            work: ColdWork::Times(Arc::clone(timeline), offsets, log.stamp()),
+            found: Some(read),
+        }),
+    }
+}
 
 fn found_by_waiting(log: &Log, from: &ReadFrom, upper: Offset) -> Result<Records, ReadError> {
     let (offset, max_bytes, one) = (from.offset, from.max_bytes, from.at_least_one);
@@ -422,7 +488,8 @@ fn found_by_waiting(log: &Log, from: &ReadFrom, upper: Offset) -> Result<Records
         }
         _ => Vec::new(),
     };
-    Ok((read, aborted))
+    let heritage = heritage(log, from, read.next_offset);
+    Ok((read, aborted, heritage))
 }
 
 fn found_in_memory(
@@ -439,24 +506,33 @@ fn found_in_memory(
     let for_client = !raw;
     // What was read of a log that has changed says nothing, nor does its error.
     let warmed = warmed.filter(|warmed| log.is_at(&warmed.stamp));
+    let heritage = warmed.as_ref().and_then(|warmed| warmed.heritage.clone());
     let warmed = warmed.map_or(Ok(None), |warmed| warmed.read)?;
     let fits = |read: &LogRead| {
         read.next_offset <= upper && (read.size_bytes <= max_bytes || from.at_least_one)
     };
-    let read = match warmed.filter(fits) {
-        Some(read) => read,
+    let (read, heritage) = match warmed.filter(fits) {
+        Some(read) => (read, heritage),
         None => match log.read_resident(offset, max_bytes, upper, from.at_least_one, for_client)? {
-            Resident::Found(read) => read,
-            Resident::Cold(work) => return Ok(Err(ColdPart { work, found: None })),
+            Resident::Found(read) => (read, None),
+            Resident::Cold(work) => {
+                return Ok(Err(ColdPart {
+                    work: ColdWork::Log(work),
+                    found: None,
+                }));
+            }
         },
     };
+    if let Isolation::Follower(_) = from.isolation {
+        return Ok(with_heritage(log, offset, read, heritage));
+    }
     if from.isolation != Isolation::ReadCommitted {
-        return Ok(Ok((read, Vec::new())));
+        return Ok(Ok((read, Vec::new(), None)));
     }
     match log.aborted_transactions_resident(offset, read.next_offset)? {
-        Resident::Found(aborted) => Ok(Ok((read, aborted))),
+        Resident::Found(aborted) => Ok(Ok((read, aborted, None))),
         Resident::Cold(work) => {
-            let found = Some(read);
+            let (work, found) = (ColdWork::Log(work), Some(read));
             Ok(Err(ColdPart { work, found }))
         }
     }

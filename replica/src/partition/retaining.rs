@@ -60,6 +60,7 @@ impl Partition {
                 tracing::error!(partition = ?self, %error, "the log start did not move");
                 return;
             }
+            self.note_deletion(inner);
             self.changed();
             self.fire_fetches(effects);
         });

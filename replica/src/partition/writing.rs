@@ -331,6 +331,7 @@ impl Partition {
             let log = inner.log_mut()?;
             log.advance_log_start_offset(before)
                 .map_err(ReadError::from)?;
+            self.note_deletion(inner);
             self.changed();
             self.fire_fetches(effects);
             Ok(before)

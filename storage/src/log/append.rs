@@ -165,6 +165,9 @@ impl Log {
         };
         self.unwritten_firsts.written(&header);
         self.note(position, &header, marker.as_ref(), at.now_ms);
+        if at.origin != Origin::Replica {
+            self.note_time(&header, marker.is_some_and(|end| end.committed), at.now_ms);
+        }
         let rolled = rolled | self.move_idle_producers();
         let write_back = self.write_back();
         self.tail.push(batch);
@@ -202,7 +205,8 @@ impl Log {
         if let Plan::Duplicate(_) = plan {
             return Ok(plan);
         }
-        if self.config.timestamp_type == TimestampType::LogAppendTime {
+        // The timestamp of a marker names its transaction.
+        if self.config.timestamp_type == TimestampType::LogAppendTime && marker.is_none() {
             batch.set_log_append_time(at.now_ms);
         }
         Ok(plan)

@@ -22,7 +22,7 @@ use super::producers::idle::IdleFile;
 use super::producers::snapshot;
 use super::segment::{Segment, path};
 use super::zeros::ZerosMark;
-use super::{Log, metadata};
+use super::{Log, Timeline, metadata};
 use crate::checkpoint::{LEADER_EPOCHS, format_leader_epochs};
 use crate::disk::{
     Disk, DiskFile, is_out_of_descriptors, parent, same_error, write_file_atomically,
@@ -60,6 +60,7 @@ pub struct FlushWork {
 /// The files of a checkpoint.
 struct CheckpointWork {
     writer: Arc<Mutex<u64>>,
+    timeline: Arc<Timeline>,
     writes: Vec<FileWrite>,
     indexes: Vec<(Offset, Persisted)>,
     idle_producers: Vec<IdleFile>,
@@ -168,6 +169,8 @@ impl CheckpointWork {
         if let Some(epochs) = &self.epochs {
             write_file_atomically(disk, &format!("{dir}/{LEADER_EPOCHS}"), epochs.as_bytes())?;
         }
+        // Recovery does without them.
+        let _ = self.timeline.sync();
         disk.sync_dir(dir)?;
         for offset in &self.obsolete_snapshots {
             remove_if_there(disk, &path(dir, *offset, SegmentFile::ProducerSnapshot))?;
@@ -250,6 +253,7 @@ impl Log {
         }
         let mut checkpoint = CheckpointWork {
             writer: Arc::clone(&self.writer),
+            timeline: Arc::clone(self.timeline()),
             writes: Vec::new(),
             indexes: Vec::new(),
             idle_producers: self.idle_producers.unwritten(),
@@ -409,6 +413,8 @@ impl Log {
         if let Some(index) = active.and_then(Segment::loaded_index_mut) {
             index.close_times();
         }
+        // A checkpoint may have nothing else to do.
+        let _ = self.timeline().sync();
         let work = self.checkpoint_work(true);
         let result = work.run();
         let failed = result.as_ref().err().map(same_error);

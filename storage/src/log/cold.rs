@@ -227,7 +227,8 @@ impl Log {
         true
     }
 
-    pub(super) fn stamp(&self) -> Stamp {
+    /// For [`Log::is_at`].
+    pub fn stamp(&self) -> Stamp {
         Stamp {
             log: Arc::clone(&self.writer),
             generation: self.generation,

@@ -24,6 +24,9 @@ pub struct Marker {
     pub producer_epoch: i16,
     pub committed: bool,
     pub coordinator_epoch: i32,
+    /// The timestamp that all markers of the transaction carry, and no other of this producer and
+    /// epoch. An operator's marker has none, and gets the time of its append.
+    pub stamp_ms: Option<i64>,
 }
 
 impl Marker {
@@ -36,7 +39,12 @@ impl Marker {
             .producer(self.producer_id, self.producer_epoch, -1)
             .transactional(true)
             .control(true);
-        batch.append(now_ms, Some(&key), Some(&value), &[]);
+        batch.append(
+            self.stamp_ms.unwrap_or(now_ms),
+            Some(&key),
+            Some(&value),
+            &[],
+        );
         batch.build()
     }
 }

@@ -92,6 +92,9 @@ impl Log {
             self.roll(end, now_ms)?;
         }
         self.config = original.config.clone();
+        self.inherit(&original.timeline().heritage(&(end..end)));
+        self.timeline()
+            .note_compaction(original.timeline().compaction())?;
         self.epochs = original.epochs.clone();
         self.epochs_version += 1;
         self.producers = original.producers.clone();
@@ -112,6 +115,7 @@ impl Log {
     /// Makes everything durable and leaves the marker of a complete copy. Blocks on the disk.
     pub fn complete_copy(&mut self) -> Result<(), LogError> {
         self.sync_everything()?;
+        self.timeline().sync()?;
         let path = format!("{}/{COMPLETE}", self.dir);
         let marked = open_or_create(&*self.disk, &path)
             .and_then(|file| file.sync_data())
@@ -138,6 +142,7 @@ impl Log {
     /// The folder was renamed.
     pub fn renamed(&mut self, dir: &str) {
         self.dir = Arc::from(dir);
+        self.timeline().renamed(dir);
         self.directory.new = true;
     }
 }

@@ -8,6 +8,7 @@
 //! ([`TimeSearch`]); then the log adopts the indexes that were loaded, or says that it is another
 //! one by now.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_protocol::batch::{RecordBatchView, TimestampType};
@@ -47,7 +48,7 @@ pub struct TimeSearch {
     interval_bytes: u32,
     record_limits: RecordLimits,
     stamp: Stamp,
-    log_start_offset: Offset,
+    from: Offset,
     by: ByTime,
     upper: Offset,
     segments: Vec<Excerpt>,
@@ -126,8 +127,18 @@ impl Log {
 
     /// A search to be carried out without the log.
     pub fn search_by_time(&self, by: ByTime, upper: Offset) -> TimeSearch {
+        self.search_between(by, self.log_start_offset, upper)
+    }
+
+    /// The same for the first record among these offsets that is younger than `timestamp`.
+    pub fn search_younger(&self, timestamp: i64, among: &Range<Offset>) -> TimeSearch {
+        let by = ByTime::AtLeast(timestamp.saturating_add(1));
+        self.search_between(by, among.start.max(self.log_start_offset), among.end)
+    }
+
+    fn search_between(&self, by: ByTime, from: Offset, upper: Offset) -> TimeSearch {
         let upper = upper.min(self.log_end_offset);
-        let segments = &self.segments[self.segment_of(self.log_start_offset)..];
+        let segments = &self.segments[self.segment_of(from)..];
         let below = segments.iter().take_while(|one| one.base_offset < upper);
         TimeSearch {
             disk: Arc::clone(&self.disk),
@@ -135,7 +146,7 @@ impl Log {
             interval_bytes: self.config.index_interval_bytes,
             record_limits: self.config.record_limits,
             stamp: self.stamp(),
-            log_start_offset: self.log_start_offset,
+            from,
             by,
             upper,
             segments: below
@@ -225,7 +236,7 @@ impl TimeSearch {
             .next()
             .map_err(|error| fault(&self.dir, segment, error))?
         {
-            let below = found.header.last_offset() < self.log_start_offset;
+            let below = found.header.last_offset() < self.from;
             if index::largest_timestamp(&found.header) < least || below {
                 continue;
             }
@@ -276,7 +287,7 @@ impl TimeSearch {
             let found = scan.next();
             let found = found.map_err(|error| fault(&self.dir, segment, error))?;
             let Some(found) = found else { return Ok(None) };
-            let below = found.header.last_offset() < self.log_start_offset;
+            let below = found.header.last_offset() < self.from;
             if index::largest_timestamp(&found.header) < timestamp || below {
                 continue;
             }
@@ -296,7 +307,7 @@ impl TimeSearch {
         found: &Found,
         timestamp: i64,
     ) -> std::io::Result<Option<TimestampOffset>> {
-        let from = self.log_start_offset;
+        let from = self.from;
         let header = &found.header;
         let leader_epoch = header.leader_epoch;
         let whole_batch = TimestampOffset {

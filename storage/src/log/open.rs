@@ -61,8 +61,9 @@ impl Log {
         }
         log.directory.exists = true;
         log.topic_id = metadata::read(&*log.disk, dir);
-        log.read_directory(now_ms)?;
+        let names = log.read_directory(now_ms)?;
         let report = log.recover(&open)?;
+        log.open_history(&names, now_ms)?;
         if log.config.compacted {
             // A round may have been interrupted.
             log.sparse_to = log.active_segment_base().unwrap_or_default();
@@ -86,7 +87,8 @@ impl Log {
         }
     }
 
-    fn read_directory(&mut self, now_ms: i64) -> Result<(), LogError> {
+    /// Answers the names in it.
+    fn read_directory(&mut self, now_ms: i64) -> Result<Vec<String>, LogError> {
         let entries = self
             .disk
             .list(&self.dir)
@@ -132,7 +134,7 @@ impl Log {
                 remove_if_there(&*self.disk, &path).map_err(|error| LogError::io(path, error))?;
             }
         }
-        Ok(())
+        Ok(entries.into_iter().map(|entry| entry.name).collect())
     }
 
     /// Segments wholly below the log start were deleted, or would be next; a crash may have brought

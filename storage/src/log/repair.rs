@@ -111,6 +111,9 @@ pub fn repair(
     let idle = edits.is_empty() && repair.wrong.is_empty() && repair.rewrite.is_empty();
     let mut end_offset = check.end_offset;
     if !idle || options.seal {
+        if !edits.is_empty() && !options.dry_run {
+            super::history::close_window(disk, dir)?;
+        }
         repair.edit(&edits)?;
         repair.set_wrong_aside()?;
         if !options.dry_run {

@@ -50,6 +50,7 @@ impl Log {
             return self.truncate_fully_and_start_at(offset);
         }
         let cut = self.prepare_cut(offset)?;
+        self.timeline().truncate(cut.end)?;
         let result = self.truncate_files(cut);
         if result.is_err() {
             self.poisoned = true;
@@ -61,6 +62,7 @@ impl Log {
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.check_usable()?;
         self.create_directory()?;
+        self.timeline().truncate(Offset::ZERO)?;
         let emptied = self.start_over(offset);
         self.poisoned |= emptied.is_err();
         emptied?;

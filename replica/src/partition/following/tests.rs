@@ -99,6 +99,9 @@ fn follow(leader: &Partition, follower: &Partition) -> bool {
     let marks = LeaderMarks {
         high_watermark: read.marks.high_watermark,
         log_start_offset: read.marks.log_start_offset,
+        heritage: read
+            .heritage
+            .and_then(|bytes| ottla_storage::log::Heritage::decode(&bytes)),
     };
     let times = (now, 1);
     follower

@@ -36,8 +36,10 @@ pub fn compact(
     let mut round = locked(access, |log| log.begin_compaction(cleanable, limits))?;
     round.build_map(pace)?;
     while let Some(rewritten) = round.rewrite_next(pace)? {
+        round.move_window(rewritten.extents.last().map(|last| last.end_offset))?;
         swap_in(access, rewritten, old_files)?;
     }
+    round.move_window(None)?;
     locked(access, |log| log.finish_compaction(&round))?;
     Ok(round.stats())
 }

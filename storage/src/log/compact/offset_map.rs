@@ -51,6 +51,11 @@ impl OffsetMap {
         }
     }
 
+    pub(crate) fn clear(&mut self) {
+        self.slots.fill([0; 3]);
+        self.len = 0;
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.len
     }

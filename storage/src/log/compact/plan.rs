@@ -24,6 +24,8 @@ pub struct Cleanable {
     pub first_dirty: Offset,
     /// The round ends here at the latest: the start of a segment.
     pub first_uncleanable: Offset,
+    /// A record supersedes others only if the marker of its transaction lies below.
+    pub decided_to: Offset,
     /// Bytes of segments below the first dirty offset.
     pub clean_bytes: u64,
     /// Bytes of segments in between.
@@ -62,8 +64,8 @@ impl Log {
             false => start,
         };
         // Nothing that could still be cut off, be undecided, or be lost by a crash.
-        let bound = self.last_stable_offset(high_watermark);
-        let bound = bound.min(self.checkpointed);
+        let decided_to = self.last_stable_offset(high_watermark);
+        let bound = decided_to.min(self.checkpointed);
         let (mut clean_bytes, mut dirty_bytes) = (0, 0);
         let mut first_uncleanable = self.segments_start();
         for at in 0..self.segments.len().saturating_sub(1) {
@@ -84,6 +86,7 @@ impl Log {
         Ok(Cleanable {
             first_dirty,
             first_uncleanable,
+            decided_to,
             clean_bytes,
             dirty_bytes,
             overdue: self.is_overdue(policy, first_dirty, now_ms)?,
@@ -190,6 +193,7 @@ mod tests {
         let cleanable = Cleanable {
             first_dirty: Offset(0),
             first_uncleanable: Offset(9),
+            decided_to: Offset(9),
             clean_bytes: 50,
             dirty_bytes: 50,
             overdue: false,

@@ -38,6 +38,8 @@ pub(crate) struct Counts {
     pub(crate) keyless: u64,
     /// Batches whose records cannot be read; they are copied as they are.
     pub(crate) unreadable: u64,
+    /// A commit marker was removed.
+    pub(crate) lost_commit: bool,
 }
 
 /// The batches from which it can be rebuilt where the producers stand: of each the last one.
@@ -164,7 +166,7 @@ impl Rewrite<'_> {
             Marker::Unneeded => {}
         }
         // The last epoch of a producer without records is known from its marker alone.
-        if self.producers.needs(header) {
+        if self.producers.needs(header) || header.base_offset > self.latest {
             return Ok(Decision::Copy);
         }
         if !header.has_delete_horizon() {
@@ -172,7 +174,10 @@ impl Rewrite<'_> {
             return Ok(marked.map_or(Decision::Copy, Decision::Replace));
         }
         Ok(match self.now_ms >= header.base_timestamp {
-            true => emptied(header, ends_log),
+            true => {
+                self.counts.lost_commit |= end.committed;
+                emptied(header, ends_log)
+            }
             false => Decision::Copy,
         })
     }

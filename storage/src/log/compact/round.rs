@@ -5,6 +5,7 @@
 //! topic), the round ends. Memory: the map, a buffer for writing, the largest batch twice, and one
 //! for reading where sources cannot be mapped.
 
+use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,9 +24,10 @@ use crate::disk::{Disk, DiskFile, read_file};
 use crate::layout::SegmentFile;
 use crate::log::checkpoint::{open_or_create, remove_if_there};
 use crate::log::error::{Fault, LogError};
+use crate::log::headers::Headers;
 use crate::log::index::{self, AbortedTransaction, SegmentIndex};
 use crate::log::segment::path;
-use crate::log::{Log, control};
+use crate::log::{Edge, Log, Timeline, control};
 
 /// The suffix of an output that is being written; Kafka's.
 pub(super) const CLEANED_SUFFIX: &str = ".cleaned";
@@ -102,6 +104,60 @@ pub(super) struct Compaction {
     last_source: Option<usize>,
     pub(super) truncations: u64,
     stats: CompactionStats,
+    window: Window,
+}
+
+/// What a round means for the cuts that can be rebuilt.
+struct Window {
+    timeline: Option<Arc<Timeline>>,
+    /// From the dirty part to the log end.
+    headers: Headers,
+    decided_to: Offset,
+    /// Behind the last marker of the transactions in the map.
+    markers_end: Offset,
+    /// Something was dropped that an earlier cut needs.
+    moves: bool,
+}
+
+impl Window {
+    fn of(log: &Log, cleanable: &Cleanable) -> Window {
+        Window {
+            timeline: log.config.keeps_history.then(|| Arc::clone(log.timeline())),
+            headers: log.headers(cleanable.first_dirty..log.log_end_offset),
+            decided_to: cleanable.decided_to,
+            markers_end: Offset::ZERO,
+            moves: false,
+        }
+    }
+
+    /// Looks from `end` on for the markers of `unfinished` transactions. Answers where the first
+    /// of those begins that cuts inside the window may not see yet.
+    fn first_undecided(
+        &mut self,
+        mut unfinished: BTreeMap<i64, Offset>,
+        end: Offset,
+        pace: Pace<'_>,
+    ) -> Result<Option<Offset>, CompactionError> {
+        let mut undecided = Vec::new();
+        self.headers.skip_to(end);
+        while !unfinished.is_empty()
+            && let Some(header) = self.headers.next()?
+        {
+            if !pace(BATCH_HEADER_BYTES as u64) {
+                return Err(CompactionError::Stopped);
+            }
+            if header.is_control()
+                && header.base_offset >= end
+                && let Some(first) = unfinished.remove(&header.producer_id.0)
+            {
+                match header.base_offset < self.decided_to {
+                    true => self.markers_end = header.base_offset.next(),
+                    false => undecided.push(first),
+                }
+            }
+        }
+        Ok(undecided.into_iter().min())
+    }
 }
 
 /// A group of segments, written anew and synced, and not in the log yet.
@@ -175,6 +231,7 @@ impl Log {
             last_source: None,
             truncations: self.truncations,
             stats: CompactionStats::default(),
+            window: Window::of(self, cleanable),
         })
     }
 }
@@ -215,9 +272,35 @@ impl Compaction {
     /// Reads the keys of the dirty part. Once, before anything is rewritten.
     pub(super) fn build_map(&mut self, pace: Pace<'_>) -> Result<(), CompactionError> {
         let aborted = self.aborted_transactions()?;
+        self.transactions = PassedTransactions::new(aborted.iter().copied());
+        let unfinished = self.fill_map(&aborted, pace)?;
+        let end = self.end_offset;
+        if let Some(first) = self.window.first_undecided(unfinished, end, pace)? {
+            // Once more, up to there. What is unfinished then has its marker below the old end, or
+            // among those that were just found.
+            self.window.markers_end = self.window.markers_end.max(end);
+            self.end_offset = first.max(self.first_dirty);
+            self.latest = Offset(self.end_offset.0 - 1);
+            self.stats.map_full = false;
+            if self.end_offset == self.first_dirty {
+                return Ok(());
+            }
+            self.map.clear();
+            self.fill_map(&aborted, pace)?;
+        }
+        self.stats.keys = self.map.len() as u64;
+        self.plan_groups();
+        Ok(())
+    }
+
+    /// Answers where the transactions begin whose markers lie behind what was read.
+    fn fill_map(
+        &mut self,
+        aborted: &[AbortedTransaction],
+        pace: Pace<'_>,
+    ) -> Result<BTreeMap<i64, Offset>, CompactionError> {
         let dirty = |entry: &&AbortedTransaction| entry.last_offset >= self.first_dirty;
         let mut passed = PassedTransactions::new(aborted.iter().filter(dirty).copied());
-        self.transactions = PassedTransactions::new(aborted.iter().copied());
         let first = self
             .sources
             .partition_point(|source| source.extent.end_offset <= self.first_dirty);
@@ -225,6 +308,9 @@ impl Compaction {
             let mut reader = Reader::open(self, at)?;
             while !self.stats.map_full && reader.advance(pace, &mut self.stats)? {
                 let batch = reader.batch()?;
+                if batch.header().base_offset >= self.end_offset {
+                    return Ok(passed.into_unfinished());
+                }
                 if batch.last_offset() < self.first_dirty {
                     continue;
                 }
@@ -235,9 +321,24 @@ impl Compaction {
                 }
             }
         }
-        self.stats.keys = self.map.len() as u64;
-        self.plan_groups();
-        Ok(())
+        Ok(passed.into_unfinished())
+    }
+
+    /// Before a group that ends at `group_end` is swapped in, and when the round is over. Blocks on
+    /// the disk.
+    pub(super) fn move_window(&self, group_end: Option<Offset>) -> Result<(), CompactionError> {
+        let Some(timeline) = &self.window.timeline else {
+            return Ok(());
+        };
+        let mut edge = Edge {
+            below: self.end_offset.max(group_end.unwrap_or_default()),
+            ..Edge::default()
+        };
+        if self.window.moves {
+            edge.cut = self.end_offset.max(self.window.markers_end);
+            edge.time_ms = Some(timeline.time_of(edge.cut, self.limits.now_ms)?);
+        }
+        Ok(timeline.note_compaction(edge)?)
     }
 
     /// `Some`: the table is full, and this is the last offset that is in it.
@@ -380,6 +481,7 @@ impl Compaction {
         self.stats.records_kept += counts.records_kept;
         self.stats.keyless += counts.keyless;
         self.stats.unreadable += counts.unreadable;
+        self.window.moves |= counts.records_kept < counts.records_read || counts.lost_commit;
         if !changed {
             return Ok(None);
         }

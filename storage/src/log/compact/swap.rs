@@ -301,6 +301,7 @@ impl Log {
     pub fn set_compacted_to(&mut self, offset: Offset) {
         self.compacted_to = offset.min(self.log_end_offset);
         self.sparse_to = self.sparse_to.max(self.compacted_to);
+        self.check_window();
     }
 
     /// Where the dirty part begins; for the directory's checkpoint file.

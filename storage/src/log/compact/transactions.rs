@@ -4,7 +4,7 @@
 //! What is aborted comes from the transaction indexes, because a marker stands behind its records.
 //! A marker stays until a pass met no batch of its transaction; then it goes like a tombstone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::Offset;
@@ -19,8 +19,9 @@ pub(crate) struct PassedTransactions {
     ahead: BTreeMap<(Offset, Offset), AbortedTransaction>,
     /// Begun and aborted later, by producer; true once a batch of it was met.
     aborted: BTreeMap<i64, (AbortedTransaction, bool)>,
-    /// Producers with batches that are not aborted and whose marker is still to come.
-    committed: BTreeSet<i64>,
+    /// Producers with batches that are not aborted and whose marker is still to come, and where
+    /// the first of those batches begins.
+    committed: BTreeMap<i64, Offset>,
 }
 
 /// What a marker ends.
@@ -58,7 +59,7 @@ impl PassedTransactions {
                 true
             }
             None => {
-                self.committed.insert(id);
+                self.committed.entry(id).or_insert(header.base_offset);
                 false
             }
         }
@@ -68,7 +69,7 @@ impl PassedTransactions {
     pub(crate) fn marker(&mut self, header: &BatchHeader, end: EndTransaction) -> Marker {
         self.begin_up_to(header.last_offset());
         let id = header.producer_id.0;
-        let met_committed = self.committed.remove(&id);
+        let met_committed = self.committed.remove(&id).is_some();
         if end.committed {
             return match met_committed {
                 true => Marker::Needed(None),
@@ -80,6 +81,11 @@ impl PassedTransactions {
             Some((entry, true)) => Marker::Needed(Some(entry)),
             Some((_, false)) | None => Marker::Unneeded,
         }
+    }
+
+    /// Where the transactions begin whose commit the pass has not met, by producer.
+    pub(crate) fn into_unfinished(self) -> BTreeMap<i64, Offset> {
+        self.committed
     }
 
     fn begin_up_to(&mut self, offset: Offset) {

@@ -118,7 +118,10 @@ impl Writer {
             Found::Read(read) => {
                 self.count(target, &read);
                 let aborted: Vec<AbortedTransaction> = read.aborted.iter().map(aborted).collect();
-                let response = self.read_response(target, &read, &aborted);
+                let response = FetchPartitionResponse {
+                    heritage: read.heritage.as_deref(),
+                    ..self.read_response(target, &read, &aborted)
+                };
                 writer.partition(&response, read.data);
             }
             Found::Failed(error, current_leader) => {

@@ -239,6 +239,7 @@ fn compaction_leaves_a_new_follower_the_last_batch_of_each_idle_producer() {
 fn an_idle_producer_keeps_its_epoch_and_its_last_marker_until_it_expires() {
     let (mut world, id) = (World::with(0), ProducerId(99));
     let marker = Marker {
+        stamp_ms: None,
         producer_id: id,
         producer_epoch: 1,
         committed: true,

@@ -1,0 +1,113 @@
+//! What the state of a topic asks of a partition, leader or follower: when its records were
+//! appended, and which cuts can still be rebuilt. Nothing here waits for the disk with the lock.
+//!
+//! Only a leader moves the window for a deletion; followers take its word. One whose own retention
+//! was ahead moves the window when it begins to lead: that is when its readers lose the records.
+
+use std::sync::Arc;
+
+use ottla_protocol::types::Offset;
+use ottla_storage::log::{Edge, History, Reached, Timeline};
+
+use super::{Inner, Partition, PartitionError};
+use crate::clock::Clock;
+
+impl Partition {
+    /// The end of what the leader had appended by then, which may lie above the high watermark.
+    /// True when the timestamps of records had to serve.
+    pub fn offset_at(&self, time_ms: i64) -> Result<(Offset, bool), PartitionError> {
+        let unknown = match self.reached(time_ms)? {
+            Reached::Exactly(offset) => return Ok((offset, false)),
+            Reached::Within(unknown) => unknown,
+        };
+        let younger = self.search_with(|inner| {
+            let search = inner.log()?.search_younger(time_ms, &unknown);
+            Ok((search, unknown.end))
+        })?;
+        Ok((younger.map_or(unknown.end, |found| found.offset), true))
+    }
+
+    pub(super) fn reached(&self, time_ms: i64) -> Result<Reached, PartitionError> {
+        let marks = self.marks()?;
+        let log = marks.log_start_offset..marks.log_end_offset;
+        Ok(self.timeline()?.reached(time_ms, log)?)
+    }
+
+    /// Of ascending offsets; `None` where it is not known.
+    pub fn append_times(&self, offsets: &[Offset]) -> Result<Vec<Option<i64>>, PartitionError> {
+        Ok(self.timeline()?.append_times(offsets)?)
+    }
+
+    /// Touches no disk.
+    pub fn history(&self, now_ms: i64) -> Result<History, PartitionError> {
+        self.with_soon(|inner, _| {
+            let stable_end = inner.stable_end()?;
+            let mut history = inner.log()?.history(stable_end, now_ms);
+            if inner.state.is_led_here() {
+                // Whatever was lost, the latest state is what the leader has.
+                history.window_offset = history.window_offset.min(stable_end);
+            }
+            Ok(history)
+        })
+    }
+
+    pub(crate) fn timeline(&self) -> Result<Arc<Timeline>, PartitionError> {
+        self.with_soon(|inner, _| Ok(Arc::clone(inner.log()?.timeline())))
+    }
+
+    /// From now on deletions are dated by this clock. Only the first counts.
+    pub(crate) fn date_by(&self, clock: Arc<dyn Clock>) {
+        let _ = self.clock.set(clock);
+        self.with(|inner, _| self.note_deletion(inner));
+    }
+
+    /// After the log start has moved, and when a leadership begins.
+    pub(super) fn note_deletion(&self, inner: &mut Inner) {
+        if inner.state.is_led_here()
+            && let Some(clock) = self.clock.get()
+            && let Ok(stable_end) = inner.stable_end()
+            && let Ok(log) = inner.log_mut()
+        {
+            log.note_deletion(stable_end, clock.wall_ms());
+        }
+    }
+
+    /// Before batches are appended that the leader has compacted. Blocks on the disk.
+    pub(super) fn inherit_compaction(&self, edge: Edge) -> Result<(), PartitionError> {
+        if edge == Edge::default() {
+            return Ok(());
+        }
+        self.with_soon(|inner, _| Ok(inner.log_mut()?.create_now()?))?;
+        Ok(self.timeline()?.note_compaction(edge)?)
+    }
+
+    /// Writes the append times and the window, as far as they are new. What fails is written the
+    /// next time; a disk in trouble is found by the records that go to it.
+    pub(crate) fn write_history(&self) {
+        if let Ok(Err(error)) = self.timeline().map(|timeline| timeline.write()) {
+            tracing::debug!(partition = ?self, %error, "append times were not written");
+        }
+    }
+
+    /// Lets go of the times of records that are gone. Not beside a compaction.
+    pub(crate) fn shrink_history(&self, goes_on: &dyn Fn() -> bool) {
+        let work = self.with(|inner, _| match inner.moving {
+            None => inner.log().ok()?.begin_shrinking(),
+            Some(_) => None,
+        });
+        if let Some(Err(error)) = work.map(|work| work.run(goes_on)) {
+            tracing::info!(partition = ?self, %error, "old append times stay for now");
+        }
+    }
+}
+
+impl Inner {
+    /// The latest cut; of a new leader what that will be once it has heard its followers.
+    fn stable_end(&self) -> Result<Offset, PartitionError> {
+        let mut end = self.state.high_watermark();
+        if self.state.is_led_here() {
+            end = end.max(self.state.epoch_start_offset());
+        }
+        Ok(self.log()?.last_stable_offset(end))
+    }
+}

@@ -1,0 +1,88 @@
+//! The batch headers of some segments as they were at one moment, walked without the log's lock.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ottla_protocol::batch::BatchHeader;
+use ottla_protocol::types::Offset;
+
+use super::Log;
+use super::error::LogError;
+use super::read::fault;
+use super::scan::LOOKUP_BYTES;
+use super::segment::Segment;
+use crate::disk::Disk;
+
+/// So many headers are read at a time.
+const STEP_COUNT: usize = 256;
+
+pub(super) struct Headers {
+    disk: Arc<dyn Disk>,
+    dir: Arc<str>,
+    segments: VecDeque<Segment>,
+    /// In the first of them.
+    position: u64,
+    read: VecDeque<BatchHeader>,
+}
+
+impl Log {
+    /// Of the whole segments that hold these offsets.
+    pub(super) fn headers(&self, offsets: Range<Offset>) -> Headers {
+        let segments = self.segments[self.segment_of(offsets.start)..].iter();
+        let segments = segments.take_while(|segment| segment.base_offset < offsets.end);
+        Headers {
+            disk: Arc::clone(&self.disk),
+            dir: Arc::clone(&self.dir),
+            segments: segments.map(Segment::without_index).collect(),
+            position: 0,
+            read: VecDeque::new(),
+        }
+    }
+
+    /// From the batch that holds `offset` to the log end. May wait for the disk.
+    pub(super) fn headers_from(&self, offset: Offset) -> Result<Headers, LogError> {
+        let mut headers = self.headers(offset..self.log_end_offset);
+        if let Some(segment) = headers.segments.front() {
+            let file = segment.file(&*self.disk, &self.dir)?;
+            let found = segment.locate(&**file, self.index(self.segment_of(offset))?, offset);
+            let found = found.map_err(|error| self.fault(segment, error))?;
+            headers.position = found.map_or(u64::from(segment.size_bytes), |found| found.position);
+        }
+        Ok(headers)
+    }
+}
+
+impl Headers {
+    /// Passes over the segments before the one that holds `offset`; before the first header.
+    pub(super) fn skip_to(&mut self, offset: Offset) {
+        while self
+            .segments
+            .get(1)
+            .is_some_and(|next| next.base_offset <= offset)
+        {
+            self.segments.pop_front();
+        }
+    }
+
+    pub(super) fn next(&mut self) -> Result<Option<BatchHeader>, LogError> {
+        while self.read.is_empty()
+            && let Some(segment) = self.segments.front()
+        {
+            let file = segment.file(&*self.disk, &self.dir)?;
+            let mut buffer = [0; LOOKUP_BYTES];
+            let mut scan = segment.scan(&**file, self.position, &mut buffer);
+            while self.read.len() < STEP_COUNT
+                && let Some(found) = scan.next().map_err(|e| fault(&self.dir, segment, e))?
+            {
+                self.read.push_back(found.header);
+            }
+            self.position = scan.position;
+            if self.read.len() < STEP_COUNT {
+                self.segments.pop_front();
+                self.position = 0;
+            }
+        }
+        Ok(self.read.pop_front())
+    }
+}

@@ -1,0 +1,196 @@
+//! Append times and the window's edges as bytes, in files and on the way to followers. No I/O.
+//!
+//! Numbers are Kafka's varlongs. What is read may be anything: it is checked, and takes memory in
+//! proportion to its length.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use ottla_protocol::types::Offset;
+use ottla_protocol::wire::{Reader, put_varlong};
+
+/// No frame crosses a multiple of this, so a reader can begin at each.
+pub(super) const PAGE_BYTES: u64 = 1 << 10;
+/// Length and CRC.
+const FRAME_HEAD_BYTES: usize = 6;
+const VARLONG_BYTES_MAX: usize = 10;
+const SPAN_BYTES_MAX: usize = 3 * VARLONG_BYTES_MAX;
+
+/// Offsets that were appended in one millisecond. Without any: the log was so long by then.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Span {
+    pub from: Offset,
+    pub end: Offset,
+    pub time_ms: i64,
+}
+
+/// Where the window begins because records were removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Edge {
+    /// The removed records lay below.
+    pub below: Offset,
+    /// The least cut that does not miss them, and the least time.
+    pub cut: Offset,
+    pub time_ms: Option<i64>,
+}
+
+/// What goes with batches that are copied from one log to another.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Heritage {
+    pub deletion: Edge,
+    /// The default, unless compaction has been at these batches.
+    pub compaction: Edge,
+    pub marker_skew_ms: Option<i64>,
+    pub spans: Vec<Span>,
+}
+
+/// What one write added to a page.
+pub(super) struct Frame {
+    /// Behind it, from the start of its page.
+    pub(super) end_bytes: u64,
+    pub(super) marker_skew_ms: Option<i64>,
+    pub(super) spans: Vec<Span>,
+}
+
+impl Edge {
+    pub(super) fn max(self, other: Edge) -> Edge {
+        Edge {
+            below: self.below.max(other.below),
+            cut: self.cut.max(other.cut),
+            time_ms: self.time_ms.max(other.time_ms),
+        }
+    }
+
+    fn put(&self, out: &mut BytesMut) {
+        for number in [self.below.0, self.cut.0, self.time_ms.unwrap_or(-1)] {
+            put_varlong(out, number);
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Option<Edge> {
+        Some(Edge {
+            below: Offset(optional(reader)??),
+            cut: Offset(optional(reader)??),
+            time_ms: optional(reader)?,
+        })
+    }
+
+    pub(super) fn encode(&self) -> BytesMut {
+        let (mut body, mut out) = (BytesMut::new(), BytesMut::new());
+        self.put(&mut body);
+        put_frame(&mut out, &body);
+        out
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Edge> {
+        Edge::read(&mut frame_body(&mut Reader::new(bytes))?)
+    }
+}
+
+impl Heritage {
+    pub fn encode(&self) -> Bytes {
+        let mut out = BytesMut::with_capacity(64 + 3 * self.spans.len());
+        self.deletion.put(&mut out);
+        self.compaction.put(&mut out);
+        put_times(&mut out, self.marker_skew_ms, &self.spans, usize::MAX);
+        out.freeze()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Heritage> {
+        let reader = &mut Reader::new(bytes);
+        Some(Heritage {
+            deletion: Edge::read(reader)?,
+            compaction: Edge::read(reader)?,
+            marker_skew_ms: optional(reader)?,
+            spans: read_spans(reader)?,
+        })
+    }
+}
+
+/// A negative number stands for none.
+fn optional(reader: &mut Reader<'_>) -> Option<Option<i64>> {
+    let number = reader.varlong().ok()?;
+    Some((number >= 0).then_some(number))
+}
+
+/// As many spans as surely fit `max_bytes`; answers how many.
+fn put_times(out: &mut BytesMut, skew_ms: Option<i64>, spans: &[Span], max_bytes: usize) -> usize {
+    put_varlong(out, skew_ms.unwrap_or(-1));
+    let mut last = Span::default();
+    for (count, span) in spans.iter().enumerate() {
+        if out.len() + SPAN_BYTES_MAX > max_bytes {
+            return count;
+        }
+        if span.from > last.end {
+            put_varlong(out, last.end - span.from);
+        }
+        put_varlong(out, span.end - span.from);
+        put_varlong(out, span.time_ms - last.time_ms);
+        last = *span;
+    }
+    spans.len()
+}
+
+fn read_spans(reader: &mut Reader<'_>) -> Option<Vec<Span>> {
+    let (mut spans, mut last) = (Vec::new(), Span::default());
+    while reader.remaining() > 0 {
+        let (from, count) = match reader.varlong().ok()? {
+            gap @ ..0 => (Offset(last.end.0.checked_sub(gap)?), optional(reader)??),
+            count => (last.end, count),
+        };
+        last = Span {
+            from,
+            end: from.checked_add(count)?,
+            time_ms: last.time_ms.checked_add(optional(reader)??)?,
+        };
+        spans.push(last);
+    }
+    Some(spans)
+}
+
+fn put_frame(out: &mut BytesMut, body: &[u8]) {
+    out.put_u16(body.len() as u16);
+    out.put_u32(crc32c::crc32c(body));
+    out.put_slice(body);
+}
+
+fn frame_body<'a>(reader: &mut Reader<'a>) -> Option<Reader<'a>> {
+    let len = usize::try_from(reader.i16().ok()?).ok()?;
+    let crc = reader.i32().ok()?.cast_unsigned();
+    let body = reader.take(len).ok()?;
+    (crc32c::crc32c(body) == crc).then(|| Reader::new(body))
+}
+
+/// What to write at `position` of the file of times.
+pub(super) fn encode_frames(position: u64, skew_ms: Option<i64>, mut spans: &[Span]) -> BytesMut {
+    let (mut out, mut body) = (BytesMut::new(), BytesMut::new());
+    while !spans.is_empty() {
+        let room = (PAGE_BYTES - (position + out.len() as u64) % PAGE_BYTES) as usize;
+        body.clear();
+        match put_times(
+            &mut body,
+            skew_ms,
+            spans,
+            room.saturating_sub(FRAME_HEAD_BYTES),
+        ) {
+            0 => out.put_bytes(0, room),
+            count => {
+                put_frame(&mut out, &body);
+                spans = &spans[count..];
+            }
+        }
+    }
+    out
+}
+
+/// The frames of a page, up to its padding or its damage.
+pub(super) fn decode_page(page: &[u8]) -> Vec<Frame> {
+    let mut reader = Reader::new(page);
+    let next = || {
+        let body = &mut frame_body(&mut reader)?;
+        Some(Frame {
+            end_bytes: reader.position() as u64,
+            marker_skew_ms: optional(body)?,
+            spans: read_spans(body).filter(|spans| !spans.is_empty())?,
+        })
+    };
+    std::iter::from_fn(next).collect()
+}

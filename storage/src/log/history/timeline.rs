@@ -1,0 +1,457 @@
+//! The append times of one log: the newest in memory, the others in a file that is open only while
+//! it is read or written. Shared, so that nobody waits for that file with the log's lock.
+//!
+//! Lock order: the log's, `files`, `memory`. Nobody waits for a disk with `memory`.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ottla_protocol::batch::BatchHeader;
+use ottla_protocol::types::Offset;
+use parking_lot::Mutex;
+
+use super::format::{Edge, Heritage, PAGE_BYTES, Span};
+use super::times_file::{NAME, TimesFile};
+use crate::disk::Disk;
+use crate::log::checkpoint::open_or_create;
+use crate::log::error::LogError;
+
+/// While so many spans wait for a disk that takes nothing, further times are not kept.
+const UNWRITTEN_MAX: usize = 1 << 16;
+/// So many that are written stay in memory, for followers that are a moment behind.
+const KEPT_MAX: usize = 256;
+/// So many are read from the file at a time, at least.
+const STEP_COUNT: usize = 1 << 10;
+/// With one read of batches go no more than about so many.
+const HERITAGE_MAX: usize = 1 << 20;
+
+/// How far a log had come at some time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reached {
+    Exactly(Offset),
+    /// The append times of these offsets are not known.
+    Within(Range<Offset>),
+}
+
+/// See the module's description.
+pub struct Timeline {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) files: Mutex<Files>,
+    pub(super) memory: Mutex<Memory>,
+}
+
+/// What is on the disk.
+#[derive(Default)]
+pub(super) struct Files {
+    pub(super) dir: Arc<str>,
+    pub(super) len_bytes: u64,
+    /// How often the file of times was cut.
+    pub(super) cuts: u64,
+    pub(super) times_unsynced: bool,
+    pub(super) deletion: Edge,
+    pub(super) deletion_unsynced: bool,
+    pub(super) compaction: Edge,
+    /// So many pages at the start hold nothing that could go.
+    pub(super) thin_pages: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Memory {
+    /// The span before `recent`.
+    before: Span,
+    recent: Vec<Span>,
+    /// So many of them are in the file, and so many may be on their way there.
+    written: usize,
+    sealed: usize,
+    /// The latest time that was given to anybody.
+    pub(super) clock_ms: i64,
+    /// Where the log ended when it was opened, and when that was.
+    opened: Span,
+    pub(super) marker_skew_ms: Option<i64>,
+    pub(super) deletion: Edge,
+    pub(super) compaction: Edge,
+    /// Below, the file was looked at for times that nobody needs.
+    pub(super) shrunk_to: Offset,
+    pub(super) is_gone: bool,
+}
+
+impl Memory {
+    pub(super) fn tick(&mut self, now_ms: i64) -> i64 {
+        self.clock_ms = self.clock_ms.max(now_ms);
+        self.clock_ms
+    }
+
+    pub(super) fn last(&self) -> Span {
+        self.recent.last().copied().unwrap_or(self.before)
+    }
+
+    fn unwritten(&self) -> usize {
+        self.recent.len() - self.written
+    }
+
+    fn push(&mut self, span: Span) {
+        match self.recent[self.sealed..].last_mut() {
+            Some(last) if (last.end, last.time_ms) == (span.from, span.time_ms) => {
+                last.end = span.end;
+            }
+            _ => self.recent.push(span),
+        }
+    }
+
+    /// What bounds the times of the batches that were found without any.
+    fn bound(&self) -> Option<Span> {
+        let last = self.last();
+        (self.opened.end > last.end).then(|| Span {
+            time_ms: self.opened.time_ms.max(last.time_ms),
+            ..self.opened
+        })
+    }
+
+    /// Answers the time that the offsets get.
+    pub(super) fn appended(&mut self, offsets: Range<Offset>, now_ms: i64) -> i64 {
+        let (from, end, time_ms) = (offsets.start, offsets.end, self.tick(now_ms));
+        if self.unwritten() < UNWRITTEN_MAX {
+            self.recent.extend(self.bound());
+            self.push(Span { from, end, time_ms });
+        }
+        time_ms
+    }
+
+    pub(super) fn note_marker(&mut self, header: &BatchHeader, time_ms: i64) {
+        let skew_ms = time_ms
+            .saturating_sub(header.max_timestamp)
+            .saturating_abs();
+        self.marker_skew_ms = self.marker_skew_ms.max(Some(skew_ms));
+    }
+
+    /// Takes what is news of another log's spans, as far as this log reaches.
+    pub(super) fn copied(&mut self, spans: &[Span], log_end: Offset) {
+        if self.unwritten() >= UNWRITTEN_MAX {
+            return;
+        }
+        for span in spans.iter().take_while(|span| span.from < log_end) {
+            let (last, time_ms) = (self.last(), span.time_ms);
+            let (from, end) = (span.from.max(last.end), span.end.min(log_end));
+            if end > last.end && time_ms >= last.time_ms {
+                self.push(Span { from, end, time_ms });
+                self.tick(time_ms);
+            }
+        }
+    }
+
+    fn forget_written(&mut self, but: usize) {
+        let count = self.written.saturating_sub(but);
+        self.before = self
+            .recent
+            .drain(..count)
+            .next_back()
+            .unwrap_or(self.before);
+        self.written -= count;
+        self.sealed -= count;
+        self.recent.shrink_to(2 * self.recent.len());
+    }
+
+    fn heritage(&self, offsets: &Range<Offset>, spans: &[Span]) -> Heritage {
+        let is_compacted = !offsets.is_empty() && offsets.start < self.compaction.below;
+        let spans = &spans[spans.partition_point(|span| is_below(span, offsets.start))..];
+        Heritage {
+            deletion: self.deletion,
+            compaction: if is_compacted {
+                self.compaction
+            } else {
+                Edge::default()
+            },
+            marker_skew_ms: self.marker_skew_ms,
+            spans: spans[..spans.partition_point(|span| span.from < offsets.end)].to_vec(),
+        }
+    }
+}
+
+/// An empty span belongs to the batch behind it.
+fn is_below(span: &Span, offset: Offset) -> bool {
+    span.from < offset && span.end <= offset
+}
+
+impl Files {
+    pub(super) fn path(&self, name: &str) -> String {
+        format!("{}/{name}", self.dir)
+    }
+}
+
+impl Timeline {
+    pub(in crate::log) fn new(disk: Arc<dyn Disk>, dir: &str) -> Timeline {
+        let files = Files {
+            dir: Arc::from(dir),
+            ..Files::default()
+        };
+        Timeline {
+            disk,
+            files: Mutex::new(files),
+            memory: Mutex::default(),
+        }
+    }
+
+    pub(in crate::log) fn renamed(&self, dir: &str) {
+        self.files.lock().dir = Arc::from(dir);
+    }
+
+    pub(in crate::log) fn release(&self) {
+        self.memory.lock().forget_written(0);
+    }
+
+    pub(super) fn with_files<T>(
+        &self,
+        f: impl FnOnce(&mut Files) -> io::Result<T>,
+    ) -> Result<T, LogError> {
+        let mut files = self.files.lock();
+        let done = self.check_here().and_then(|()| f(&mut files));
+        done.map_err(|error| LogError::io(&*files.dir, error))
+    }
+
+    fn check_here(&self) -> io::Result<()> {
+        match self.memory.lock().is_gone {
+            true => Err(io::ErrorKind::NotFound.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// A file that somebody has removed is made anew; what it held is a gap.
+    pub(super) fn open(&self, files: &Files) -> io::Result<TimesFile> {
+        let path = files.path(NAME);
+        let file = match self.disk.open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                open_or_create(&*self.disk, &path)?
+            }
+            other => other?,
+        };
+        self.check_here()?;
+        let len_bytes = files.len_bytes;
+        Ok(TimesFile { file, len_bytes })
+    }
+
+    pub(super) fn load_times(
+        &self,
+        exists: bool,
+        end: Offset,
+        now_ms: i64,
+    ) -> Result<(), LogError> {
+        if exists {
+            self.with_files(|files| {
+                let mut file = self.open(files)?;
+                file.len_bytes = file.file.len_bytes()?;
+                self.cut_file(files, file, end)
+            })?;
+        }
+        let mut memory = self.memory.lock();
+        let last_ms = memory.last().time_ms;
+        memory.opened = Span {
+            from: end,
+            end,
+            time_ms: memory.tick(now_ms.max(last_ms)),
+        };
+        Ok(())
+    }
+
+    /// Forgets the times of `end` and above, durably.
+    pub(in crate::log) fn truncate(&self, end: Offset) -> Result<(), LogError> {
+        self.with_files(|files| {
+            let memory = self.memory.lock();
+            let unwritten = memory.recent[memory.written..].to_vec();
+            drop(memory);
+            if files.len_bytes > 0 || !unwritten.is_empty() {
+                let file = self.open(files)?;
+                self.cut_file(files, file, end)?;
+            }
+            let mut memory = self.memory.lock();
+            memory.copied(&unwritten, end);
+            memory.opened.end = memory.opened.end.min(end);
+            memory.opened.from = memory.opened.end;
+            Ok(())
+        })
+    }
+
+    /// Cuts behind the last whole frame below `end`; what stays of the next one is written again.
+    fn cut_file(&self, files: &mut Files, mut file: TimesFile, end: Offset) -> io::Result<()> {
+        let (mut len_bytes, mut before, mut skew_ms) = (0, Span::default(), None);
+        let mut rest = Vec::new();
+        'pages: for page in (0..=file.page_of(|span| span.from < end)?).rev() {
+            for frame in file.frames(page)?.into_iter().rev() {
+                skew_ms = skew_ms.max(frame.marker_skew_ms);
+                if let Some(last) = frame.spans.last().filter(|last| is_below(last, end)) {
+                    (len_bytes, before) = (page * PAGE_BYTES + frame.end_bytes, *last);
+                    break 'pages;
+                }
+                rest = frame.spans;
+            }
+        }
+        files.cuts += 1;
+        let mut kept = Memory {
+            before,
+            ..Memory::default()
+        };
+        kept.copied(&rest, end);
+        if file.file.len_bytes()? > len_bytes || file.len_bytes > len_bytes {
+            file.file.truncate(len_bytes)?;
+            file.len_bytes = len_bytes;
+            // On a full disk they are a gap: the log has to open all the same.
+            if file.append(skew_ms, &kept.recent).is_ok() {
+                (len_bytes, before) = (file.len_bytes, kept.last());
+            }
+            file.file.sync_data()?;
+        }
+        files.len_bytes = len_bytes;
+        files.thin_pages = files.thin_pages.min(len_bytes / PAGE_BYTES);
+        let mut memory = self.memory.lock();
+        (memory.before, memory.recent) = (before, Vec::new());
+        (memory.written, memory.sealed) = (0, 0);
+        memory.marker_skew_ms = memory.marker_skew_ms.max(skew_ms);
+        Ok(())
+    }
+
+    /// Whether more times wait for [`Timeline::write`] than a leader makes in a few seconds.
+    pub fn is_crowded(&self) -> bool {
+        self.memory.lock().unwritten() >= UNWRITTEN_MAX / 16
+    }
+
+    /// Hands what is new to the system: it survives this process then.
+    pub fn write(&self) -> Result<(), LogError> {
+        self.with_files(|files| self.write_files(files, false))
+    }
+
+    /// The same, and it survives a power cut once the directory is synced.
+    pub(in crate::log) fn sync(&self) -> Result<(), LogError> {
+        self.with_files(|files| self.write_files(files, true))
+    }
+
+    fn write_files(&self, files: &mut Files, syncs: bool) -> io::Result<()> {
+        // First: a file of times says that the window was kept.
+        self.write_window(files, syncs)?;
+        let mut memory = self.memory.lock();
+        memory.sealed = memory.recent.len();
+        let (spans, skew_ms) = (
+            memory.recent[memory.written..].to_vec(),
+            memory.marker_skew_ms,
+        );
+        drop(memory);
+        if spans.is_empty() && !(syncs && files.times_unsynced) {
+            return Ok(());
+        }
+        let mut file = self.open(files)?;
+        file.append(skew_ms, &spans)?;
+        (files.len_bytes, files.times_unsynced) = (file.len_bytes, true);
+        let mut memory = self.memory.lock();
+        memory.written += spans.len();
+        memory.forget_written(spans.len().min(KEPT_MAX));
+        drop(memory);
+        if syncs {
+            file.file.sync_data()?;
+            files.times_unsynced = false;
+        }
+        Ok(())
+    }
+
+    /// The last span that `is_before`, and some of those that follow it: one at least, if there is.
+    fn around(&self, is_before: impl Fn(&Span) -> bool) -> Result<(Span, Vec<Span>), LogError> {
+        let split = |first: Span, mut spans: Vec<Span>| {
+            let count = spans.partition_point(&is_before);
+            let before = spans.drain(..count).next_back();
+            (before.unwrap_or(first), spans)
+        };
+        let newest = |memory: &Memory, from: usize| -> Vec<Span> {
+            memory.recent[from..]
+                .iter()
+                .copied()
+                .chain(memory.bound())
+                .collect()
+        };
+        let memory = self.memory.lock();
+        if memory.before == Span::default() || is_before(&memory.before) {
+            return Ok(split(memory.before, newest(&memory, 0)));
+        }
+        drop(memory);
+        self.with_files(|files| {
+            let (file, mut spans) = (self.open(files)?, Vec::new());
+            for page in file.page_of(&is_before)?..file.pages() {
+                spans.extend(file.spans(page)?);
+                if spans.len() >= STEP_COUNT && !spans.last().is_some_and(&is_before) {
+                    return Ok(split(Span::default(), spans));
+                }
+            }
+            let memory = self.memory.lock();
+            spans.extend(newest(&memory, memory.written));
+            Ok(split(Span::default(), spans))
+        })
+    }
+
+    /// The end of what was appended by then, of a log with these offsets. May wait for the disk.
+    pub fn reached(&self, time_ms: i64, log: Range<Offset>) -> Result<Reached, LogError> {
+        let (before, after) = self.around(|span| span.time_ms <= time_ms)?;
+        let most = after.first().map_or(log.end, |next| next.from);
+        let most = most.clamp(log.start, log.end);
+        let memory = self.memory.lock();
+        // An edge, too, tells how long the log was at its time.
+        let edges = [memory.deletion, memory.compaction].into_iter();
+        let passed = edges.filter(|edge| edge.time_ms.is_some_and(|at| at <= time_ms));
+        let least = passed.map(|edge| edge.cut).fold(before.end, Offset::max);
+        Ok(match least.max(log.start) {
+            least if least < most => Reached::Within(least..most),
+            _ => Reached::Exactly(most),
+        })
+    }
+
+    /// Of ascending offsets; `None` where it is not known. May wait for the disk.
+    pub fn append_times(&self, offsets: &[Offset]) -> Result<Vec<Option<i64>>, LogError> {
+        let mut times = Vec::with_capacity(offsets.len());
+        while let Some(next) = offsets.get(times.len()) {
+            let (_, spans) = self.around(|span| span.end <= *next)?;
+            let known = times.len();
+            times.extend(offsets[known..].iter().map_while(|offset| {
+                let span = spans.get(spans.partition_point(|span| span.end <= *offset))?;
+                Some((span.from <= *offset).then_some(span.time_ms))
+            }));
+            if times.len() == known {
+                times.resize(offsets.len(), None);
+            }
+        }
+        Ok(times)
+    }
+
+    /// A time by which everything below `end` had been appended: the least that is known.
+    pub(in crate::log) fn time_of(&self, end: Offset, now_ms: i64) -> Result<i64, LogError> {
+        let (_, after) = self.around(|span| span.end < end)?;
+        let known = after.first().map(|span| span.time_ms);
+        Ok(known.unwrap_or_else(|| self.memory.lock().tick(now_ms)))
+    }
+
+    /// What goes with the batches of these offsets, if it is in memory.
+    pub fn heritage_resident(&self, offsets: &Range<Offset>) -> Option<Heritage> {
+        let memory = self.memory.lock();
+        (offsets.is_empty() || memory.before.end <= offsets.start)
+            .then(|| memory.heritage(offsets, &memory.recent))
+    }
+
+    /// The same, waiting for the disk. To be asked after the batches were read. Times that cannot
+    /// be read are left out: records are copied all the same.
+    pub fn heritage(&self, offsets: &Range<Offset>) -> Heritage {
+        if let Some(heritage) = self.heritage_resident(offsets) {
+            return heritage;
+        }
+        let (mut spans, mut next) = (Vec::new(), offsets.start);
+        while next < offsets.end
+            && spans.len() < HERITAGE_MAX
+            && let Ok((_, more)) = self.around(|span| is_below(span, next))
+            && let Some(last) = more.last().filter(|last| last.end > next)
+        {
+            next = last.end;
+            spans.extend(more);
+        }
+        self.memory.lock().heritage(offsets, &spans)
+    }
+}
+
+impl std::fmt::Debug for Timeline {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Timeline(to {:?})", self.memory.lock().last())
+    }
+}

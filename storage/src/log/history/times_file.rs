@@ -1,0 +1,65 @@
+//! The file of append times while somebody has it open: pages that are searched by halves. A page
+//! that cannot be read is passed over, which leaves a gap.
+
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+
+use super::format::{Frame, PAGE_BYTES, Span, decode_page, encode_frames};
+use crate::disk::DiskFile;
+
+pub(super) const NAME: &str = "append-times";
+
+pub(super) struct TimesFile {
+    pub(super) file: Arc<dyn DiskFile>,
+    /// What lies behind does not count.
+    pub(super) len_bytes: u64,
+}
+
+impl TimesFile {
+    pub(super) fn pages(&self) -> u64 {
+        self.len_bytes.div_ceil(PAGE_BYTES)
+    }
+
+    pub(super) fn frames(&self, page: u64) -> io::Result<Vec<Frame>> {
+        let mut bytes = [0; PAGE_BYTES as usize];
+        let position = page * PAGE_BYTES;
+        let wanted = self.len_bytes.saturating_sub(position).min(PAGE_BYTES) as usize;
+        let read = self.file.read_at(position, &mut bytes[..wanted])?;
+        Ok(decode_page(&bytes[..read]))
+    }
+
+    pub(super) fn spans(&self, page: u64) -> io::Result<Vec<Span>> {
+        let frames = self.frames(page)?.into_iter();
+        Ok(frames.flat_map(|frame| frame.spans).collect())
+    }
+
+    /// The page with the last span that `is_before`, or the first page.
+    pub(super) fn page_of(&self, is_before: impl Fn(&Span) -> bool) -> io::Result<u64> {
+        let (mut low, mut high) = (0, self.pages());
+        // Most questions are about the end.
+        let mut middle = high.saturating_sub(1);
+        while low + 1 < high {
+            let (mut page, mut first) = (middle, None);
+            while first.is_none() && page < high {
+                first = self.spans(page)?.first().copied();
+                page += 1;
+            }
+            match first.as_ref().is_some_and(&is_before) {
+                true => low = page - 1,
+                false => high = middle,
+            }
+            middle = low.midpoint(high);
+        }
+        Ok(low)
+    }
+
+    pub(super) fn append(&mut self, marker_skew_ms: Option<i64>, spans: &[Span]) -> io::Result<()> {
+        let bytes = encode_frames(self.len_bytes, marker_skew_ms, spans);
+        if !bytes.is_empty() {
+            self.file
+                .write_at(self.len_bytes, &[IoSlice::new(&bytes)])?;
+            self.len_bytes += bytes.len() as u64;
+        }
+        Ok(())
+    }
+}
