@@ -71,6 +71,7 @@ pub fn decide(
     image: &MetadataImage,
     limits: &Limits,
     command: &Command,
+    now_ms: i64,
     rng: &mut impl Rng,
 ) -> Decision {
     match command {
@@ -98,7 +99,7 @@ pub fn decide(
             partitions,
             may_change_factor,
         } => reassignment::reassign(image, partitions, *may_change_factor),
-        Command::CreateTopics(request) => topics::create(image, limits, request, rng),
+        Command::CreateTopics(request) => topics::create(image, limits, request, now_ms, rng),
         Command::DeleteTopics { topics } => topics::delete(image, topics),
         Command::CreatePartitions {
             topics,

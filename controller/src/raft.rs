@@ -552,9 +552,9 @@ impl Controller {
         }
         self.change_members();
         while let Some(waiting) = self.proposals.pop() {
-            let Some(decision) = self
-                .proposals
-                .decide(&self.options.limits, &waiting.command)
+            let Some(decision) =
+                self.proposals
+                    .decide(&self.options.limits, &waiting.command, waiting.now_ms)
             else {
                 break;
             };

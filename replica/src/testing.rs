@@ -75,7 +75,7 @@ pub fn carry_out(
     rng: &mut StdRng,
 ) -> CommandReply {
     let image = replicas.metadata.image();
-    let decision = decide(&image, &Limits::default(), command, rng);
+    let decision = decide(&image, &Limits::default(), command, 0, rng);
     apply(replicas, &decision.records);
     decision.reply
 }

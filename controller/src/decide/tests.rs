@@ -51,7 +51,7 @@ impl Cluster {
     }
 
     pub(crate) fn decide(&mut self, command: &Command) -> Decision {
-        decide(&self.image, &self.limits, command, &mut self.rng)
+        decide(&self.image, &self.limits, command, 0, &mut self.rng)
     }
 
     pub(crate) fn run(&mut self, command: &Command) -> (Vec<MetadataRecord>, CommandReply) {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use ottla_protocol::topic_name;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 use rand::Rng;
-use uuid::Uuid;
 
 use crate::command::{
     AssignmentError, CommandReply, CreateTopicError, CreateTopics, CreatedTopic, DeleteTopicError,
@@ -32,6 +31,7 @@ pub(super) fn create(
     image: &MetadataImage,
     limits: &Limits,
     request: &CreateTopics,
+    now_ms: i64,
     rng: &mut impl Rng,
 ) -> Decision {
     let circle = Circle::new(&image.brokers);
@@ -64,7 +64,7 @@ pub(super) fn create(
                 if request.validate_only {
                     return created(topic, TopicId::ZERO, &shape);
                 }
-                let id = new_topic_id(image, rng);
+                let id = new_topic_id(image, now_ms, rng);
                 append_topic(image, topic, id, &shape, &circle, rng, &mut records);
                 created(topic, id, &shape)
             })
@@ -273,14 +273,13 @@ pub(super) fn append_partitions(
     }
 }
 
-/// A random (version 4) id that no topic has, that Kafka does not reserve, and whose text does not
-/// look like an option on a command line.
-fn new_topic_id(image: &MetadataImage, rng: &mut impl Rng) -> TopicId {
+/// An id that no topic has and that tells when it was made (version 7). Kafka reserves none of
+/// these, and their text begins with a letter.
+fn new_topic_id(image: &MetadataImage, now_ms: i64, rng: &mut impl Rng) -> TopicId {
     loop {
-        let uuid = uuid::Builder::from_random_bytes(rng.random()).into_uuid();
-        let id = TopicId(uuid);
-        let reserved = uuid == Uuid::nil() || uuid == Uuid::from_u128(1);
-        if !reserved && !id.to_string().starts_with('-') && image.topics.by_id(id).is_none() {
+        let uuid = uuid::Builder::from_unix_timestamp_millis(now_ms.unsigned_abs(), &rng.random());
+        let id = TopicId(uuid.into_uuid());
+        if image.topics.by_id(id).is_none() {
             return id;
         }
     }

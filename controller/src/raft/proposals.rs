@@ -98,12 +98,18 @@ impl Proposals {
         });
     }
 
-    pub(super) fn decide(&mut self, limits: &Limits, command: &Command) -> Option<Decision> {
+    pub(super) fn decide(
+        &mut self,
+        limits: &Limits,
+        command: &Command,
+        now_ms: i64,
+    ) -> Option<Decision> {
         let leadership = self.leadership.as_mut()?;
         Some(decide(
             &leadership.proposed,
             limits,
             command,
+            now_ms,
             &mut leadership.rng,
         ))
     }
