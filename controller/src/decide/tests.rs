@@ -160,7 +160,7 @@ fn a_created_topic_has_the_default_shape_a_leader_each_and_its_configuration() {
     assert_eq!((created.partitions, created.replication_factor), (2, 1));
     let image = cluster.image.topics.by_name("orders").unwrap();
     assert_eq!(image.id, created.topic_id);
-    assert_eq!(image.id.0.get_version_num(), 4);
+    assert_eq!(image.id.0.get_version_num(), 7);
     for partition in &image.partitions {
         assert_eq!(
             (partition.leader, partition.leader_epoch),

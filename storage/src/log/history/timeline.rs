@@ -216,7 +216,7 @@ impl Timeline {
         }
     }
 
-    /// A file that somebody has removed is made anew; what it held is a gap.
+    /// A file that somebody has removed is made anew; what it held is a gap, up to the next page.
     pub(super) fn open(&self, files: &Files) -> io::Result<TimesFile> {
         let path = files.path(NAME);
         let file = match self.disk.open(&path) {
@@ -226,7 +226,10 @@ impl Timeline {
             other => other?,
         };
         self.check_here()?;
-        let len_bytes = files.len_bytes;
+        let len_bytes = match file.len_bytes()? < files.len_bytes {
+            true => files.len_bytes.next_multiple_of(PAGE_BYTES),
+            false => files.len_bytes,
+        };
         Ok(TimesFile { file, len_bytes })
     }
 
