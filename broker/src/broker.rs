@@ -34,6 +34,7 @@ use crate::openers::Openers;
 use crate::producer_ids::ProducerIds;
 use crate::request_memory::RequestMemory;
 use crate::seldom::Seldom;
+use crate::state::States;
 use crate::strangers::Strangers;
 use crate::suspects::Suspects;
 use crate::telemetry::Subscriptions;
@@ -70,6 +71,7 @@ pub struct Broker {
     pub coordinators: Coordinators,
     pub transactions: Transactions,
     pub couriers: Couriers,
+    pub states: States,
     pub clients: Clients,
     pub subscriptions: Subscriptions,
     pub traces: Traces,
@@ -185,6 +187,7 @@ impl Broker {
             openers: Openers::new(Arc::clone(&seams.clock), Arc::clone(&seams.metrics)),
             metrics: seams.metrics,
             producer_ids: ProducerIds::default(),
+            states: States::new(seams.images.as_deref()),
             coordinators: Coordinators::new(&*seams.clock, seams.images),
             transactions: Transactions::new(&*seams.clock),
             couriers: Couriers::default(),

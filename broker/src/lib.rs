@@ -31,6 +31,7 @@ pub mod reply;
 pub mod request_memory;
 pub mod seldom;
 pub mod start;
+pub mod state;
 mod steady_clock;
 pub mod strangers;
 pub mod suspects;

@@ -19,6 +19,7 @@ mod directories;
 mod ending;
 mod followers;
 mod leaders;
+pub mod state;
 mod threads;
 
 use std::io;
@@ -288,6 +289,7 @@ impl Running {
         self.broker.replicas.cleaner.stop();
         self.broker.replicas.mover.stop();
         self.broker.replicas.scrubber.stop();
+        self.broker.states.stop();
         self.crews.stop(self.broker.clock.now() + ending::STOP_MAX);
     }
 

@@ -7,6 +7,7 @@
 //! [`Transactions::on_news`] rings. Lock order: a shard, then a group's shard, then a partition.
 
 pub mod command;
+mod committing;
 mod endings;
 pub mod participants;
 

@@ -14,12 +14,12 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::types::ProducerId;
+use ottla_state::placement::partition_of_key;
 
 use crate::cluster::offsets::At;
 use crate::cluster::transactions::Transactions;
 use crate::cluster::{Cluster, said, topic_name};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::partitioner::partition_of_key;
 use crate::record::Record;
 use crate::values::epoch_ms;
 

@@ -220,6 +220,7 @@ pub struct Config {
     pub record_limits: RecordLimits,
     /// How long a write of durability class `interval` may stay unflushed.
     pub durability_interval_ms: u64,
+    pub state_memory_bytes: usize,
     /// Sealed data is read again once in so long; `None`: never.
     pub scrub_interval: Option<std::time::Duration>,
     pub scrub_max_bytes_per_second: f64,
@@ -363,6 +364,7 @@ impl Config {
             dirty_max_bytes: 0,
             record_limits: RecordLimits::default(),
             durability_interval_ms: 0,
+            state_memory_bytes: 0,
             scrub_interval: None,
             scrub_max_bytes_per_second: 0.0,
             log_format: LogFormat::Auto,

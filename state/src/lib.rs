@@ -1,1 +1,21 @@
-//! The state of a keyed topic at any cut of its log.
+//! The state of a keyed topic at any cut of its log: of each key the last committed record.
+//!
+//! A partition's state is a set of offsets. [`partition`] finds it where the log lies; [`topic`]
+//! puts a topic's state together wherever somebody asks; [`question`] is what passes between them.
+//! Deliberately absent: sockets, threads and clocks.
+
+mod brokers;
+mod cut;
+mod digest;
+mod error;
+mod offsets;
+pub mod partition;
+pub mod placement;
+pub mod question;
+pub mod topic;
+
+pub use brokers::{Brokers, Replicas, TopicLayout};
+pub use cut::{At, Cut, time_text};
+pub use digest::{Digest, Sum};
+pub use error::{Refusal, StateError};
+pub use offsets::Offsets;

@@ -83,6 +83,11 @@ pub trait ImageHome: Send + Sync {
     /// Removes what is there, damaged or not. The store must not be open.
     fn destroy(&self) -> Result<(), ImageError>;
 
+    /// A home beside this one for the indexes of topics' keys, which are large and come and go.
+    fn for_keys(&self) -> Option<Arc<dyn ImageHome>> {
+        None
+    }
+
     /// Opens the store, or an empty one in place of a damaged one; why, if so.
     fn open_or_replace(&self) -> Result<(Arc<dyn ImageStore>, Option<ImageError>), ImageError> {
         match self.open() {

@@ -10,6 +10,7 @@
 //! ottla-metadata/                    the controller's log; in one of the directories
 //! ottla.directories                  beside it: which directories the broker had at its last start
 //! ottla-images/                      RocksDB: images of internal topics; may be deleted
+//! ottla-keys/                        RocksDB: indexes of keys; may be deleted
 //! kafka-cluster-metadata/            Kafka's metadata log, of a directory that was adopted
 //! TOPIC-PARTITION/                   one partition: segments, partition.metadata, ...
 //! TOPIC-PARTITION.UUID-delete/       a deleted partition whose files are still to be removed
@@ -45,6 +46,8 @@ pub const FORMAT_STAMP: &str = "ottla.format";
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 pub const CONTROLLER_DIR: &str = "ottla-metadata";
 pub const IMAGES_DIR: &str = "ottla-images";
+/// The indexes of topics' keys, which can be rebuilt as well.
+pub const KEYS_DIR: &str = "ottla-keys";
 pub const PARTITION_METADATA: &str = "partition.metadata";
 
 /// The version of this layout that this build writes, and the highest it reads.

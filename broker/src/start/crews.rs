@@ -56,6 +56,7 @@ pub(super) struct Crews {
     cleaners: Vec<Crew>,
     mover: Crew,
     scrubber: Crew,
+    states: Vec<Crew>,
     /// With several log directories.
     waker: Crew,
 }
@@ -90,6 +91,7 @@ impl Crews {
             cleaners: Vec::new(),
             mover: Crew::new(),
             scrubber: Crew::new(),
+            states: Vec::new(),
             waker: Crew::new(),
         })
     }
@@ -123,7 +125,8 @@ impl Crews {
             .chain(errands)
             .chain(write_back)
             .chain(flushers);
-        for (name, crew) in all.chain(last).chain(cleaners) {
+        let states = self.states.iter_mut().map(|crew| ("state", crew));
+        for (name, crew) in all.chain(last).chain(cleaners).chain(states) {
             if !crew.stop_until(until) {
                 tracing::error!(
                     threads = name,
@@ -140,6 +143,7 @@ impl Crews {
         self.cleaners(broker)?;
         self.mover(broker)?;
         self.scrubber(broker)?;
+        self.states = super::state::crews(broker).map_err(StartError::Threads)?;
         match broker.config.has_company() {
             true => self.replication(broker),
             false => Ok(()),

@@ -29,7 +29,10 @@ pub(super) const STOP_MAX: Duration = Duration::from_secs(20);
 pub(super) fn close(broker: &Arc<Broker>, limit: Duration) -> Result<(), StopError> {
     let until = broker.clock.now() + limit;
     let owned = Arc::clone(broker);
-    let images = move || owned.coordinators.finish_images(&owned);
+    let images = move || {
+        owned.coordinators.finish_images(&owned);
+        owned.states.close();
+    };
     if within(until, "end-images", images).is_none() {
         tracing::error!("the images of the groups were left behind: a disk hangs");
     }

@@ -256,6 +256,16 @@ pub(super) const KEYS: &[Key] = &[
         "Keep the last offset of each key in an image, so that the latest record of a key and \
          the latest digest are there at once. Topics may set it for themselves.",
     ).cluster_wide().topic_default(),
+    long(
+        "ottla.state.memory.bytes",
+        "268435456",
+        "Memory for the keys of a partition whose state is rebuilt, 80 bytes each; with more keys \
+         its log is read several times. As many partitions as there are cores are rebuilt at a \
+         time, and four at most.",
+    )
+    .at_least(1024)
+    .cluster_wide()
+    .sets(|c, v| c.state_memory_bytes = v.integer() as usize),
     int(
         "ottla.state.snapshot.count",
         "2",

@@ -17,6 +17,7 @@ use super::{Change, Image, ImageError, ImageHome, ImageStore, Visit, assert_forw
 #[derive(Clone, Default)]
 pub struct MemoryStore {
     state: Arc<Mutex<State>>,
+    of_keys: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
@@ -71,6 +72,14 @@ impl ImageHome for MemoryStore {
     fn destroy(&self) -> Result<(), ImageError> {
         self.lose_everything();
         Ok(())
+    }
+
+    fn for_keys(&self) -> Option<Arc<dyn ImageHome>> {
+        let state = Arc::clone(&self.of_keys);
+        Some(Arc::new(MemoryStore {
+            state,
+            ..MemoryStore::default()
+        }))
     }
 }
 

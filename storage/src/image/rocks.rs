@@ -22,6 +22,7 @@ use rocksdb::{
 };
 
 use super::{Change, Image, ImageError, ImageHome, ImageStore, Visit, assert_forward, assert_name};
+use crate::layout::KEYS_DIR;
 
 /// The version of the keys and values below.
 const FORMAT: &[u8] = b"1";
@@ -55,6 +56,10 @@ impl ImageHome for RocksHome {
 
     fn destroy(&self) -> Result<(), ImageError> {
         RocksStore::destroy(&self.path)
+    }
+
+    fn for_keys(&self) -> Option<Arc<dyn ImageHome>> {
+        Some(Arc::new(RocksHome::new(self.path.with_file_name(KEYS_DIR))))
     }
 }
 

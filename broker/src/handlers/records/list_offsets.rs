@@ -48,6 +48,9 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: ListOffsetsRequest,
 ) -> Reply<ListOffsetsResponse> {
+    if let Some(reply) = crate::state::jobs::handle(ctx, &request) {
+        return reply;
+    }
     let is_search = asks_by_time(&request);
     if !logs.cold_reads.is_served() || !(is_search || leaders::is_question(&request)) {
         return Reply::Now(answer(&logs, ctx.version, request));

@@ -12,7 +12,6 @@ use ottla_cluster_client::cluster::offsets::At;
 use ottla_cluster_client::cluster::transactions::Transactions;
 use ottla_cluster_client::cluster::{Cluster, name_of, said, topic_name};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::partitioner::partition_of_key;
 use ottla_cluster_client::producer::{
     ABOUT_RECORDS, BATCH_SIZE_BYTES, PRODUCE_VERSION_MAX, built, sequence_after,
 };
@@ -22,6 +21,7 @@ use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::types::ProducerId;
+use ottla_state::placement::partition_of_key;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 

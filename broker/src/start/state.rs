@@ -1,0 +1,145 @@
+//! The threads that rebuild states, and the way of a broker to those of the whole cluster.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_client::blocking::{CallError, Client};
+use ottla_protocol::types::BrokerId;
+use ottla_replica::purgatory::{ConnectionSignal, Waiter};
+use ottla_state::question::{Reply, Request, VERSION};
+use ottla_state::{Brokers, StateError, TopicLayout};
+
+use super::cores;
+use super::followers::connect;
+use super::threads::{self, Bell, Crew, LONG};
+use crate::broker::Broker;
+use crate::state::jobs::Lane;
+use crate::state::keeper::{IndexKeeper, SnapshotKeeper};
+
+/// Of each lane. A thread may hold `ottla.state.memory.bytes`.
+const THREADS_MAX: usize = 4;
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
+    let mut crews = Vec::new();
+    for lane in Lane::ALL {
+        let mut crew = Crew::new();
+        for _ in 0..cores().min(THREADS_MAX) {
+            let name = format!("state-{lane:?}").to_lowercase();
+            add(&mut crew, &name, broker, move |broker| {
+                while broker.states.jobs.run_one(broker, lane) {}
+                LONG
+            })?;
+        }
+        crews.push(crew);
+    }
+    let bells: Vec<_> = crews.iter().map(Crew::bell).collect();
+    broker
+        .states
+        .jobs
+        .on_work(move |lane| bells[lane as usize].ring());
+    let mut keepers = Crew::new();
+    let (mut indexes, mut snapshots) = (IndexKeeper::default(), SnapshotKeeper::default());
+    add(&mut keepers, "state-indexes", broker, move |broker| {
+        indexes.run(broker)
+    })?;
+    add(&mut keepers, "state-snapshots", broker, move |broker| {
+        snapshots.run(broker)
+    })?;
+    crews.push(keepers);
+    Ok(crews)
+}
+
+/// It gets what time the other threads leave.
+fn add(
+    crew: &mut Crew,
+    name: &str,
+    broker: &Arc<Broker>,
+    mut work: impl FnMut(&Broker) -> Duration + Send + 'static,
+) -> io::Result<()> {
+    let (broker, mut is_new) = (Arc::clone(broker), true);
+    crew.add(name, move || {
+        if std::mem::take(&mut is_new) {
+            threads::lower_priority();
+        }
+        let pause = work(&broker);
+        Some(broker.clock.now() + pause)
+    })
+}
+
+/// Waits: not for a thread of the network.
+pub struct Inside<'a> {
+    broker: &'a Broker,
+    clients: BTreeMap<BrokerId, Client>,
+    watcher: Box<dyn FnMut(u64, u64) -> bool + 'a>,
+}
+
+impl<'a> Inside<'a> {
+    pub fn new(broker: &'a Broker) -> Inside<'a> {
+        Inside {
+            broker,
+            clients: BTreeMap::new(),
+            watcher: Box::new(|_, _| true),
+        }
+    }
+
+    /// See [`Brokers::progress`].
+    #[must_use]
+    pub fn watched_by(self, watcher: impl FnMut(u64, u64) -> bool + 'a) -> Inside<'a> {
+        Inside {
+            watcher: Box::new(watcher),
+            ..self
+        }
+    }
+
+    /// It queues like everybody else.
+    fn call_self(&self, Request { work, wait_ms }: Request) -> Reply {
+        let (jobs, bell) = (&self.broker.states.jobs, Arc::new(Bell::default()));
+        let rung = Arc::clone(&bell);
+        let signal = ConnectionSignal::new(move || rung.ring());
+        match jobs
+            .enter(self.broker, work, Waiter::new(&signal))
+            .map(|ticket| jobs.look(ticket))
+        {
+            Ok(Reply::Working { ticket, .. }) => {
+                bell.wait_until(self.now() + Duration::from_millis(wait_ms.into()));
+                jobs.look(ticket)
+            }
+            reply => reply.unwrap_or_else(Reply::Refused),
+        }
+    }
+}
+
+impl Brokers for Inside<'_> {
+    fn layout(&mut self, topic: Option<&str>) -> Result<Vec<TopicLayout>, StateError> {
+        Ok(crate::state::layout(self.broker, topic))
+    }
+
+    fn call(&mut self, to: BrokerId, request: Request) -> Result<Reply, StateError> {
+        if to == self.broker.node_id {
+            return Ok(self.call_self(request));
+        }
+        let lost = |error: CallError| StateError::Unreachable(format!("broker {to}: {error}"));
+        let mut client = match self.clients.remove(&to) {
+            Some(client) => client,
+            None => connect(self.broker, to, "state", ANSWER_MAX).map_err(lost)?,
+        };
+        let response = client.call(VERSION, &request.to_wire()).map_err(lost)?;
+        self.clients.insert(to, client);
+        Reply::from_wire(&response)
+    }
+
+    fn now(&self) -> Instant {
+        self.broker.clock.now()
+    }
+
+    fn pause(&mut self, pause: Duration) {
+        threads::pause(pause, || false);
+    }
+
+    fn progress(&mut self, done: u64, total: u64) -> bool {
+        !self.broker.states.is_stopping() && (self.watcher)(done, total)
+    }
+}

@@ -1,0 +1,159 @@
+//! This broker's part in rebuilding states: it answers [`ottla_state`]'s questions about its
+//! replicas, and keeps their snapshots and indexes of keys.
+//!
+//! Everything here may wait for the disk. Questions from the network queue in [`jobs`].
+
+mod indexes;
+pub mod jobs;
+pub mod keeper;
+mod replica;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ottla_controller::image::{PartitionImage, TopicImage};
+use ottla_replica::partition::Partition;
+use ottla_state::partition::{Desk, Expiry, Limits, Snapshots};
+use ottla_state::question::{Answer, Ask, Question, Via, Want};
+use ottla_state::{Refusal, Replicas, TopicLayout};
+use ottla_storage::image::ImageHome;
+use rand::Rng;
+
+use crate::broker::Broker;
+use indexes::Indexes;
+use jobs::Jobs;
+use replica::{Hosted, Watch};
+
+pub struct States {
+    pub jobs: Jobs,
+    snapshots: Snapshots,
+    indexes: Indexes,
+    is_stopping: AtomicBool,
+}
+
+impl States {
+    pub(crate) fn new(images: Option<&dyn ImageHome>) -> States {
+        States {
+            jobs: Jobs::default(),
+            snapshots: Snapshots::default(),
+            indexes: Indexes::new(images.and_then(ImageHome::for_keys)),
+            is_stopping: AtomicBool::new(false),
+        }
+    }
+
+    /// All work ends at its next read.
+    pub fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// After [`States::stop`].
+    pub fn close(&self) {
+        self.indexes.close();
+    }
+}
+
+/// Of one topic or of all, as this broker knows them.
+pub fn layout(broker: &Broker, topic: Option<&str>) -> Vec<TopicLayout> {
+    let image = broker.metadata.image();
+    let replicas = |one: &PartitionImage| Replicas {
+        leader: one.leader,
+        all: one.replicas.clone(),
+        in_sync: one.isr.clone(),
+    };
+    let layout = |one: &Arc<TopicImage>| TopicLayout {
+        name: one.name.to_string(),
+        id: one.id,
+        partitions: one.partitions.iter().map(replicas).collect(),
+    };
+    match topic {
+        Some(name) => Vec::from_iter(image.topics.by_name(name).map(layout)),
+        None => image.topics.iter().map(layout).collect(),
+    }
+}
+
+/// On the caller's thread, past the queue.
+pub fn answer(broker: &Broker, question: &Question) -> Result<Answer, Refusal> {
+    by_index(broker, question, &|_| true).unwrap_or_else(|| by_log(broker, question, &|_| true))
+}
+
+/// `None`: no index has the answer.
+fn by_index(
+    broker: &Broker,
+    question: &Question,
+    watch: Watch<'_>,
+) -> Option<Result<Answer, Refusal>> {
+    let Ask::State(basis, via @ (Via::Best | Via::Index), want @ (Want::Key(_) | Want::Digest)) =
+        &question.ask
+    else {
+        return None;
+    };
+    let partition = hosted(broker, question).ok()?;
+    let answer = broker.states.indexes.with(&partition, |index| {
+        let ask = Ask::State(basis.clone(), Via::Index, want.clone());
+        at_desk(broker, &partition, watch, |desk| {
+            Desk {
+                index: Some(index),
+                ..*desk
+            }
+            .answer(&ask)
+        })
+    })?;
+    match (answer, via) {
+        (Err(Refusal::NoShortcut | Refusal::BadIndex(_)), Via::Best) => None,
+        (answer, _) => Some(answer),
+    }
+}
+
+fn by_log(broker: &Broker, question: &Question, watch: Watch<'_>) -> Result<Answer, Refusal> {
+    let partition = hosted(broker, question)?;
+    match &question.ask {
+        Ask::Committing(topic) => {
+            let commits = broker.transactions.committing(&partition, topic);
+            commits
+                .map(Answer::Committing)
+                .ok_or_else(|| not_now("its coordinator is not here"))
+        }
+        ask => at_desk(broker, &partition, watch, |desk| desk.answer(ask)),
+    }
+}
+
+fn hosted(broker: &Broker, question: &Question) -> Result<Arc<Partition>, Refusal> {
+    let topic = broker.replicas.partitions.topic_by_id(question.topic_id);
+    let partition = topic.and_then(|topic| topic.partition(question.partition).cloned());
+    partition.ok_or_else(|| not_now(format!("broker {} does not have it", broker.node_id)))
+}
+
+fn at_desk<T>(
+    broker: &Broker,
+    partition: &Partition,
+    watch: Watch<'_>,
+    work: impl FnOnce(&Desk<'_>) -> T,
+) -> T {
+    let (topic, config) = (partition.config(), broker.live_config());
+    let hash_key = broker.rng.lock().random();
+    work(&Desk {
+        replica: &Hosted {
+            broker,
+            partition,
+            watch,
+        },
+        snapshots: &broker.states.snapshots,
+        index: None,
+        limits: Limits {
+            memory_bytes: config.state_memory_bytes,
+            hash_key,
+        },
+        expiry: Expiry {
+            count_max: topic.state_snapshot_count as usize,
+            age_max_ms: topic.state_snapshot_retention_ms,
+        },
+    })
+}
+
+fn not_now(why: impl ToString) -> Refusal {
+    Refusal::NotNow(why.to_string())
+}

@@ -1,0 +1,132 @@
+//! The indexes of keys of this broker's replicas. Their store is apart from that of the groups,
+//! exists only while a topic wants it, and is removed when it fails.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use ottla_protocol::types::Offset;
+use ottla_replica::partition::Partition;
+use ottla_state::Refusal;
+use ottla_state::partition::Index;
+use ottla_storage::image::{Change, ImageError, ImageHome, ImageStore};
+use parking_lot::{Mutex, RwLock};
+
+use super::at_desk;
+use crate::broker::Broker;
+
+/// The image whose keys are the names of the others: a topic may go while the broker is down.
+const CATALOGUE: &str = "catalogue";
+
+pub(super) struct Indexes {
+    home: Option<Arc<dyn ImageHome>>,
+    /// Taken before `open`.
+    store: Mutex<Option<Arc<dyn ImageStore>>>,
+    open: RwLock<BTreeMap<String, Index>>,
+}
+
+/// With the number of partitions of its topic.
+pub(super) type Wanted = (Arc<Partition>, i32);
+
+impl Indexes {
+    pub(super) fn new(home: Option<Arc<dyn ImageHome>>) -> Indexes {
+        Indexes {
+            home,
+            store: Mutex::default(),
+            open: RwLock::default(),
+        }
+    }
+
+    pub(super) fn with<T>(
+        &self,
+        partition: &Partition,
+        work: impl FnOnce(&Index) -> T,
+    ) -> Option<T> {
+        self.open.read().get(&name(partition)).map(work)
+    }
+
+    pub(super) fn close(&self) {
+        let mut store = self.store.lock();
+        self.open.write().clear();
+        *store = None;
+    }
+
+    pub(super) fn destroy(&self) {
+        self.close();
+        if let Some(Err(error)) = self.home.as_deref().map(ImageHome::destroy) {
+            tracing::warn!(%error, "the indexes of keys cannot be removed");
+        }
+    }
+
+    /// One turn of each of these; all others go.
+    pub(super) fn follow(&self, broker: &Broker, wanted: &[Wanted]) -> Result<(), Refusal> {
+        let Some(home) = &self.home else {
+            return Ok(());
+        };
+        let mut store = self.store.lock();
+        let store = match &*store {
+            Some(store) => store,
+            None => store.insert(home.open_or_replace().map_err(bad)?.0),
+        };
+        let wanted: BTreeMap<_, _> = wanted.iter().map(|one| (name(&one.0), one)).collect();
+        if !self.open.read().keys().eq(wanted.keys()) {
+            self.open_only(&**store, &wanted)?;
+        }
+        for (name, (partition, count)) in wanted {
+            let turn = |index: &Index| {
+                at_desk(broker, partition, &|_| true, |desk| {
+                    index.follow(desk, *count)
+                })
+            };
+            match self.with(partition, turn) {
+                Some(Err(Refusal::NoShortcut)) => {
+                    tracing::info!(?partition, "the index of keys is made anew from its log");
+                    self.open.write().remove(&name);
+                    store.remove(&name).map_err(bad)?;
+                }
+                Some(Err(error @ Refusal::BadIndex(_))) => return Err(error),
+                Some(Err(error)) => {
+                    tracing::debug!(?partition, %error, "an index waits for its log")
+                }
+                Some(Ok(())) | None => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn open_only(
+        &self,
+        store: &dyn ImageStore,
+        wanted: &BTreeMap<String, &Wanted>,
+    ) -> Result<(), Refusal> {
+        let mut open = self.open.write();
+        open.retain(|name, _| wanted.contains_key(name));
+        let mut catalogue = store.image(CATALOGUE).map_err(bad)?;
+        let mut stored = Vec::new();
+        let mut note = |name: &[u8], _: &[u8]| {
+            stored.push(String::from_utf8_lossy(name).into_owned());
+            ControlFlow::Continue(())
+        };
+        catalogue.scan(&[], &mut note).map_err(bad)?;
+        let mut changes = Vec::new();
+        for name in stored.into_iter().filter(|name| !wanted.contains_key(name)) {
+            store.remove(&name).map_err(bad)?;
+            changes.push(Change::remove(name));
+        }
+        for name in wanted.keys() {
+            if !open.contains_key(name) {
+                open.insert(name.clone(), Index::open(store.image(name).map_err(bad)?)?);
+                changes.push(Change::put(name.clone(), ""));
+            }
+        }
+        catalogue.write(&changes, Offset::ZERO).map_err(bad)
+    }
+}
+
+fn name(partition: &Partition) -> String {
+    format!("{}-{}", partition.topic_id, partition.index)
+}
+
+fn bad(error: ImageError) -> Refusal {
+    Refusal::BadIndex(error.to_string())
+}

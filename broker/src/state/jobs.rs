@@ -1,0 +1,312 @@
+//! The queue of questions. A request is answered when its job is done, or after a moment with a
+//! ticket to ask again; a job that nobody asks after is ended.
+//!
+//! Lanes keep short questions from waiting behind long ones. Within a lane jobs take turns, a
+//! question each. Deliberately absent: threads.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_replica::purgatory::Waiter;
+use ottla_state::Refusal;
+use ottla_state::question::{self, Answer, Ask, Question, Request, Want, Work};
+use parking_lot::Mutex;
+use rand::Rng;
+
+use super::{by_index, by_log, not_now};
+use crate::broker::Broker;
+use crate::context::RequestContext;
+use crate::reply::{Parked, Reply};
+
+const WAIT_MAX: Duration = Duration::from_millis(500);
+const ABANDONED_AFTER: Duration = Duration::from_secs(3);
+const JOBS_MAX: usize = 256;
+/// Of all answers that are not fetched yet; a client takes no more in one.
+const HELD_BYTES_MAX: usize = 250 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// Every question begins here.
+    Quick,
+    /// Reads a log, and holds little.
+    Search,
+    /// Reads a log into a table of keys.
+    Pass,
+}
+
+impl Lane {
+    pub const ALL: [Lane; 3] = [Lane::Quick, Lane::Search, Lane::Pass];
+
+    /// Where no index has the answer.
+    fn of(ask: &Ask) -> Lane {
+        match ask {
+            Ask::State(.., Want::Survey { .. } | Want::Digest) | Ask::TakeSnapshot(_) => Lane::Pass,
+            Ask::State(.., Want::Key(_) | Want::History(_)) | Ask::Commits(_) => Lane::Search,
+            _ => Lane::Quick,
+        }
+    }
+}
+
+type Ring = Box<dyn Fn(Lane) + Send + Sync>;
+
+#[derive(Default)]
+pub struct Jobs {
+    inner: Mutex<Inner>,
+    on_work: OnceLock<Ring>,
+}
+
+#[derive(Default)]
+struct Inner {
+    by_ticket: BTreeMap<u64, Job>,
+    /// By lane: the jobs that have a question waiting there.
+    turns: [VecDeque<u64>; 3],
+}
+
+struct Job {
+    /// By lane, with their places.
+    waiting: [VecDeque<(usize, Question)>; 3],
+    /// Thousandths of each question.
+    progress: Vec<u64>,
+    answers: BTreeMap<usize, Result<Answer, Refusal>>,
+    held_bytes: usize,
+    asked_at: Instant,
+    waiter: Arc<Waiter>,
+}
+
+impl Job {
+    fn is_done(&self) -> bool {
+        self.answers.len() == self.progress.len()
+    }
+
+    fn is_wanted(&self, now: Instant) -> bool {
+        now < self.asked_at + ABANDONED_AFTER
+    }
+}
+
+impl Inner {
+    fn push(&mut self, ticket: u64, lane: Lane, question: (usize, Question)) {
+        if let Some(job) = self.by_ticket.get_mut(&ticket) {
+            if job.waiting[lane as usize].is_empty() {
+                self.turns[lane as usize].push_back(ticket);
+            }
+            job.waiting[lane as usize].push_back(question);
+        }
+    }
+
+    fn pop(&mut self, lane: Lane) -> Option<(u64, (usize, Question))> {
+        loop {
+            let ticket = self.turns[lane as usize].pop_front()?;
+            if let Some(job) = self.by_ticket.get_mut(&ticket) {
+                let waiting = &mut job.waiting[lane as usize];
+                if waiting.len() > 1 {
+                    self.turns[lane as usize].push_back(ticket);
+                }
+                return Some((ticket, waiting.pop_front()?));
+            }
+        }
+    }
+
+    fn finish(&mut self, ticket: u64, at: usize, mut answer: Result<Answer, Refusal>) {
+        let held_bytes: usize = self.by_ticket.values().map(|job| job.held_bytes).sum();
+        let Some(job) = self.by_ticket.get_mut(&ticket) else {
+            return;
+        };
+        let size_bytes = answer.as_ref().map_or(0, Answer::size_bytes);
+        if size_bytes > HELD_BYTES_MAX {
+            answer = Err(Refusal::Failed(
+                "its state has too many keys for one answer; ask by prefix".to_owned(),
+            ));
+        } else if held_bytes + size_bytes > HELD_BYTES_MAX {
+            answer = Err(not_now("the broker holds too many answers"));
+        } else {
+            job.held_bytes += size_bytes;
+        }
+        job.progress[at] = 1000;
+        job.answers.insert(at, answer);
+        if job.is_done() {
+            job.waiter.fire();
+        }
+    }
+}
+
+impl Jobs {
+    /// `ring` is called when a lane has work for [`Jobs::run_one`]; it must not block.
+    pub fn on_work(&self, ring: impl Fn(Lane) + Send + Sync + 'static) {
+        let _ = self.on_work.set(Box::new(ring));
+    }
+
+    /// Those that wait or run.
+    pub fn count(&self) -> usize {
+        self.inner.lock().by_ticket.len()
+    }
+
+    pub(super) fn forget_abandoned(&self, now: Instant) {
+        self.inner
+            .lock()
+            .by_ticket
+            .retain(|_, job| job.is_wanted(now));
+    }
+
+    /// The ticket of the job; `waiter` fires when it is done.
+    pub(crate) fn enter(
+        &self,
+        broker: &Broker,
+        work: Work,
+        waiter: Arc<Waiter>,
+    ) -> Result<u64, Refusal> {
+        let ring = self
+            .on_work
+            .get()
+            .ok_or_else(|| not_now("the broker is starting"))?;
+        let asked_at = broker.clock.now();
+        self.forget_abandoned(asked_at);
+        let questions = match work {
+            Work::New(questions) => questions,
+            Work::Ticket(ticket) => {
+                if let Some(job) = self.inner.lock().by_ticket.get_mut(&ticket) {
+                    (job.asked_at, job.waiter) = (asked_at, waiter);
+                }
+                return Ok(ticket);
+            }
+        };
+        let ticket = broker.rng.lock().random();
+        let mut inner = self.inner.lock();
+        if inner.by_ticket.len() >= JOBS_MAX {
+            return Err(not_now(format!(
+                "{JOBS_MAX} others wait for states already"
+            )));
+        }
+        let job = Job {
+            waiting: Default::default(),
+            progress: vec![0; questions.len()],
+            answers: BTreeMap::new(),
+            held_bytes: 0,
+            asked_at,
+            waiter,
+        };
+        inner.by_ticket.insert(ticket, job);
+        for question in questions.into_iter().enumerate() {
+            inner.push(ticket, Lane::Quick, question);
+        }
+        drop(inner);
+        ring(Lane::Quick);
+        Ok(ticket)
+    }
+
+    /// Answers are given once.
+    pub(crate) fn look(&self, ticket: u64) -> question::Reply {
+        let mut inner = self.inner.lock();
+        if let Some(job) = inner.by_ticket.get(&ticket).filter(|job| !job.is_done()) {
+            return question::Reply::Working {
+                ticket,
+                done: job.progress.iter().sum(),
+            };
+        }
+        match inner.by_ticket.remove(&ticket) {
+            Some(job) => question::Reply::Done(job.answers.into_values().collect()),
+            None => question::Reply::Refused(not_now("the broker has ended the work")),
+        }
+    }
+
+    /// False when the lane is empty.
+    pub fn run_one(&self, broker: &Broker, lane: Lane) -> bool {
+        let Some((ticket, (at, question))) = self.inner.lock().pop(lane) else {
+            return false;
+        };
+        let watch = |offset| {
+            let mut inner = self.inner.lock();
+            let Some(job) = inner.by_ticket.get_mut(&ticket) else {
+                return false;
+            };
+            job.progress[at] = job.progress[at].max(thousandths(&question.ask, offset));
+            job.is_wanted(broker.clock.now())
+        };
+        let slower = Lane::of(&question.ask);
+        let work = AssertUnwindSafe(|| match lane == slower {
+            true => Some(by_log(broker, &question, &watch)),
+            false => by_index(broker, &question, &watch),
+        });
+        let defect = |_| {
+            Some(Err(Refusal::Failed(
+                "a defect of the broker; its log has more".to_owned(),
+            )))
+        };
+        match catch_unwind(work).unwrap_or_else(defect) {
+            Some(answer) => self.inner.lock().finish(ticket, at, answer),
+            None => {
+                self.inner.lock().push(ticket, slower, (at, question));
+                self.on_work.get().inspect(|ring| ring(slower));
+            }
+        }
+        true
+    }
+}
+
+/// Never all of it: the log may be read more than once.
+fn thousandths(ask: &Ask, offset: i64) -> u64 {
+    let (Ask::State(basis, ..) | Ask::TakeSnapshot(basis)) = ask else {
+        return 0;
+    };
+    let part = (offset as f64 - basis.start as f64) / (basis.end as f64 - basis.start as f64);
+    (part.clamp(0.0, 1.0) * 900.0) as u64
+}
+
+/// `None`: it is an ordinary ListOffsets.
+pub(crate) fn handle(
+    ctx: &RequestContext<'_>,
+    request: &ListOffsetsRequest,
+) -> Option<Reply<ListOffsetsResponse>> {
+    let parked = Request::from_wire(request)?.and_then(|Request { work, wait_ms }| {
+        let waiter = Waiter::new(ctx.signal);
+        Ok(Await {
+            ticket: ctx
+                .broker
+                .states
+                .jobs
+                .enter(ctx.broker, work, Arc::clone(&waiter))?,
+            broker: Arc::clone(ctx.broker),
+            deadline: ctx.now + Duration::from_millis(wait_ms.into()).min(WAIT_MAX),
+            waiter,
+        })
+    });
+    Some(match parked {
+        Ok(mut parked) => match parked.resume(ctx.now) {
+            Some(response) => Reply::Now(response),
+            None => Reply::Parked(Box::new(parked)),
+        },
+        Err(refusal) => Reply::Now(question::Reply::Refused(refusal).to_wire()),
+    })
+}
+
+struct Await {
+    broker: Arc<Broker>,
+    ticket: u64,
+    waiter: Arc<Waiter>,
+    deadline: Instant,
+}
+
+impl Parked<ListOffsetsResponse> for Await {
+    fn waiter(&self) -> &Arc<Waiter> {
+        &self.waiter
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        Some(self.deadline)
+    }
+
+    /// One answer of this size at a time, for a client that does not read them.
+    fn holds_back(&self) -> bool {
+        true
+    }
+
+    fn resume(&mut self, now: Instant) -> Option<ListOffsetsResponse> {
+        self.waiter.rearm();
+        match self.broker.states.jobs.look(self.ticket) {
+            question::Reply::Working { .. } if now < self.deadline => None,
+            reply => Some(reply.to_wire()),
+        }
+    }
+}

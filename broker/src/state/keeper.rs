@@ -1,0 +1,141 @@
+//! What topics are configured to have: indexes of keys that follow their logs, and snapshots by
+//! schedule. On followers too, so that a new leader has both.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_config::TopicConfig;
+use ottla_protocol::types::{Offset, TopicId};
+use ottla_state::Refusal;
+use ottla_state::partition::Desk;
+
+use super::at_desk;
+use super::indexes::Wanted;
+use crate::broker::Broker;
+
+/// How often it is looked whether anything is wanted.
+const LOOK: Duration = Duration::from_secs(1);
+const INDEX_TURN: Duration = Duration::from_millis(100);
+const AFTER_FAILURE: Duration = Duration::from_secs(60);
+/// How often every partition's directory is looked into.
+const EXPIRY_TURN: Duration = Duration::from_secs(300);
+
+/// The partitions with some configuration, found again when the metadata has changed.
+#[derive(Default)]
+struct Chosen {
+    seen: Option<Offset>,
+    partitions: Vec<Wanted>,
+}
+
+impl Chosen {
+    /// True when they were found again.
+    fn refresh(&mut self, broker: &Broker, wants: fn(&TopicConfig) -> bool) -> bool {
+        let applied = broker.metadata.image().applied;
+        if self.seen.replace(applied) == Some(applied) {
+            return false;
+        }
+        self.partitions.clear();
+        for topic in broker.replicas.partitions.topics() {
+            let hosted = topic
+                .partitions
+                .iter()
+                .flatten()
+                .filter(|one| wants(&one.config()));
+            self.partitions
+                .extend(hosted.map(|one| (Arc::clone(one), topic.partitions.len() as i32)));
+        }
+        true
+    }
+}
+
+#[derive(Default)]
+pub struct IndexKeeper(Chosen);
+
+impl IndexKeeper {
+    /// Answers how long to wait for the next turn.
+    pub fn run(&mut self, broker: &Broker) -> Duration {
+        let indexes = &broker.states.indexes;
+        let is_news = self.0.refresh(broker, |topic| topic.state_index);
+        if self.0.partitions.is_empty() {
+            if is_news {
+                indexes.destroy();
+            }
+            return LOOK;
+        }
+        let Err(error) = indexes.follow(broker, &self.0.partitions) else {
+            return INDEX_TURN;
+        };
+        tracing::warn!(%error, "keys are looked for in the logs until their indexes are made anew");
+        indexes.destroy();
+        AFTER_FAILURE
+    }
+}
+
+#[derive(Default)]
+pub struct SnapshotKeeper {
+    chosen: Chosen,
+    /// When each partition last had its turn.
+    turns_ms: BTreeMap<(TopicId, i32), i64>,
+    expired_at: Option<Instant>,
+}
+
+impl SnapshotKeeper {
+    /// Answers how long to wait for the next turn.
+    pub fn run(&mut self, broker: &Broker) -> Duration {
+        let now = broker.clock.now();
+        broker.states.jobs.forget_abandoned(now);
+        if self
+            .chosen
+            .refresh(broker, |topic| topic.state_snapshot_interval_ms > 0)
+        {
+            self.turns_ms.clear();
+        }
+        for (partition, count) in &self.chosen.partitions {
+            let now_ms = broker.clock.wall_ms();
+            let due_ms = now_ms.saturating_sub(partition.config().state_snapshot_interval_ms);
+            let turn_ms = self
+                .turns_ms
+                .entry((partition.topic_id, partition.index))
+                .or_insert(i64::MIN);
+            if *turn_ms > due_ms {
+                continue;
+            }
+            match at_desk(broker, partition, &|_| true, |desk| {
+                take_if_due(desk, due_ms, *count)
+            }) {
+                Ok(recent_ms) => *turn_ms = recent_ms.unwrap_or(now_ms),
+                Err(Refusal::NotNow(_)) => {}
+                Err(error) => {
+                    tracing::warn!(?partition, %error, "no snapshot of the state was taken");
+                    *turn_ms = now_ms;
+                }
+            }
+        }
+        if now >= *self.expired_at.get_or_insert(now) + EXPIRY_TURN {
+            self.expired_at = Some(now);
+            expire_all(broker);
+        }
+        LOOK
+    }
+}
+
+/// The time of the newest snapshot, if that makes another needless.
+fn take_if_due(desk: &Desk<'_>, due_ms: i64, partition_count: i32) -> Result<Option<i64>, Refusal> {
+    match desk.snapshots.expire(desk.replica, desk.expiry)?.pop() {
+        Some(newest) if newest.taken_ms > due_ms => Ok(Some(newest.taken_ms)),
+        _ => desk.snapshots.take(desk, partition_count).map(|_| None),
+    }
+}
+
+fn expire_all(broker: &Broker) {
+    broker.states.snapshots.close_all();
+    for partition in broker.replicas.partitions.all() {
+        let expire = |desk: &Desk<'_>| desk.snapshots.expire(desk.replica, desk.expiry);
+        if !partition.is_offline()
+            && let Err(error @ Refusal::Failed(_)) = at_desk(broker, &partition, &|_| true, expire)
+        {
+            tracing::warn!(?partition, %error, "old snapshots of the state were not removed");
+        }
+    }
+}

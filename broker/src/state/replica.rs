@@ -1,0 +1,165 @@
+//! A partition as [`ottla_state`] sees it. The disk is never waited for with the partition's lock.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_protocol::record::RecordLimits;
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_replica::log_dirs::Room;
+use ottla_replica::partition::{Isolation, Partition, PartitionError, ReadFrom, Reading};
+use ottla_state::Refusal;
+use ottla_state::partition::{Replica, Source};
+use ottla_state::question::Bounds;
+use ottla_storage::disk::{Disk, RecordData};
+use ottla_storage::layout::partition_dir;
+use ottla_storage::log::ReadError;
+
+use super::not_now;
+use crate::broker::Broker;
+
+/// Hears which offset the work has reached; false ends it.
+pub(super) type Watch<'a> = &'a dyn Fn(i64) -> bool;
+
+pub(super) struct Hosted<'a> {
+    pub(super) broker: &'a Broker,
+    pub(super) partition: &'a Partition,
+    pub(super) watch: Watch<'a>,
+}
+
+impl Source for Hosted<'_> {
+    fn read(&self, offset: i64, max_bytes: u32) -> Result<Vec<Bytes>, Refusal> {
+        let from = ReadFrom {
+            offset: Offset(offset),
+            max_bytes,
+            at_least_one: true,
+            isolation: Isolation::Copy,
+            current_leader_epoch: LeaderEpoch::NONE,
+            last_fetched_epoch: LeaderEpoch::NONE,
+        };
+        let mut warmed = None;
+        let read = loop {
+            self.reached(offset)?;
+            match self
+                .partition
+                .read_resident(&from, warmed.take())
+                .map_err(refusal)?
+            {
+                Reading::Found(read) => break read,
+                Reading::Cold(cold) => warmed = Some(self.partition.warm(cold)),
+            }
+        };
+        let bytes = |data| match data {
+            RecordData::Bytes(bytes) => Ok(bytes),
+            RecordData::File(range) => range
+                .read()
+                .map_err(|error| self.damaged(error.to_string())),
+        };
+        read.data.into_iter().map(bytes).collect()
+    }
+
+    fn reached(&self, offset: i64) -> Result<(), Refusal> {
+        match !self.broker.states.is_stopping() && (self.watch)(offset) {
+            true => Ok(()),
+            false => Err(not_now("the broker has ended the work")),
+        }
+    }
+
+    fn record_limits(&self) -> RecordLimits {
+        self.broker.live_config().record_limits
+    }
+
+    fn damaged(&self, why: String) -> Refusal {
+        Refusal::Failed(format!(
+            "the log on broker {} cannot be read: {why}",
+            self.broker.node_id
+        ))
+    }
+}
+
+impl Replica for Hosted<'_> {
+    fn id(&self) -> (TopicId, i32) {
+        (self.partition.topic_id, self.partition.index)
+    }
+
+    fn bounds(&self) -> Result<Bounds, Refusal> {
+        // The window moves before the log start does, and so is looked at after it.
+        let marks = self.partition.marks().map_err(refusal)?;
+        let history = self
+            .partition
+            .history(self.broker.clock.wall_ms())
+            .map_err(refusal)?;
+        Ok(Bounds {
+            log_start: marks.log_start_offset.0,
+            last_stable: marks.last_stable_offset.0,
+            high_watermark: marks.high_watermark.0,
+            log_end: marks.log_end_offset.0,
+            compacted_to: history.compacted_to.0,
+            window_offset: history.window_offset.0,
+            window_ms: history.window_ms,
+            created_ms: history.created_ms,
+            now_ms: history.now_ms,
+            marker_skew_ms: history.marker_skew_ms,
+        })
+    }
+
+    fn check_leads(&self) -> Result<(), Refusal> {
+        let marks = self
+            .partition
+            .marks_at(LeaderEpoch::NONE)
+            .map_err(refusal)?;
+        match marks.high_watermark >= marks.epoch_start_offset {
+            true => Ok(()),
+            false => Err(not_now("its new leader does not know the end yet")),
+        }
+    }
+
+    fn epoch_at(&self, offset: i64) -> Result<i32, Refusal> {
+        Ok(self.partition.epoch_at(Offset(offset)).map_err(refusal)?.0)
+    }
+
+    fn offset_at(&self, time_ms: i64) -> Result<(i64, bool), Refusal> {
+        let (offset, by_timestamps) = self.partition.offset_at(time_ms).map_err(refusal)?;
+        Ok((offset.0, by_timestamps))
+    }
+
+    fn append_times(&self, offsets: &[i64]) -> Result<Vec<Option<i64>>, Refusal> {
+        let offsets: Vec<Offset> = offsets.iter().copied().map(Offset).collect();
+        self.partition.append_times(&offsets).map_err(refusal)
+    }
+
+    fn directory(&self) -> (Arc<dyn Disk>, String) {
+        let name = TopicPartition::new(Arc::clone(&self.partition.topic), self.partition.index);
+        (
+            Arc::clone(&self.partition.log_dir().disk),
+            partition_dir(&name),
+        )
+    }
+
+    /// The last room of a disk is for records.
+    fn admit(&self, size_bytes: u64) -> Result<(), Refusal> {
+        let dir = self.partition.log_dir();
+        if dir.space.room() != Room::Ample || dir.admit(size_bytes).is_err() {
+            return Err(Refusal::Failed(format!(
+                "the disk of {} is too full for a snapshot",
+                dir.path
+            )));
+        }
+        dir.space.took(size_bytes);
+        Ok(())
+    }
+}
+
+fn refusal(error: PartitionError) -> Refusal {
+    match error {
+        PartitionError::Read(ReadError::OffsetOutOfRange {
+            offset,
+            log_end_offset,
+            ..
+        }) => match offset > log_end_offset {
+            true => Refusal::Truncated,
+            false => Refusal::Removed,
+        },
+        PartitionError::Read(_) | PartitionError::Log(_) => Refusal::Failed(error.to_string()),
+        _ => not_now(error),
+    }
+}

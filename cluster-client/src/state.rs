@@ -1,0 +1,131 @@
+//! The way of [`ottla_state`] to a cluster, and its errors with what to do about them.
+
+use std::time::{Duration, Instant};
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
+use ottla_protocol::messages::{self as api, ListOffsetsRequest};
+use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_state::question::{Reply, Request, VERSION};
+use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout};
+
+use crate::cluster::{Cluster, name_of};
+use crate::fault::{Exit, Fault};
+
+pub struct Remote<'a> {
+    pub cluster: &'a mut Cluster,
+    watcher: Box<dyn FnMut(u64, u64) -> bool + 'a>,
+}
+
+impl<'a> Remote<'a> {
+    pub fn new(cluster: &'a mut Cluster) -> Remote<'a> {
+        Remote {
+            cluster,
+            watcher: Box::new(|_, _| true),
+        }
+    }
+
+    /// `watcher` hears how much of a step is done, and of how much; false gives the work up.
+    #[must_use]
+    pub fn watched_by(self, watcher: impl FnMut(u64, u64) -> bool + 'a) -> Remote<'a> {
+        Remote {
+            watcher: Box::new(watcher),
+            ..self
+        }
+    }
+}
+
+impl Brokers for Remote<'_> {
+    fn layout(&mut self, topic: Option<&str>) -> Result<Vec<TopicLayout>, StateError> {
+        let topics = match topic {
+            Some(name) => self.cluster.existing_topics(&[name.to_owned()]),
+            None => self.cluster.metadata(None, false).map(|all| all.topics),
+        };
+        Ok(topics
+            .map_err(passed_on)?
+            .into_iter()
+            .map(layout_of)
+            .collect())
+    }
+
+    fn call(&mut self, broker: BrokerId, request: Request) -> Result<Reply, StateError> {
+        let connection = self.cluster.connection(broker.0).map_err(passed_on)?;
+        if connection.version_of::<ListOffsetsRequest>(VERSION).ok() != Some(VERSION) {
+            return Err(StateError::NotServed);
+        }
+        let response = self
+            .cluster
+            .on_broker(broker.0, VERSION, |_| request.to_wire());
+        Reply::from_wire(&response.map_err(passed_on)?)
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn pause(&mut self, pause: Duration) {
+        std::thread::sleep(pause);
+    }
+
+    fn progress(&mut self, done: u64, total: u64) -> bool {
+        (self.watcher)(done, total)
+    }
+}
+
+fn layout_of(mut topic: MetadataResponseTopic) -> TopicLayout {
+    let ids = |ids: &[api::BrokerId]| ids.iter().map(|id| BrokerId(id.0)).collect();
+    topic
+        .partitions
+        .sort_by_key(|partition| partition.partition_index);
+    let partitions = topic.partitions.iter().map(|partition| Replicas {
+        leader: BrokerId(partition.leader_id.0),
+        all: ids(&partition.replica_nodes),
+        in_sync: ids(&partition.isr_nodes),
+    });
+    TopicLayout {
+        name: name_of(&topic).to_owned(),
+        id: TopicId(topic.topic_id),
+        partitions: partitions.collect(),
+    }
+}
+
+fn passed_on(fault: Fault) -> StateError {
+    match (fault.exit, &fault.why) {
+        (Exit::Unreachable, Some(why)) => StateError::Unreachable(format!("{}: {why}", fault.what)),
+        _ => StateError::Client(Box::new(fault)),
+    }
+}
+
+impl From<StateError> for Fault {
+    fn from(error: StateError) -> Fault {
+        let fault = |id, exit| Fault::new(id, exit, error.to_string());
+        let see_window = "`ottla state window TOPIC` shows which cuts there are";
+        match &error {
+            StateError::UnknownTopic(_) => {
+                fault("E1204", Exit::NotFound).code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+            }
+            StateError::OutsideWindow { .. } => fault("E1701", Exit::NotFound)
+                .why("the topic did not exist yet, or records of that state have been removed")
+                .hint("cleanup.policy=compact with ottla.state.window.ms keeps states for longer"),
+            StateError::Future { .. } => fault("E1702", Exit::Usage)
+                .hint("a time without a zone is UTC; write yours as in 2026-12-18T04:00:00+01:00"),
+            StateError::BeyondEnd { .. } | StateError::Partitions { .. } => {
+                fault("E1702", Exit::Usage).hint(see_window)
+            }
+            StateError::Unreachable(_)
+            | StateError::Refused {
+                refusal: Refusal::NotNow(_),
+                ..
+            } => fault("E1703", Exit::Unreachable)
+                .hint("`ottla cluster health` shows what is missing"),
+            StateError::NotServed => {
+                fault("E1704", Exit::Failed).why("it is an older Ottla, or another kind of broker")
+            }
+            StateError::Garbled(_) => fault("E1104", Exit::Failed),
+            StateError::Client(own) if let Some(own) = own.downcast_ref::<Fault>() => own.clone(),
+            StateError::Refused { .. } | StateError::GivenUp | StateError::Client(_) => {
+                fault("E1705", Exit::Failed)
+            }
+        }
+    }
+}

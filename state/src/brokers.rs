@@ -1,0 +1,252 @@
+//! The seam to a cluster, and how questions go through it: to all brokers at once, and again while
+//! leaders change.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use ottla_protocol::types::{BrokerId, TopicId};
+use parking_lot::Mutex;
+
+use crate::question::{
+    Answer, Expected, QUESTIONS_MAX, Question, REQUEST_BYTES_MAX, Reply, Request, Work, encode,
+};
+use crate::{Refusal, StateError};
+
+/// How long a partition may be without an answer.
+const PATIENCE: Duration = Duration::from_secs(10);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// In this time all brokers that work are asked once how far they are.
+const ROUND_MS: usize = 250;
+
+pub trait Brokers {
+    /// Of one topic, or of all.
+    fn layout(&mut self, topic: Option<&str>) -> Result<Vec<TopicLayout>, StateError>;
+    /// [`StateError::Unreachable`] is tried again.
+    fn call(&mut self, broker: BrokerId, request: Request) -> Result<Reply, StateError>;
+    fn now(&self) -> Instant;
+    fn pause(&mut self, pause: Duration);
+    /// How far the step at hand is; false gives it up.
+    fn progress(&mut self, done: u64, total: u64) -> bool;
+}
+
+#[derive(Clone, Debug)]
+pub struct TopicLayout {
+    pub name: String,
+    pub id: TopicId,
+    pub partitions: Vec<Replicas>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Replicas {
+    pub leader: BrokerId,
+    pub all: Vec<BrokerId>,
+    pub in_sync: Vec<BrokerId>,
+}
+
+/// Waiting for something that usually takes a millisecond.
+#[derive(Default)]
+pub(crate) struct Patience {
+    since: Option<Instant>,
+    pause: Duration,
+}
+
+impl Patience {
+    /// False when it is used up.
+    pub(crate) fn wait(&mut self, brokers: &mut dyn Brokers) -> Result<bool, StateError> {
+        let since = *self.since.get_or_insert_with(|| brokers.now());
+        self.pause = (self.pause * 2).clamp(Duration::from_millis(1), PAUSE_MAX);
+        if self.pause == PAUSE_MAX {
+            go_on(brokers, 0, 1)?;
+        }
+        brokers.pause(self.pause);
+        Ok(brokers.now() < since + PATIENCE)
+    }
+}
+
+pub(crate) fn go_on(brokers: &mut dyn Brokers, done: u64, total: u64) -> Result<(), StateError> {
+    brokers
+        .progress(done, total)
+        .then_some(())
+        .ok_or(StateError::GivenUp)
+}
+
+/// A question for one replica, or for whoever leads.
+pub(crate) type Addressed = (Option<BrokerId>, Question);
+
+/// Who leads the partitions of one topic, or of all, as last heard.
+#[derive(Debug)]
+pub(crate) struct Leaders {
+    topic: Option<String>,
+    known: Mutex<BTreeMap<TopicId, TopicLayout>>,
+}
+
+impl Leaders {
+    pub(crate) fn of(
+        brokers: &mut dyn Brokers,
+        topic: Option<&str>,
+    ) -> Result<Leaders, StateError> {
+        let all = brokers.layout(topic)?.into_iter();
+        Ok(Leaders {
+            topic: topic.map(str::to_owned),
+            known: Mutex::new(all.map(|topic| (topic.id, topic)).collect()),
+        })
+    }
+
+    pub(crate) fn topics(&self) -> Vec<TopicLayout> {
+        self.known.lock().values().cloned().collect()
+    }
+
+    /// All answers, or the first refusal.
+    pub(crate) fn ask<T: Expected>(
+        &self,
+        brokers: &mut dyn Brokers,
+        questions: &[Addressed],
+    ) -> Result<Vec<T>, StateError> {
+        let answers = self
+            .ask_each(brokers, questions)?
+            .into_iter()
+            .zip(questions);
+        answers
+            .map(|(answer, (_, question))| answer.map_err(|why| self.refused(question, why)))
+            .collect()
+    }
+
+    pub(crate) fn refused(&self, question: &Question, refusal: Refusal) -> StateError {
+        let known = self.known.lock();
+        let topic = known
+            .get(&question.topic_id)
+            .map(|topic| topic.name.clone());
+        StateError::Refused {
+            topic: topic.unwrap_or_default(),
+            partition: question.partition,
+            refusal,
+        }
+    }
+
+    pub(crate) fn ask_each<T: Expected>(
+        &self,
+        brokers: &mut dyn Brokers,
+        questions: &[Addressed],
+    ) -> Result<Vec<Result<T, Refusal>>, StateError> {
+        let leaderless = |_| Err(Refusal::NotNow("it has no leader".to_owned()));
+        let mut answers: Vec<_> = questions.iter().map(leaderless).collect();
+        let mut patience = Patience::default();
+        loop {
+            let mut calls = BTreeMap::<BrokerId, Call>::new();
+            for (at, (to, question)) in questions.iter().enumerate() {
+                if is_open(&answers[at])
+                    && let Some(to) = to.or_else(|| self.leader(question))
+                {
+                    calls.entry(to).or_default().left.push_back(at);
+                }
+            }
+            exchange(brokers, calls, questions, &mut answers)?;
+            if !answers.iter().any(is_open) || !patience.wait(brokers)? {
+                break;
+            }
+            self.refresh(brokers)?;
+        }
+        let expected = |answer| match answer {
+            Ok(answer) => T::of(answer).map(Ok),
+            Err(refusal) => Ok(Err(refusal)),
+        };
+        answers.into_iter().map(expected).collect()
+    }
+
+    fn leader(&self, question: &Question) -> Option<BrokerId> {
+        let known = self.known.lock();
+        let partitions = &known.get(&question.topic_id)?.partitions;
+        let leader = partitions.get(question.partition as usize)?.leader;
+        (leader != BrokerId::NONE).then_some(leader)
+    }
+
+    fn refresh(&self, brokers: &mut dyn Brokers) -> Result<(), StateError> {
+        let mut fresh = match Leaders::of(brokers, self.topic.as_deref()) {
+            Err(StateError::Unreachable(_)) => return Ok(()),
+            other => other?.known.into_inner(),
+        };
+        for (id, known) in self.known.lock().iter_mut() {
+            // A new topic of the same name has another history.
+            *known = fresh
+                .remove(id)
+                .ok_or_else(|| StateError::UnknownTopic(known.name.clone()))?;
+        }
+        Ok(())
+    }
+}
+
+fn is_open(answer: &Result<Answer, Refusal>) -> bool {
+    matches!(answer, Err(Refusal::NotNow(_)))
+}
+
+/// One broker's share of some questions, by their places.
+#[derive(Default)]
+struct Call {
+    left: VecDeque<usize>,
+    sent: Vec<usize>,
+    /// Its ticket and how far it is.
+    working: Option<(u64, u64)>,
+}
+
+impl Call {
+    fn next_work(&mut self, questions: &[Addressed]) -> Work {
+        if let Some((ticket, _)) = self.working.take() {
+            return Work::Ticket(ticket);
+        }
+        let mut size_bytes = 0;
+        while self.sent.len() < QUESTIONS_MAX
+            && size_bytes < REQUEST_BYTES_MAX / 4
+            && let Some(at) = self.left.pop_front()
+        {
+            size_bytes += encode(&questions[at].1, 0).len();
+            self.sent.push(at);
+        }
+        Work::New(
+            self.sent
+                .iter()
+                .map(|at| questions[*at].1.clone())
+                .collect(),
+        )
+    }
+}
+
+/// Goes round the brokers until each has answered or failed.
+fn exchange(
+    brokers: &mut dyn Brokers,
+    mut calls: BTreeMap<BrokerId, Call>,
+    questions: &[Addressed],
+    answers: &mut [Result<Answer, Refusal>],
+) -> Result<(), StateError> {
+    while !calls.is_empty() {
+        let wait_ms = (ROUND_MS / calls.len()) as u16;
+        for (broker, call) in &mut calls {
+            let work = call.next_work(questions);
+            let reply = match brokers.call(*broker, Request { work, wait_ms }) {
+                Err(StateError::Unreachable(why)) => Reply::Refused(Refusal::NotNow(why)),
+                other => other?,
+            };
+            match reply {
+                Reply::Working { ticket, done } => call.working = Some((ticket, done)),
+                Reply::Done(all) => {
+                    for (at, answer) in call.sent.drain(..).zip(all) {
+                        answers[at] = answer;
+                    }
+                }
+                Reply::Refused(refusal) => {
+                    for at in call.sent.drain(..).chain(call.left.drain(..)) {
+                        answers[at] = Err(refusal.clone());
+                    }
+                }
+            }
+        }
+        calls.retain(|_, call| call.working.is_some() || !call.left.is_empty());
+        if !calls.is_empty() {
+            let answered = answers.iter().filter(|answer| !is_open(answer)).count() as u64;
+            let begun = calls.values().filter_map(|call| Some(call.working?.1));
+            let total = questions.len() as u64 * 1000;
+            let done = begun.fold(answered * 1000, u64::saturating_add);
+            go_on(brokers, done.min(total), total)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! Where a topic's history is cut, and how that is written.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// The last millisecond that RFC 3339 can write.
+const TIME_MAX_MS: i64 = 253_402_300_799_999;
+
+/// How somebody names a cut.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum At {
+    Latest,
+    /// Milliseconds since 1970.
+    Time(i64),
+    /// So many milliseconds ago, by the brokers' clocks.
+    Age(i64),
+    Offsets(Cut),
+}
+
+/// Of each partition the first offset that does not count.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cut(pub Vec<i64>);
+
+impl fmt::Display for Cut {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (partition, offset) in self.0.iter().enumerate() {
+            let comma = if partition == 0 { "" } else { "," };
+            write!(f, "{comma}{partition}:{offset}")?;
+        }
+        Ok(())
+    }
+}
+
+impl FromStr for Cut {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Cut, String> {
+        let mut named = BTreeMap::new();
+        for pair in text.split(',') {
+            let numbers = pair.split_once(':').and_then(|(partition, offset)| {
+                let offset = offset.trim().parse().ok().filter(|offset| *offset >= 0);
+                partition.trim().parse::<usize>().ok().zip(offset)
+            });
+            let (partition, offset) = numbers
+                .ok_or_else(|| format!("\"{pair}\" is not PARTITION:OFFSET, as in 0:120,1:98"))?;
+            if named.insert(partition, offset).is_some() {
+                return Err(format!("partition {partition} is named twice"));
+            }
+        }
+        match (0..named.len()).find(|partition| !named.contains_key(partition)) {
+            Some(missing) => Err(format!(
+                "a cut names every partition, and {missing} is missing"
+            )),
+            None => Ok(Cut(named.into_values().collect())),
+        }
+    }
+}
+
+/// RFC 3339 with milliseconds, so that it names the same cut when it is typed in again.
+pub fn time_text(time_ms: i64) -> String {
+    let since = Duration::from_millis(time_ms.clamp(0, TIME_MAX_MS) as u64);
+    humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string()
+}

@@ -1,0 +1,97 @@
+//! A set of offsets of one partition: at most a bit for each record between the first and the last.
+
+use std::ops::{BitOrAssign, Range, Sub};
+
+use roaring::RoaringTreemap;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Offsets(RoaringTreemap);
+
+impl Offsets {
+    pub fn len(&self) -> u64 {
+        self.0.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn contains(&self, offset: i64) -> bool {
+        self.0.contains(offset as u64)
+    }
+
+    pub fn first(&self) -> Option<i64> {
+        self.0.min().map(|offset| offset as i64)
+    }
+
+    pub fn last(&self) -> Option<i64> {
+        self.0.max().map(|offset| offset as i64)
+    }
+
+    pub fn iter_from(&self, first: i64) -> impl Iterator<Item = i64> + '_ {
+        let mut offsets = self.0.iter();
+        offsets.advance_to(first.max(0) as u64);
+        offsets.map(|offset| offset as i64)
+    }
+
+    /// In memory and on the wire, about.
+    pub fn size_bytes(&self) -> usize {
+        self.0.serialized_size()
+    }
+
+    pub(crate) fn insert(&mut self, offset: i64) {
+        self.0.insert(offset as u64);
+    }
+
+    pub(crate) fn insert_range(&mut self, range: Range<i64>) {
+        self.0.insert_range(range.start as u64..range.end as u64);
+    }
+
+    /// Those from `first` on.
+    pub(crate) fn from(mut self, first: i64) -> Offsets {
+        self.0.remove_range(..first.max(0) as u64);
+        self
+    }
+}
+
+impl FromIterator<i64> for Offsets {
+    fn from_iter<I: IntoIterator<Item = i64>>(offsets: I) -> Offsets {
+        Offsets(offsets.into_iter().map(|offset| offset as u64).collect())
+    }
+}
+
+impl Sub for &Offsets {
+    type Output = Offsets;
+
+    fn sub(self, other: &Offsets) -> Offsets {
+        Offsets(&self.0 - &other.0)
+    }
+}
+
+impl BitOrAssign<&Offsets> for Offsets {
+    fn bitor_assign(&mut self, other: &Offsets) {
+        self.0 |= &other.0;
+    }
+}
+
+impl Serialize for Offsets {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut bytes = Vec::with_capacity(self.size_bytes());
+        self.0
+            .serialize_into(&mut bytes)
+            .map_err(serde::ser::Error::custom)?;
+        serializer.serialize_bytes(&bytes)
+    }
+}
+
+impl<'de> Deserialize<'de> for Offsets {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Offsets, D::Error> {
+        let bytes = <&[u8]>::deserialize(deserializer)?;
+        let set = RoaringTreemap::deserialize_from(bytes).map_err(serde::de::Error::custom)?;
+        match set.max() < Some(i64::MAX as u64) {
+            true => Ok(Offsets(set)),
+            false => Err(serde::de::Error::custom("an offset is out of range")),
+        }
+    }
+}

@@ -1,0 +1,378 @@
+//! The index of keys: an image with the last offset and the digest of each key, and their sum.
+//!
+//! It is pulled from the log, as the images of groups are, and a question replays the little that
+//! it lacks. Every write leaves the sum equal to the entries. An entry may be ahead of the end that
+//! the head names: replaying its record again changes nothing.
+
+use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_protocol::types::Offset;
+use ottla_storage::image::{Change, Image};
+use parking_lot::{Mutex, MutexGuard};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::footing::Footing;
+use super::replay::Replay;
+use super::source::{Missing, records_at};
+use super::survey::{HashKey, KeyHash};
+use super::{Desk, Replica};
+use crate::placement::Placements;
+use crate::question::{Basis, decode, encode};
+use crate::{Digest, Offsets, Refusal, Sum};
+
+/// No hash is empty.
+const HEAD: &[u8] = b"";
+/// Of one write; questions wait that long.
+const WRITE_KEYS: usize = if cfg!(test) { 3 } else { 256 };
+/// Keys are written in the order of their hashes, so many at a time: a sorted store likes that.
+const SORT_KEYS: usize = if cfg!(test) { 8 } else { 1 << 20 };
+/// After so long the log is asked instead.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+/// An index that is further behind is of no use for a digest.
+const BEHIND_MAX: i64 = 1 << 20;
+
+pub struct Index {
+    inner: Mutex<Inner>,
+    has_failed: AtomicBool,
+}
+
+struct Inner {
+    image: Box<dyn Image>,
+    /// `None`: nothing is in it.
+    head: Option<Head>,
+    /// What was stable at the last turn. The index stays that turn behind: a digest needs it below
+    /// a cut that was chosen a moment ago.
+    next: Option<Footing>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Head {
+    footing: Footing,
+    hash_key: HashKey,
+    digest: Digest,
+    placements: Placements,
+    has_transactions: bool,
+    /// How far the log was compacted when tombstones were last looked at.
+    swept_to: i64,
+}
+
+/// A key's last offset; unless that is a tombstone, its sum; and that without headers, if another.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Last(i64, Option<Sum>, Option<Sum>);
+
+impl Last {
+    fn new(offset: i64, digest: Digest) -> Last {
+        let Digest {
+            keys,
+            whole,
+            without_headers,
+        } = digest;
+        Last(
+            offset,
+            (keys > 0).then_some(whole),
+            (whole != without_headers).then_some(without_headers),
+        )
+    }
+
+    fn digest(last: Option<Last>) -> Digest {
+        match last {
+            Some(Last(_, Some(whole), other)) => Digest {
+                keys: 1,
+                whole,
+                without_headers: other.unwrap_or(whole),
+            },
+            _ => Digest::default(),
+        }
+    }
+}
+
+impl Index {
+    pub fn open(image: Box<dyn Image>) -> Result<Index, Refusal> {
+        let mut inner = Inner {
+            image,
+            head: None,
+            next: None,
+        };
+        inner.head = inner.get(HEAD)?;
+        Ok(Index {
+            inner: Mutex::new(inner),
+            has_failed: AtomicBool::new(false),
+        })
+    }
+
+    /// One turn. [`Refusal::NoShortcut`]: the image does not fit the log, and must begin anew.
+    pub fn follow(&self, desk: &Desk<'_>, partition_count: i32) -> Result<(), Refusal> {
+        let replica = desk.replica;
+        if self.has_failed.load(Ordering::Relaxed) {
+            return Err(bad("a question could not read it"));
+        }
+        let now = Footing::now(replica)?;
+        let mut inner = self.inner.lock();
+        let (head, next) = (inner.head, inner.next.replace(now));
+        drop(inner);
+        let bounds = replica.bounds()?;
+        if let Some(head) = head {
+            check_fits(replica, &head)?;
+            if head.placements.partition_count() != partition_count {
+                return Err(Refusal::NoShortcut);
+            }
+            if head.footing.start < bounds.log_start || head.swept_to < bounds.compacted_to {
+                self.sweep(replica, bounds.log_start, bounds.compacted_to)?;
+            }
+        }
+        let (first, settled) = head.map_or((bounds.log_start, 0), |head| {
+            (head.footing.end, head.footing.settled)
+        });
+        match next {
+            Some(to) if to.end > first && to.settled >= settled && to.fits(replica, &bounds)? => {
+                self.apply(desk, first, to, partition_count)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn apply(
+        &self,
+        desk: &Desk<'_>,
+        first: i64,
+        to: Footing,
+        partition_count: i32,
+    ) -> Result<(), Refusal> {
+        let mut replay = Replay::new(desk.replica, first..to.end, to.settled);
+        let survey = desk
+            .surveyor(partition_count)
+            .survey(&mut replay, |_| Ok(()))?;
+        let known = self.inner.lock().head;
+        let mut head = known.unwrap_or_else(|| Head {
+            footing: to.covering(first..first),
+            hash_key: desk.limits.hash_key,
+            digest: Digest::default(),
+            placements: survey.placements,
+            has_transactions: false,
+            swept_to: 0,
+        });
+        head.footing = to.covering(head.footing.start..first);
+        head.placements = head.placements.and(survey.placements);
+        head.has_transactions |= replay.met_transactions();
+        sorted_lasts(desk.replica, &survey.lasts(), head.hash_key, |lasts| {
+            self.write(&mut head, lasts, known.is_some())
+        })?;
+        // Compaction must not have taken a tombstone from under the replay.
+        known.map_or(Ok(()), |known| check_fits(desk.replica, &known))?;
+        head.footing.end = to.end;
+        self.write(&mut head, &[], false)
+    }
+
+    /// Forgets what retention has taken, and the tombstones that compaction has.
+    fn sweep(
+        &self,
+        replica: &dyn Replica,
+        log_start: i64,
+        compacted_to: i64,
+    ) -> Result<(), Refusal> {
+        let mut head = self.inner.lock().head.ok_or(Refusal::NoShortcut)?;
+        let mut tombstones = Offsets::default();
+        for prefix in 0..=u8::MAX {
+            let is_old =
+                |last: Last| last.1.is_none() && (log_start..compacted_to).contains(&last.0);
+            replica.reached(log_start)?;
+            tombstones |= &self.scan(prefix, is_old)?.iter().map(|one| one.1).collect();
+        }
+        let mut kept = Offsets::default();
+        records_at(
+            replica,
+            tombstones.iter_from(0),
+            Missing::PassedOver,
+            |record| {
+                kept.insert(record.offset.0);
+                Ok(true)
+            },
+        )?;
+        let dropped = &tombstones - &kept;
+        if head.footing.start < log_start || !dropped.is_empty() {
+            for prefix in 0..=u8::MAX {
+                replica.reached(log_start)?;
+                let gone = self.scan(prefix, |last| {
+                    last.0 < log_start || dropped.contains(last.0)
+                })?;
+                for gone in gone.chunks(WRITE_KEYS) {
+                    let gone: Vec<_> = gone.iter().map(|(hash, _)| (*hash, None)).collect();
+                    self.write(&mut head, &gone, true)?;
+                }
+            }
+        }
+        (head.footing.start, head.swept_to) = (log_start, compacted_to);
+        self.write(&mut head, &[], false)
+    }
+
+    /// Hashes and offsets among those whose hash begins so.
+    fn scan(
+        &self,
+        prefix: u8,
+        is_wanted: impl Fn(Last) -> bool,
+    ) -> Result<Vec<([u8; 16], i64)>, Refusal> {
+        let mut found = Vec::new();
+        let mut visit = |hash: &[u8], value: &[u8]| {
+            if let (Ok(hash), Ok(last)) = (hash.try_into(), decode(value))
+                && is_wanted(last)
+            {
+                found.push((hash, last.0));
+            }
+            ControlFlow::Continue(())
+        };
+        self.inner
+            .lock()
+            .image
+            .scan(&[prefix], &mut visit)
+            .map_err(bad)?;
+        Ok(found)
+    }
+
+    /// `may_be_known`: the keys may have entries already.
+    fn write(&self, head: &mut Head, lasts: &[Update], may_be_known: bool) -> Result<(), Refusal> {
+        let mut inner = self.inner.lock();
+        let mut changes = Vec::with_capacity(lasts.len() + 1);
+        for (hash, last) in lasts {
+            if may_be_known {
+                head.digest -= Last::digest(inner.get(hash)?);
+            }
+            head.digest += Last::digest(*last);
+            changes.push(Change {
+                key: Bytes::copy_from_slice(hash),
+                value: last.map(|last| encode(&last, 0)),
+            });
+        }
+        changes.push(Change::put(HEAD, encode(head, 0)));
+        inner
+            .image
+            .write(&changes, Offset(head.footing.end))
+            .map_err(bad)?;
+        inner.head = Some(*head);
+        MutexGuard::unlock_fair(inner);
+        Ok(())
+    }
+
+    pub(super) fn last_of(
+        &self,
+        replica: &dyn Replica,
+        basis: &Basis,
+        key: &[u8],
+    ) -> Result<Option<i64>, Refusal> {
+        let (inner, head) = self.enter(replica)?;
+        let known = self
+            .get(&inner, &KeyHash::of(head.hash_key, key).bytes())?
+            .map(|last| last.0);
+        drop(inner);
+        // A key that was not written since has the same record at an earlier cut.
+        let is_older = |offset| offset < basis.end && !head.has_transactions;
+        if !head.footing.is_before(basis) && !known.is_none_or(is_older) {
+            return Err(Refusal::NoShortcut);
+        }
+        let later = Replay::to_cut(replica, head.footing.end, basis).of_key(key)?;
+        check_fits(replica, &head)?;
+        Ok(later.last().or(known))
+    }
+
+    pub(super) fn digest(
+        &self,
+        desk: &Desk<'_>,
+        basis: &Basis,
+    ) -> Result<(Digest, Placements), Refusal> {
+        let (inner, head) = self.enter(desk.replica)?;
+        let Head {
+            footing,
+            mut digest,
+            ..
+        } = head;
+        if !footing.is_before(basis)
+            || footing.start != basis.start
+            || basis.end - footing.end > BEHIND_MAX
+        {
+            return Err(Refusal::NoShortcut);
+        }
+        let mut replay = Replay::to_cut(desk.replica, footing.end, basis);
+        let survey = desk
+            .surveyor(basis.partition_count)
+            .survey(&mut replay, |_| Ok(()))?;
+        sorted_lasts(desk.replica, &survey.lasts(), head.hash_key, |lasts| {
+            for (hash, last) in lasts {
+                digest -= Last::digest(self.get(&inner, hash)?);
+                digest += Last::digest(*last);
+            }
+            Ok(())
+        })?;
+        check_fits(desk.replica, &head)?;
+        Ok((digest, survey.placements.and(head.placements)))
+    }
+
+    fn enter(&self, replica: &dyn Replica) -> Result<(MutexGuard<'_, Inner>, Head), Refusal> {
+        let inner = self
+            .inner
+            .try_lock_for(WAIT_MAX)
+            .ok_or(Refusal::NoShortcut)?;
+        let head = inner.head.ok_or(Refusal::NoShortcut)?;
+        check_fits(replica, &head)?;
+        Ok((inner, head))
+    }
+
+    fn get(&self, inner: &Inner, hash: &[u8]) -> Result<Option<Last>, Refusal> {
+        inner
+            .get(hash)
+            .inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))
+    }
+}
+
+impl Inner {
+    fn get<T: DeserializeOwned>(&self, key: &[u8]) -> Result<Option<T>, Refusal> {
+        let value = self.image.get(key).map_err(bad)?;
+        value.map(|value| decode(&value)).transpose().map_err(bad)
+    }
+}
+
+/// A key's hash and its new entry.
+type Update = ([u8; 16], Option<Last>);
+
+/// The entries for the records at `offsets`, a write at a time.
+fn sorted_lasts(
+    replica: &dyn Replica,
+    offsets: &Offsets,
+    hash_key: HashKey,
+    mut visit: impl FnMut(&[Update]) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let mut offsets = offsets.iter_from(0).peekable();
+    while let Some(&first) = offsets.peek() {
+        let mut lasts: Vec<Update> = Vec::new();
+        records_at(
+            replica,
+            offsets.by_ref().take(SORT_KEYS),
+            Missing::PassedOver,
+            |record| {
+                let hash = KeyHash::of(hash_key, record.key().unwrap_or_default());
+                lasts.push((
+                    hash.bytes(),
+                    Some(Last::new(record.offset.0, Digest::of(record))),
+                ));
+                Ok(true)
+            },
+        )?;
+        lasts.sort_unstable_by_key(|(hash, _)| u128::from_be_bytes(*hash));
+        for lasts in lasts.chunks(WRITE_KEYS) {
+            replica.reached(first)?;
+            visit(lasts)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_fits(replica: &dyn Replica, head: &Head) -> Result<(), Refusal> {
+    let fits = head.footing.fits(replica, &replica.bounds()?)?;
+    fits.then_some(()).ok_or(Refusal::NoShortcut)
+}
+
+fn bad(why: impl ToString) -> Refusal {
+    Refusal::BadIndex(why.to_string())
+}

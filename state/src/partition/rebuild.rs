@@ -1,0 +1,259 @@
+//! A partition's state at a cut: from the nearest snapshot, if there is one, and the log behind it.
+
+use ottla_protocol::record::RecordRef;
+
+use super::page::Packer;
+use super::replay::Replay;
+use super::snapshot::Snapshot;
+use super::source::{Missing, records_at};
+use super::survey::{KeyHash, Surveyor};
+use super::{Desk, Replica, check_reached};
+use crate::placement::Placements;
+use crate::question::{
+    Answer, Basis, Batches, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, Survey, Via, Want,
+};
+use crate::{Digest, Offsets, Refusal};
+
+pub(super) fn answer(
+    desk: &Desk<'_>,
+    basis: &Basis,
+    via: Via,
+    want: &Want,
+) -> Result<Answer, Refusal> {
+    check(desk.replica, basis, want)?;
+    let plain = Rebuild {
+        desk,
+        replica: desk.replica,
+        basis,
+        via,
+        snapshot: None,
+    };
+    let by_snapshot = || {
+        let work = |snapshot: &Snapshot<'_>| {
+            Rebuild {
+                snapshot: Some(snapshot),
+                ..plain
+            }
+            .answer(want)
+        };
+        desk.snapshots.with_nearest(desk.replica, basis, work)
+    };
+    let answer = match via {
+        Via::Log => plain.answer(want),
+        Via::Snapshot => by_snapshot(),
+        Via::Index => plain.by_index(want),
+        Via::Best => match by_snapshot() {
+            Err(Refusal::NoShortcut | Refusal::BadSnapshot(_)) => plain.answer(want),
+            answer => answer,
+        },
+    };
+    // Records may have gone meanwhile; the window moves before they do.
+    check(desk.replica, basis, want)?;
+    answer
+}
+
+fn check(replica: &dyn Replica, basis: &Basis, want: &Want) -> Result<(), Refusal> {
+    let bounds = replica.bounds()?;
+    check_reached(&bounds, basis)?;
+    if basis.end > bounds.log_start && replica.epoch_at(basis.end - 1)? != basis.epoch {
+        return Err(Refusal::Truncated);
+    }
+    let is_there = match want {
+        Want::Records { offsets, .. } | Want::Keys(offsets)
+            if offsets.last() >= Some(basis.end) =>
+        {
+            return Err(Refusal::Failed(
+                "offsets beyond the cut are asked for".to_owned(),
+            ));
+        }
+        // Which records they are is known: a reader goes on as long as these are there.
+        Want::Records { offsets, .. } => offsets
+            .first()
+            .is_none_or(|first| first >= bounds.log_start),
+        _ => bounds.log_start <= basis.start && bounds.window_offset <= basis.whole_to(),
+    };
+    is_there.then_some(()).ok_or(Refusal::Removed)
+}
+
+struct Rebuild<'a> {
+    desk: &'a Desk<'a>,
+    replica: &'a dyn Replica,
+    basis: &'a Basis,
+    via: Via,
+    snapshot: Option<&'a Snapshot<'a>>,
+}
+
+impl Rebuild<'_> {
+    fn answer(&self, want: &Want) -> Result<Answer, Refusal> {
+        Ok(match want {
+            Want::Survey { prefix } => Answer::Survey(self.survey(prefix)?),
+            Want::Digest => Answer::Digest(self.digest()?),
+            Want::Key(key) => self.still_there(self.last_of(key)?)?,
+            Want::History(key) => {
+                Answer::Offsets(Replay::to_cut(self.replica, 0, self.basis).of_key(key)?)
+            }
+            Want::Records { offsets, max_bytes } => {
+                Answer::Batches(self.page(offsets, (*max_bytes).min(PAGE_BYTES_MAX))?)
+            }
+            Want::Keys(offsets) => Answer::Batches(self.page_of_keys(offsets)?),
+        })
+    }
+
+    fn by_index(&self, want: &Want) -> Result<Answer, Refusal> {
+        match (self.desk.index, want) {
+            (Some(index), Want::Key(key)) => {
+                self.still_there(index.last_of(self.replica, self.basis, key)?)
+            }
+            (Some(index), Want::Digest) => index.digest(self.desk, self.basis).map(Answer::Digest),
+            _ => Err(Refusal::NoShortcut),
+        }
+    }
+
+    /// What the snapshot does not cover.
+    fn rest(&self) -> Replay<'_> {
+        Replay::to_cut(
+            self.replica,
+            self.snapshot.map_or(0, Snapshot::end),
+            self.basis,
+        )
+    }
+
+    fn survey(&self, prefix: &[u8]) -> Result<Survey, Refusal> {
+        let mut surveyor = Surveyor {
+            prefix,
+            ..self.desk.surveyor(self.basis.partition_count)
+        };
+        let Some(snapshot) = self.snapshot else {
+            return surveyor.survey(&mut self.rest(), |_| Ok(()));
+        };
+        surveyor.limits.hash_key = snapshot.hash_key();
+        let mut dropped = Offsets::default();
+        let mut survey = surveyor.survey(&mut self.rest(), |table| {
+            let hashes = table.sorted().into_iter().map(|(hash, _)| hash);
+            dropped |= &snapshot.offsets_of(hashes)?;
+            Ok(())
+        })?;
+        let before = snapshot.survey();
+        if !prefix.is_empty() {
+            snapshot.records_at(before.values.iter_from(self.basis.start), |record| {
+                if !record.key().is_some_and(|key| key.starts_with(prefix)) {
+                    dropped.insert(record.offset.0);
+                }
+                Ok(true)
+            })?;
+        }
+        let kept = |offsets: &Offsets| (offsets - &dropped).from(self.basis.start);
+        survey.values |= &kept(&before.values);
+        survey.tombstones |= &kept(&before.tombstones);
+        survey.keyless |= &kept(&before.keyless);
+        survey.placements = survey.placements.and(before.placements);
+        Ok(survey)
+    }
+
+    fn digest(&self) -> Result<(Digest, Placements), Refusal> {
+        let Survey {
+            values, placements, ..
+        } = self.survey(&[])?;
+        let digest_of = |offsets: &Offsets| {
+            let mut digest = Digest::default();
+            self.records_at(offsets, |record| {
+                digest += Digest::of(record);
+                Ok(true)
+            })?;
+            Ok::<_, Refusal>(digest)
+        };
+        let Some(snapshot) = self.snapshot else {
+            return Ok((digest_of(&values)?, placements));
+        };
+        let (before, mut digest) = (&snapshot.survey().values, snapshot.digest());
+        if self.via == Via::Snapshot {
+            snapshot.check(digest_of(before)?)?;
+        }
+        digest -= digest_of(&(before - &values))?;
+        digest += digest_of(&(&values - before))?;
+        Ok((digest, placements))
+    }
+
+    fn last_of(&self, key: &[u8]) -> Result<Option<i64>, Refusal> {
+        match (self.rest().of_key(key)?.last(), self.snapshot) {
+            (None, Some(snapshot)) => Ok(snapshot
+                .offsets_of([KeyHash::of(snapshot.hash_key(), key)])?
+                .last()),
+            (last, _) => Ok(last),
+        }
+    }
+
+    /// Snapshots and indexes remember what retention took, and tombstones that compaction dropped.
+    fn still_there(&self, offset: Option<i64>) -> Result<Answer, Refusal> {
+        let mut found = Offsets::default();
+        let offset = offset.filter(|offset| *offset >= self.basis.start);
+        records_at(
+            self.replica,
+            offset.into_iter(),
+            Missing::PassedOver,
+            |record| {
+                found.insert(record.offset.0);
+                Ok(true)
+            },
+        )?;
+        Ok(Answer::Offsets(found))
+    }
+
+    /// From the snapshot as far as it has them: there they lie closer together.
+    fn records_at(
+        &self,
+        offsets: &Offsets,
+        mut visit: impl FnMut(&RecordRef<'_>) -> Result<bool, Refusal>,
+    ) -> Result<bool, Refusal> {
+        let mut first = 0;
+        if let Some(snapshot) = self.snapshot {
+            first = (offsets - &snapshot.survey().values)
+                .first()
+                .unwrap_or(i64::MAX);
+            let held = offsets.iter_from(0).take_while(|offset| *offset < first);
+            if !snapshot.records_at(held, &mut visit)? {
+                return Ok(false);
+            }
+        }
+        records_at(
+            self.replica,
+            offsets.iter_from(first),
+            Missing::Refused,
+            visit,
+        )
+    }
+
+    fn page(&self, offsets: &Offsets, max_bytes: u32) -> Result<Batches, Refusal> {
+        let mut packer = Packer::default();
+        self.records_at(offsets, |record| match packer.has_room(record, max_bytes) {
+            true => packer.push(record).map(|()| true),
+            false => Ok(false),
+        })?;
+        Ok(Batches {
+            bytes: packer.take()?,
+            next_offset: packer.next_offset,
+        })
+    }
+
+    fn page_of_keys(&self, offsets: &Offsets) -> Result<Batches, Refusal> {
+        let offsets: Vec<i64> = offsets.iter_from(0).take(PAGE_RECORDS_MAX).collect();
+        let mut times = offsets.iter().zip(self.replica.append_times(&offsets)?);
+        let mut packer = Packer::default();
+        let is_whole = records_at(
+            self.replica,
+            offsets.iter().copied(),
+            Missing::PassedOver,
+            |record| {
+                let appended = times.find(|(offset, _)| **offset == record.offset.0);
+                let time_ms = appended.and_then(|(_, time_ms)| time_ms);
+                packer.push_key(record, time_ms.unwrap_or(record.timestamp))?;
+                Ok(packer.size_bytes() < PAGE_BYTES_MAX as usize)
+            },
+        )?;
+        let end = offsets.last().filter(|_| is_whole).map(|last| last + 1);
+        Ok(Batches {
+            bytes: packer.take()?,
+            next_offset: end.unwrap_or(packer.next_offset),
+        })
+    }
+}

@@ -1,0 +1,141 @@
+//! The records of a stretch of a log that count at a cut.
+//!
+//! A marker stands behind its records. So from the first transactional batch on, headers are read
+//! ahead to the cut; a log without transactions is read once.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use memchr::memmem::Finder;
+use ottla_protocol::batch::{Compression, RecordBatchView};
+use ottla_protocol::record::RecordRef;
+use ottla_storage::log::ended_transaction;
+
+use super::source::{self, Source};
+use crate::question::Basis;
+use crate::{Offsets, Refusal};
+
+pub(super) struct Replay<'a> {
+    source: &'a dyn Source,
+    range: Range<i64>,
+    /// Markers count below here.
+    markers_to: i64,
+    torn: Offsets,
+    fates: Option<Fates>,
+}
+
+/// The records of transactions that do not count.
+#[derive(Default)]
+struct Fates {
+    aborted: Offsets,
+    undecided: Offsets,
+}
+
+impl<'a> Replay<'a> {
+    pub(super) fn to_cut(source: &'a dyn Source, first: i64, basis: &Basis) -> Replay<'a> {
+        Replay {
+            torn: basis.torn.clone(),
+            ..Replay::new(source, first.max(basis.start)..basis.end, basis.end)
+        }
+    }
+
+    pub(super) fn new(source: &'a dyn Source, range: Range<i64>, markers_to: i64) -> Replay<'a> {
+        Replay {
+            source,
+            range,
+            markers_to,
+            torn: Offsets::default(),
+            fates: None,
+        }
+    }
+
+    pub(super) fn each(&mut self, visit: impl FnMut(&RecordRef<'_>)) -> Result<(), Refusal> {
+        self.each_in(|_| true, visit)
+    }
+
+    /// The offsets of one key. Most batches are only searched for its bytes.
+    pub(super) fn of_key(mut self, key: &[u8]) -> Result<Offsets, Refusal> {
+        let (finder, mut found) = (Finder::new(key), Offsets::default());
+        let may_hold = |batch: RecordBatchView<'_>| {
+            batch.compression() != Ok(Compression::None) || finder.find(batch.records()).is_some()
+        };
+        self.each_in(may_hold, |record| {
+            if record.key() == Some(key) {
+                found.insert(record.offset.0);
+            }
+        })?;
+        Ok(found)
+    }
+
+    /// After [`Replay::each`]: the records whose transactions are open at the cut, or torn by it.
+    pub(super) fn undecided(&self) -> Offsets {
+        self.fates
+            .as_ref()
+            .map(|fates| fates.undecided.clone())
+            .unwrap_or_default()
+    }
+
+    /// After [`Replay::each`].
+    pub(super) fn met_transactions(&self) -> bool {
+        self.fates.is_some()
+    }
+
+    fn each_in(
+        &mut self,
+        is_wanted: impl Fn(RecordBatchView<'_>) -> bool,
+        mut visit: impl FnMut(&RecordRef<'_>),
+    ) -> Result<(), Refusal> {
+        let (source, range) = (self.source, self.range.clone());
+        source::batches(source, &range, |batch| {
+            if batch.is_control() || batch.is_transactional() {
+                // A bit that has flipped there would hide the batch.
+                source::check_crc(source, batch)?;
+            }
+            if batch.is_control() || !is_wanted(batch) || !self.counts(batch)? {
+                return Ok(());
+            }
+            source::records(source, batch, |record| {
+                if range.contains(&record.offset.0) {
+                    visit(record);
+                }
+                Ok(())
+            })
+        })
+    }
+
+    fn counts(&mut self, batch: RecordBatchView<'_>) -> Result<bool, Refusal> {
+        if !batch.is_transactional() {
+            return Ok(true);
+        }
+        let first = batch.base_offset().0.max(self.range.start);
+        let fates = match &self.fates {
+            Some(fates) => fates,
+            None => self.fates.insert(self.read_ahead(first)?),
+        };
+        Ok(!fates.aborted.contains(first) && !fates.undecided.contains(first))
+    }
+
+    fn read_ahead(&self, first: i64) -> Result<Fates, Refusal> {
+        let mut fates = Fates::default();
+        let mut open = BTreeMap::<i64, Offsets>::new();
+        source::batches(self.source, &(first..self.markers_to), |batch| {
+            let (header, offset) = (batch.header(), batch.base_offset().0);
+            if let Some(committed) = ended_transaction(batch) {
+                let ended = open.remove(&header.producer_id.0).unwrap_or_default();
+                if !committed {
+                    fates.aborted |= &ended;
+                } else if self.torn.contains(offset) {
+                    fates.undecided |= &ended;
+                }
+            } else if header.is_transactional() && !header.is_control() && header.record_count > 0 {
+                let end = batch.last_offset().next().0.min(self.range.end);
+                open.entry(header.producer_id.0)
+                    .or_default()
+                    .insert_range(offset.max(first)..end);
+            }
+            Ok(())
+        })?;
+        open.values().for_each(|offsets| fates.undecided |= offsets);
+        Ok(fates)
+    }
+}

@@ -1,0 +1,104 @@
+//! Which partition a key belongs to, as the families of clients have it.
+
+use serde::{Deserialize, Serialize};
+
+/// Java's, librdkafka's and sarama's.
+const PARTITIONERS: [fn(&[u8], i32) -> i32; 3] = [partition_of_key, by_crc32, by_fnv1a];
+
+/// The partitioners that would have put every key seen so far where it lies, a bit for each. When
+/// one is left over all partitions of a topic, no key is in two, and keys need not be compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placements {
+    partition_count: i32,
+    fitting: u8,
+}
+
+impl Placements {
+    pub(crate) fn all(partition_count: i32) -> Placements {
+        Placements {
+            partition_count,
+            fitting: (1 << PARTITIONERS.len()) - 1,
+        }
+    }
+
+    pub(crate) fn partition_count(self) -> i32 {
+        self.partition_count
+    }
+
+    pub(crate) fn note(&mut self, key: &[u8], partition: i32) {
+        for (bit, place) in PARTITIONERS.iter().enumerate() {
+            let is_in_question = self.partition_count > 1 && self.fitting & (1 << bit) != 0;
+            if is_in_question && place(key, self.partition_count) != partition {
+                self.fitting &= !(1 << bit);
+            }
+        }
+    }
+
+    /// What was found before a topic got more partitions says nothing any more.
+    pub(crate) fn and(mut self, other: Placements) -> Placements {
+        match self.partition_count == other.partition_count {
+            true => self.fitting &= other.fitting,
+            false => self.fitting = 0,
+        }
+        self
+    }
+
+    pub(crate) fn agree(all: impl Iterator<Item = Placements>) -> bool {
+        all.reduce(Placements::and)
+            .is_none_or(|all| all.fitting != 0)
+    }
+}
+
+fn by_crc32(key: &[u8], partition_count: i32) -> i32 {
+    let mut crc = flate2::Crc::new();
+    crc.update(key);
+    (crc.sum() % partition_count as u32) as i32
+}
+
+fn by_fnv1a(key: &[u8], partition_count: i32) -> i32 {
+    let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+    (key.iter().fold(0x811c_9dc5, step) as i32 % partition_count).abs()
+}
+
+/// The partition Kafka's Java client chooses: positive murmur2 modulo the number of partitions.
+pub fn partition_of_key(key: &[u8], partition_count: i32) -> i32 {
+    (murmur2(key) & 0x7fff_ffff) as i32 % partition_count
+}
+
+/// MurmurHash2, 32 bits, with the seed that Kafka's clients use.
+fn murmur2(data: &[u8]) -> u32 {
+    const SEED: u32 = 0x9747_b28c;
+    const M: u32 = 0x5bd1_e995;
+    let mut hash = SEED ^ data.len() as u32;
+    let mut words = data.chunks_exact(4);
+    for word in &mut words {
+        let mut k = u32::from_le_bytes([word[0], word[1], word[2], word[3]]).wrapping_mul(M);
+        k ^= k >> 24;
+        hash = hash.wrapping_mul(M) ^ k.wrapping_mul(M);
+    }
+    let rest = words.remainder();
+    if !rest.is_empty() {
+        for (index, byte) in rest.iter().enumerate() {
+            hash ^= u32::from(*byte) << (8 * index);
+        }
+        hash = hash.wrapping_mul(M);
+    }
+    hash ^= hash >> 13;
+    hash = hash.wrapping_mul(M);
+    hash ^ (hash >> 15)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_go_where_the_java_client_sends_them() {
+        // Reference values of Kafka's own murmur2 (signed there).
+        assert_eq!(murmur2(b"21") as i32, -973_932_308);
+        assert_eq!(murmur2(b"foobar") as i32, -790_332_482);
+        assert_eq!(murmur2(b"a-little-bit-long-string") as i32, -985_981_536);
+        assert_eq!(murmur2(b"abc") as i32, 479_470_107);
+        assert!((0..7).contains(&partition_of_key(b"21", 7)));
+    }
+}

@@ -1,0 +1,308 @@
+//! What is asked of a replica, and what it answers: MessagePack with named fields, in a tagged
+//! field of an otherwise empty ListOffsets.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_protocol::types::TopicId;
+use serde::{Deserialize, Serialize};
+
+use crate::placement::Placements;
+use crate::{Digest, Offsets, Refusal, StateError};
+
+/// The first version of ListOffsets with tagged fields.
+pub const VERSION: i16 = 6;
+const TAG: i32 = 10_001;
+/// Of one request. It is decoded on a thread of the network.
+pub(crate) const QUESTIONS_MAX: usize = 1024;
+pub(crate) const REQUEST_BYTES_MAX: usize = 4 << 20;
+/// Of one page of records.
+pub(crate) const PAGE_RECORDS_MAX: usize = 16 << 10;
+pub(crate) const PAGE_BYTES_MAX: u32 = 2 << 20;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Request {
+    pub work: Work,
+    /// After this long the broker says how far it is.
+    pub wait_ms: u16,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Work {
+    New(Vec<Question>),
+    /// Work that nobody asks after for some seconds is ended.
+    Ticket(u64),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Reply {
+    /// `done`: thousandths of a question, of all together.
+    Working {
+        ticket: u64,
+        done: u64,
+    },
+    Done(Vec<Result<Answer, Refusal>>),
+    Refused(Refusal),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Question {
+    pub topic_id: TopicId,
+    pub partition: i32,
+    pub ask: Ask,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Ask {
+    Stand(Edge),
+    /// The commit markers with these stamps.
+    Commits(RangeInclusive<i64>),
+    /// Of a partition of `__transaction_state`: commits with this topic that may lack markers.
+    Committing(String),
+    State(Basis, Via, Want),
+    Snapshots,
+    TakeSnapshot(Basis),
+    DeleteSnapshots,
+}
+
+/// Where one partition is cut.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Edge {
+    Latest,
+    Time(i64),
+    Offset(i64),
+}
+
+/// All that makes a partition's state the same on every replica, now and later.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Basis {
+    pub start: i64,
+    pub end: i64,
+    /// The leader epoch of the last record.
+    pub epoch: i32,
+    /// Commit markers that do not count: their transaction has one beyond the cut elsewhere.
+    pub torn: Offsets,
+    pub partition_count: i32,
+}
+
+impl Basis {
+    /// Below here every marker counts.
+    pub(crate) fn whole_to(&self) -> i64 {
+        self.torn
+            .first()
+            .map_or(self.end, |first| first.min(self.end))
+    }
+}
+
+/// What an answer is made from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Via {
+    /// Whatever is quickest.
+    Best,
+    Log,
+    /// A snapshot, all of it read, and the log behind it.
+    Snapshot,
+    Index,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Want {
+    Survey {
+        #[serde(with = "serde_bytes")]
+        prefix: Vec<u8>,
+    },
+    Digest,
+    /// The offset of its last record, be it a tombstone.
+    Key(#[serde(with = "serde_bytes")] Vec<u8>),
+    History(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// As many of them as fit, and one at least.
+    Records {
+        offsets: Offsets,
+        max_bytes: u32,
+    },
+    /// The same without values and headers, with append times for timestamps, and without those
+    /// that compaction has taken.
+    Keys(Offsets),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Answer {
+    Stand(Stand),
+    Commits(Vec<(Commit, i64)>),
+    Committing(Vec<Commit>),
+    Survey(Survey),
+    Digest((Digest, Placements)),
+    Offsets(Offsets),
+    Batches(Batches),
+    Snapshots(Vec<SnapshotInfo>),
+}
+
+/// A leader's partition, seen from an edge.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Stand {
+    pub bounds: Bounds,
+    pub offset: i64,
+    pub epoch: i32,
+    pub by_timestamps: bool,
+    /// For an edge by offset: when the records before and behind it were appended, if known.
+    pub around_ms: (Option<i64>, Option<i64>),
+}
+
+/// How far a replica's log reaches, and how far back it is exact.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Bounds {
+    pub log_start: i64,
+    pub last_stable: i64,
+    pub high_watermark: i64,
+    pub log_end: i64,
+    /// From here on compaction has removed nothing.
+    pub compacted_to: i64,
+    pub window_offset: i64,
+    pub window_ms: Option<i64>,
+    pub created_ms: Option<i64>,
+    pub now_ms: i64,
+    /// How far a marker's append time may be from its stamp; `None`: there is none.
+    pub marker_skew_ms: Option<i64>,
+}
+
+/// Names a committed transaction in all its partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Commit {
+    pub producer_id: i64,
+    pub epoch: i16,
+    pub stamp_ms: i64,
+}
+
+/// The last record of each key in one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survey {
+    pub values: Offsets,
+    pub tombstones: Offsets,
+    pub keyless: Offsets,
+    pub placements: Placements,
+    /// Records whose transactions are open at the cut, or torn by it.
+    pub undecided: Offsets,
+}
+
+impl Survey {
+    pub(crate) fn lasts(&self) -> Offsets {
+        let mut lasts = self.values.clone();
+        lasts |= &self.tombstones;
+        lasts
+    }
+}
+
+/// Plain batches without producer and leader epoch.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Batches {
+    #[serde(with = "serde_bytes")]
+    pub bytes: Vec<u8>,
+    /// Where the next page begins.
+    pub next_offset: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotInfo {
+    pub offset: i64,
+    pub taken_ms: i64,
+    pub size_bytes: u64,
+    pub digest: Digest,
+}
+
+impl Answer {
+    /// About what it holds in memory.
+    pub fn size_bytes(&self) -> usize {
+        match self {
+            Answer::Commits(commits) => size_of_val(&commits[..]),
+            Answer::Committing(commits) => size_of_val(&commits[..]),
+            Answer::Survey(survey) => {
+                let sets = [
+                    &survey.values,
+                    &survey.tombstones,
+                    &survey.keyless,
+                    &survey.undecided,
+                ];
+                sets.map(Offsets::size_bytes).iter().sum()
+            }
+            Answer::Offsets(offsets) => offsets.size_bytes(),
+            Answer::Batches(batches) => batches.bytes.len(),
+            Answer::Stand(_) | Answer::Digest(_) | Answer::Snapshots(_) => 0,
+        }
+    }
+}
+
+/// What one variant of [`Answer`] holds.
+pub(crate) trait Expected: Sized {
+    fn of(answer: Answer) -> Result<Self, StateError>;
+}
+
+macro_rules! expected {
+    ($($variant:ident: $held:ty),*) => {$(
+        impl Expected for $held {
+            fn of(answer: Answer) -> Result<Self, StateError> {
+                match answer {
+                    Answer::$variant(held) => Ok(held),
+                    _ => Err(StateError::garbled("it belongs to another question")),
+                }
+            }
+        }
+    )*};
+}
+expected!(
+    Stand: Stand, Commits: Vec<(Commit, i64)>, Committing: Vec<Commit>, Survey: Survey,
+    Digest: (Digest, Placements), Offsets: Offsets, Batches: Batches, Snapshots: Vec<SnapshotInfo>
+);
+
+impl Request {
+    pub fn to_wire(&self) -> ListOffsetsRequest {
+        ListOffsetsRequest::default().with_unknown_tagged_field(TAG, encode(self, 0))
+    }
+
+    /// `None`: it is an ordinary ListOffsets.
+    pub fn from_wire(request: &ListOffsetsRequest) -> Option<Result<Request, Refusal>> {
+        let bytes = request.unknown_tagged_fields.get(&TAG)?;
+        let too_large = || Refusal::Failed("the question is too large".to_owned());
+        if bytes.len() > REQUEST_BYTES_MAX {
+            return Some(Err(too_large()));
+        }
+        Some(match decode(bytes) {
+            Ok(Request {
+                work: Work::New(all),
+                ..
+            }) if all.len() > QUESTIONS_MAX => Err(too_large()),
+            Ok(request) => Ok(request),
+            Err(why) => Err(Refusal::Failed(format!(
+                "the question cannot be read: {why}"
+            ))),
+        })
+    }
+}
+
+impl Reply {
+    pub fn to_wire(&self) -> ListOffsetsResponse {
+        let size_bytes = match self {
+            Reply::Done(answers) => answers.iter().flatten().map(Answer::size_bytes).sum(),
+            Reply::Working { .. } | Reply::Refused(_) => 0,
+        };
+        ListOffsetsResponse::default().with_unknown_tagged_field(TAG, encode(self, size_bytes))
+    }
+
+    pub fn from_wire(response: &ListOffsetsResponse) -> Result<Reply, StateError> {
+        let bytes = response.unknown_tagged_fields.get(&TAG);
+        decode(bytes.ok_or(StateError::NotServed)?).map_err(StateError::Garbled)
+    }
+}
+
+pub(crate) fn encode(value: &impl Serialize, about_bytes: usize) -> Bytes {
+    let mut bytes = Vec::with_capacity(about_bytes + 256);
+    rmp_serde::encode::write_named(&mut bytes, value).expect("plain data goes into memory");
+    bytes.into()
+}
+
+pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, String> {
+    let mut reader = rmp_serde::Deserializer::from_read_ref(bytes);
+    // Unknown fields are passed over by recursion, and the stacks of a broker are small.
+    reader.set_max_depth(32);
+    T::deserialize(&mut reader).map_err(|error| error.to_string())
+}

@@ -1,0 +1,157 @@
+//! What changed between two states of a topic. A record that is in both is not even read.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::{Entries, Entry, Moment, Pages, Place, Share, State};
+use crate::question::PAGE_BYTES_MAX;
+use crate::{Brokers, Digest, Offsets, StateError};
+
+/// Of one key; at least one side is there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    pub before: Option<Entry>,
+    pub after: Option<Entry>,
+}
+
+/// A key that was written again with the same value and headers has not changed.
+pub struct Diff {
+    pub added: u64,
+    pub changed: u64,
+    pub removed: u64,
+    from: Moment,
+    /// Of added and changed keys.
+    afters: Entries,
+    /// Of changed keys, in the same order.
+    pairs: VecDeque<Pair>,
+    /// Read ahead for the next pairs.
+    befores: BTreeMap<Place, Entry>,
+    gone: Entries,
+}
+
+struct Pair {
+    after: Place,
+    before: Place,
+    before_bytes: usize,
+}
+
+impl Diff {
+    pub fn between(
+        brokers: &mut dyn Brokers,
+        from: &State,
+        to: &State,
+    ) -> Result<Diff, StateError> {
+        if from.moment.topic_id != to.moment.topic_id {
+            return Err(StateError::UnknownTopic(from.moment.topic.clone()));
+        }
+        let (left, came) = (
+            without(&from.values, &to.values),
+            without(&to.values, &from.values),
+        );
+        let mut gone = vec![Offsets::default(); left.len()];
+        let mut same = vec![Offsets::default(); came.len()];
+        let mut pairs = Vec::new();
+        for share in Share::all(count(&left)) {
+            let mut befores = BTreeMap::new();
+            Pages::of(&from.moment, &left).visit(brokers, |place, record| {
+                if let Some(key) = share.admit(record.key()) {
+                    befores.insert(key, (place, record.size_bytes(), Digest::of(record).whole));
+                }
+            })?;
+            Pages::of(&to.moment, &came).visit(brokers, |after, record| {
+                match share
+                    .admit(record.key())
+                    .and_then(|key| befores.remove(&key))
+                {
+                    Some((.., sum)) if sum == Digest::of(record).whole => {
+                        same[after.partition as usize].insert(after.offset);
+                    }
+                    Some((before, before_bytes, _)) => pairs.push(Pair {
+                        after,
+                        before,
+                        before_bytes,
+                    }),
+                    None => {}
+                }
+            })?;
+            for (place, ..) in befores.into_values() {
+                gone[place.partition as usize].insert(place.offset);
+            }
+        }
+        pairs.sort_unstable_by_key(|pair| pair.after);
+        let afters = without(&came, &same);
+        Ok(Diff {
+            added: count(&afters) - pairs.len() as u64,
+            changed: pairs.len() as u64,
+            removed: count(&gone),
+            from: from.moment.clone(),
+            afters: Pages::of(&to.moment, &afters).entries(),
+            pairs: pairs.into(),
+            befores: BTreeMap::new(),
+            gone: Pages::of(&from.moment, &gone).entries(),
+        })
+    }
+
+    /// Added and changed keys by partition and offset, then removed ones.
+    pub fn next(&mut self, brokers: &mut dyn Brokers) -> Result<Option<Change>, StateError> {
+        let Some(after) = self.afters.next(brokers)? else {
+            let gone = self.gone.next(brokers)?;
+            return Ok(gone.map(|entry| Change {
+                before: Some(entry),
+                after: None,
+            }));
+        };
+        if self.befores.is_empty() {
+            self.read_ahead(brokers)?;
+        }
+        let place = Place {
+            partition: after.partition,
+            offset: after.record.offset.0,
+        };
+        let pair = self.pairs.pop_front_if(|pair| pair.after == place);
+        Ok(Some(Change {
+            before: pair.and_then(|pair| self.befores.remove(&pair.before)),
+            after: Some(after),
+        }))
+    }
+
+    /// Earlier values lie anywhere in the log: the more are read together, the fewer batches are
+    /// opened twice.
+    fn read_ahead(&mut self, brokers: &mut dyn Brokers) -> Result<(), StateError> {
+        let (mut parts, mut size_bytes) = (BTreeMap::<i32, Offsets>::new(), 0);
+        for Pair {
+            before,
+            before_bytes,
+            ..
+        } in &self.pairs
+        {
+            parts
+                .entry(before.partition)
+                .or_default()
+                .insert(before.offset);
+            size_bytes += before_bytes + size_of::<Entry>();
+            if size_bytes >= 16 * PAGE_BYTES_MAX as usize {
+                break;
+            }
+        }
+        Pages::new(&self.from, parts).visit(brokers, |place, record| {
+            let entry = Entry {
+                partition: place.partition,
+                record: record.to_owned(),
+            };
+            self.befores.insert(place, entry);
+        })
+    }
+}
+
+/// By partition. The topic may have got more of them between two cuts.
+fn without(these: &[Offsets], those: &[Offsets]) -> Vec<Offsets> {
+    let none = Offsets::default();
+    let these = these.iter().enumerate();
+    these
+        .map(|(at, these)| these - those.get(at).unwrap_or(&none))
+        .collect()
+}
+
+fn count(offsets: &[Offsets]) -> u64 {
+    offsets.iter().map(Offsets::len).sum()
+}

@@ -1,0 +1,67 @@
+//! The snapshots of a topic. Each replica in sync takes its own, so that a new leader has one.
+
+use ottla_protocol::types::BrokerId;
+
+use super::Moment;
+use super::moment::{find, of_each};
+use crate::question::{Ask, SnapshotInfo};
+use crate::{At, Brokers, StateError};
+
+#[derive(Clone, Debug)]
+pub struct SnapshotOn {
+    pub partition: i32,
+    pub broker: BrokerId,
+    pub snapshot: SnapshotInfo,
+}
+
+/// Those that were taken; a partition without records takes none.
+pub fn take_snapshots(
+    brokers: &mut dyn Brokers,
+    topic: &str,
+) -> Result<Vec<SnapshotOn>, StateError> {
+    let bases = Moment::at(brokers, topic, &At::Latest)?.bases;
+    of_replicas(brokers, topic, |at| {
+        bases
+            .get(at)
+            .cloned()
+            .map_or(Ask::Snapshots, Ask::TakeSnapshot)
+    })
+}
+
+pub fn snapshots(brokers: &mut dyn Brokers, topic: &str) -> Result<Vec<SnapshotOn>, StateError> {
+    of_replicas(brokers, topic, |_| Ask::Snapshots)
+}
+
+/// Those that were deleted.
+pub fn delete_snapshots(
+    brokers: &mut dyn Brokers,
+    topic: &str,
+) -> Result<Vec<SnapshotOn>, StateError> {
+    of_replicas(brokers, topic, |_| Ask::DeleteSnapshots)
+}
+
+fn of_replicas(
+    brokers: &mut dyn Brokers,
+    topic: &str,
+    ask: impl Fn(usize) -> Ask,
+) -> Result<Vec<SnapshotOn>, StateError> {
+    let (leaders, layout) = find(brokers, topic)?;
+    let (mut questions, mut asked) = (Vec::new(), Vec::new());
+    for ((_, question), replicas) in of_each(&layout, ask).iter().zip(&layout.partitions) {
+        for &broker in &replicas.in_sync {
+            questions.push((Some(broker), question.clone()));
+            asked.push((question.partition, broker));
+        }
+    }
+    let answers: Vec<Vec<SnapshotInfo>> = leaders.ask(brokers, &questions)?;
+    let mut all = Vec::new();
+    for ((partition, broker), found) in asked.into_iter().zip(answers) {
+        all.extend(found.into_iter().map(|snapshot| SnapshotOn {
+            partition,
+            broker,
+            snapshot,
+        }));
+    }
+    all.sort_by_key(|one| (one.partition, one.snapshot.offset, one.broker));
+    Ok(all)
+}

@@ -1,0 +1,144 @@
+//! Transactions that a cut tears: one marker lies below it and another one does not.
+//!
+//! All markers of a transaction carry one stamp, and each partition knows how far from their stamps
+//! its markers were appended. So only the stretch of each log around the cut is looked through.
+//! A time cuts every topic of the cluster; offsets cut only their own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use super::moment::of_each;
+use crate::brokers::{Addressed, Leaders, Patience};
+use crate::question::{Ask, Basis, Commit, Edge, Question, Stand};
+use crate::{Brokers, Refusal, StateError, TopicLayout};
+
+const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+
+/// Notes their markers in `bases`.
+pub(super) fn find(
+    brokers: &mut dyn Brokers,
+    topic: &TopicLayout,
+    time_ms: Option<i64>,
+    bases: &mut [Basis],
+) -> Result<(), StateError> {
+    loop {
+        match attempt(brokers, topic, time_ms, bases) {
+            // Some other topic was deleted meanwhile.
+            Err(StateError::UnknownTopic(other)) if other != topic.name => {}
+            done => return done,
+        }
+    }
+}
+
+fn attempt(
+    brokers: &mut dyn Brokers,
+    topic: &TopicLayout,
+    time_ms: Option<i64>,
+    bases: &mut [Basis],
+) -> Result<(), StateError> {
+    let leaders = Leaders::of(brokers, None)?;
+    let topics = leaders.topics();
+    if let Some(coordinators) = topics.iter().find(|one| one.name == TRANSACTIONS_TOPIC) {
+        await_markers(brokers, &leaders, coordinators, &topic.name)?;
+    }
+    let mut questions = of_each(topic, |at| Ask::Stand(Edge::Offset(bases[at].end)));
+    if let Some(time_ms) = time_ms {
+        let others = topics.iter().filter(|other| other.id != topic.id);
+        let others = others.flat_map(|other| of_each(other, |_| Ask::Stand(Edge::Latest)));
+        let (others, _) = with_markers(brokers, &leaders, others.collect())?;
+        questions.extend(again(&others, &Ask::Stand(Edge::Time(time_ms))));
+    }
+    let (partitions, stands) = with_markers(brokers, &leaders, questions)?;
+    let Some(stamps) = stamps_in_doubt(&stands, time_ms) else {
+        return Ok(());
+    };
+    let markers: Vec<Vec<(Commit, i64)>> =
+        leaders.ask(brokers, &again(&partitions, &Ask::Commits(stamps)))?;
+    // A marker may have been written twice: the first one ended the transaction.
+    let firsts = |all: Vec<_>| all.into_iter().rev().collect();
+    let markers: Vec<BTreeMap<Commit, i64>> = markers.into_iter().map(firsts).collect();
+    let mut late = BTreeSet::<&Commit>::new();
+    for (markers, stand) in markers.iter().zip(&stands) {
+        let beyond = markers
+            .iter()
+            .filter(|(_, offset)| **offset >= stand.offset);
+        late.extend(beyond.map(|(commit, _)| commit));
+    }
+    for (markers, (_, question)) in markers.iter().zip(&partitions) {
+        if question.topic_id == topic.id {
+            let basis = &mut bases[question.partition as usize];
+            let torn = markers.iter().filter(|(commit, _)| late.contains(commit));
+            basis.torn = torn
+                .map(|(_, offset)| *offset)
+                .filter(|offset| *offset < basis.end)
+                .collect();
+        }
+    }
+    Ok(())
+}
+
+/// A commit that has a marker below the cut may still be on its way to other partitions.
+fn await_markers(
+    brokers: &mut dyn Brokers,
+    leaders: &Leaders,
+    coordinators: &TopicLayout,
+    topic: &str,
+) -> Result<(), StateError> {
+    let questions = of_each(coordinators, |_| Ask::Committing(topic.to_owned()));
+    let mut awaited: Vec<Vec<Commit>> = leaders.ask(brokers, &questions)?;
+    let mut patience = Patience::default();
+    while let Some(at) = awaited.iter().position(|commits| !commits.is_empty()) {
+        if !patience.wait(brokers)? {
+            let id = awaited[at][0].producer_id;
+            let why = format!("a commit of producer {id} has not reached all its partitions");
+            return Err(leaders.refused(&questions[at].1, Refusal::NotNow(why)));
+        }
+        let still: Vec<Vec<Commit>> = leaders.ask(brokers, &questions)?;
+        for (awaited, still) in awaited.iter_mut().zip(still) {
+            awaited.retain(|commit| still.contains(commit));
+        }
+    }
+    Ok(())
+}
+
+fn with_markers(
+    brokers: &mut dyn Brokers,
+    leaders: &Leaders,
+    questions: Vec<Addressed>,
+) -> Result<(Vec<Addressed>, Vec<Stand>), StateError> {
+    let stands: Vec<Stand> = leaders.ask(brokers, &questions)?;
+    let all = questions.into_iter().zip(stands);
+    Ok(all
+        .filter(|(_, stand)| stand.bounds.marker_skew_ms.is_some())
+        .unzip())
+}
+
+/// Another question for the same partitions.
+fn again(questions: &[Addressed], ask: &Ask) -> Vec<Addressed> {
+    let other = |question: &Question| Question {
+        ask: ask.clone(),
+        ..*question
+    };
+    questions
+        .iter()
+        .map(|(to, question)| (*to, other(question)))
+        .collect()
+}
+
+/// From the earliest stamp that may lie beyond the cut to the latest that may lie below it.
+fn stamps_in_doubt(stands: &[Stand], time_ms: Option<i64>) -> Option<RangeInclusive<i64>> {
+    let (mut earliest, mut latest) = (i64::MAX, i64::MIN);
+    for stand in stands {
+        let skew_ms = stand.bounds.marker_skew_ms.unwrap_or(0);
+        let time_ms = time_ms.filter(|_| !stand.by_timestamps);
+        if stand.offset < stand.bounds.high_watermark {
+            let next_ms = stand.around_ms.1.or(time_ms).unwrap_or(i64::MIN);
+            earliest = earliest.min(next_ms.saturating_sub(skew_ms));
+        }
+        if stand.offset > stand.bounds.log_start {
+            let last_ms = stand.around_ms.0.or(time_ms).unwrap_or(i64::MAX);
+            latest = latest.max(last_ms.saturating_add(skew_ms));
+        }
+    }
+    (stands.len() > 1 && earliest <= latest).then_some(earliest..=latest)
+}

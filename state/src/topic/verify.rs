@@ -1,0 +1,113 @@
+//! The proof: every replica's log, snapshot and index beside a plain replay of the leader's log.
+
+use bytes::Bytes;
+use ottla_protocol::types::BrokerId;
+
+use super::{Entries, Moment, Pages};
+use crate::placement::Placements;
+use crate::question::{Survey, Via, Want};
+use crate::{Brokers, Digest, Refusal, StateError};
+
+/// One way to one partition's state. A partition's first is its leader's log, the measure.
+#[derive(Clone, Debug)]
+pub struct Check {
+    pub partition: i32,
+    pub broker: BrokerId,
+    pub via: Via,
+    pub verdict: Verdict,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Equal(Digest),
+    /// The first key that differs. An index holds no keys, and names none.
+    Differs(Option<Bytes>),
+    /// What is stored cannot be read.
+    Damaged(String),
+    /// The replica is away, or no longer has the cut.
+    Unchecked(String),
+}
+
+impl Moment {
+    /// Snapshots and indexes that do not exist for this cut are left out.
+    pub fn verify(&self, brokers: &mut dyn Brokers) -> Result<Vec<Check>, StateError> {
+        let replay = |partition| (None, self.question(partition, Via::Log, Want::Digest));
+        let replays: Vec<_> = (0..self.bases.len() as i32).map(replay).collect();
+        let own: Vec<(Digest, Placements)> = self.ask(brokers, &replays)?;
+        let digests = self.without_shadowed(brokers, &own)?;
+        let layouts = self
+            .leaders
+            .topics()
+            .into_iter()
+            .flat_map(|topic| topic.partitions);
+        let (mut checks, mut ways, mut questions) = (Vec::new(), Vec::new(), Vec::new());
+        for (partition, (replicas, digest)) in (0..).zip(layouts.zip(digests)) {
+            let check = |broker, via, verdict| Check {
+                partition,
+                broker,
+                via,
+                verdict,
+            };
+            checks.push(check(replicas.leader, Via::Log, Verdict::Equal(digest)));
+            for broker in replicas.all {
+                if !replicas.in_sync.contains(&broker) {
+                    let why = "the replica is not in sync".to_owned();
+                    checks.push(check(broker, Via::Log, Verdict::Unchecked(why)));
+                    continue;
+                }
+                let all = [Via::Log, Via::Snapshot, Via::Index].into_iter();
+                for via in all.filter(|via| (broker, *via) != (replicas.leader, Via::Log)) {
+                    ways.push((replicas.leader, check(broker, via, Verdict::Equal(digest))));
+                    questions.push((Some(broker), self.question(partition, via, Want::Digest)));
+                }
+            }
+        }
+        let answers = self
+            .leaders
+            .ask_each::<(Digest, Placements)>(brokers, &questions)?;
+        for ((leader, mut check), answer) in ways.into_iter().zip(answers) {
+            check.verdict = match answer {
+                Ok((digest, _)) if digest == own[check.partition as usize].0 => check.verdict,
+                Ok(_) => Verdict::Differs(self.first_difference(brokers, leader, &check)?),
+                Err(Refusal::NoShortcut) => continue,
+                Err(Refusal::NotNow(_) | Refusal::Removed) if check.via != Via::Log => continue,
+                Err(why @ (Refusal::NotNow(_) | Refusal::Removed)) => {
+                    Verdict::Unchecked(why.to_string())
+                }
+                Err(why) => Verdict::Damaged(why.to_string()),
+            };
+            checks.push(check);
+        }
+        checks.sort_by_key(|check| check.partition);
+        Ok(checks)
+    }
+
+    fn first_difference(
+        &self,
+        brokers: &mut dyn Brokers,
+        leader: BrokerId,
+        check: &Check,
+    ) -> Result<Option<Bytes>, StateError> {
+        if check.via == Via::Index {
+            return Ok(None);
+        }
+        let mut entries = |broker, via| -> Result<Entries, StateError> {
+            let question = self.question(check.partition, via, Want::Survey { prefix: Vec::new() });
+            let surveys: Vec<Survey> = self.ask(brokers, &[(Some(broker), question)])?;
+            let parts = surveys.into_iter().map(|one| (check.partition, one.values));
+            Ok(Pages::new(self, parts).of_replica(broker, via).entries())
+        };
+        let mut measure = entries(leader, Via::Log)?;
+        let mut other = entries(check.broker, check.via)?;
+        loop {
+            let pair = [measure.next(brokers)?, other.next(brokers)?];
+            if pair[0] != pair[1] || pair[0].is_none() {
+                let first = pair
+                    .into_iter()
+                    .flatten()
+                    .min_by_key(|entry| entry.record.offset);
+                return Ok(first.and_then(|entry| entry.record.key));
+            }
+        }
+    }
+}
