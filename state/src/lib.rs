@@ -12,6 +12,8 @@ mod offsets;
 pub mod partition;
 pub mod placement;
 pub mod question;
+#[cfg(test)]
+mod tests;
 pub mod topic;
 
 pub use brokers::{Brokers, Replicas, TopicLayout};

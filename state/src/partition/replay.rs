@@ -87,12 +87,9 @@ impl<'a> Replay<'a> {
     ) -> Result<(), Refusal> {
         let (source, range) = (self.source, self.range.clone());
         source::batches(source, &range, |batch| {
-            if batch.is_control() || batch.is_transactional() {
-                // A bit that has flipped there would hide the batch.
-                source::check_crc(source, batch)?;
-            }
             if batch.is_control() || !is_wanted(batch) || !self.counts(batch)? {
-                return Ok(());
+                // A flipped bit may be what hides it.
+                return source::check_crc(source, batch);
             }
             source::records(source, batch, |record| {
                 if range.contains(&record.offset.0) {
