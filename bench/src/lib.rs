@@ -28,6 +28,8 @@ pub mod replicas;
 pub mod report;
 pub mod side_by_side;
 pub mod spread;
+#[cfg(feature = "librdkafka")]
+pub mod state;
 pub mod sync;
 pub mod transactions;
 pub mod views;

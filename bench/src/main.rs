@@ -39,6 +39,18 @@ enum Command {
     Cold(Cold),
     /// Single records over HTTP, the console and scrapes; needs wrk and chromium
     Http(Http),
+    /// Rebuild the state of a large topic, beside a consumer that fills a map
+    #[cfg(feature = "librdkafka")]
+    State {
+        #[command(flatten)]
+        common: Common,
+        #[arg(long, default_value_t = 10_000_000)]
+        #[arg(value_parser = clap::value_parser!(u64).range(1000..))]
+        keys: u64,
+        /// Records of 200 bytes for each key, on average
+        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
+        versions: u64,
+    },
     /// Compact a log while a producer writes to another
     Compaction(Compaction),
     /// Commit offsets of many groups and compare what that costs
@@ -339,6 +351,19 @@ fn main() -> Result<()> {
         Command::Fsync(arguments) => synced(&arguments),
         Command::Sync(arguments) => sync::run(&arguments.data, arguments.rounds),
         Command::Views(arguments) => views::run(&arguments.data, arguments.mebibytes),
+        #[cfg(feature = "librdkafka")]
+        Command::State {
+            common,
+            keys,
+            versions,
+        } => {
+            let load = process::load_average();
+            print(
+                &ottla_bench::state::run(&places(&common)?, keys, versions)?,
+                &common,
+                load,
+            )
+        }
         Command::Http(Http { common, scrapes }) => {
             let load = process::load_average();
             print(&http::run(&places(&common)?, scrapes)?, &common, load)

@@ -1,11 +1,12 @@
 //! The load of a real client: librdkafka through its Rust crate.
 
-use anyhow::Result;
-use rdkafka::ClientContext;
+use anyhow::{Context as _, Result};
 use rdkafka::config::ClientConfig;
-use rdkafka::error::RDKafkaErrorCode;
+use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::DeliveryResult;
 use rdkafka::producer::{BaseRecord, Producer as _, ProducerContext, ThreadedProducer};
+use rdkafka::{ClientContext, Message as _, Offset, TopicPartitionList};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -33,6 +34,16 @@ impl ProducerContext for Counts {
 
 /// Produces `messages` of `bytes` each to partition 0 and returns how long that took.
 pub fn produce(bootstrap: &str, topic: &str, messages: u64, bytes: usize) -> Result<Duration> {
+    produce_keys(bootstrap, topic, (0..messages).map(|_| None), bytes)
+}
+
+/// A message for each key; one without goes to partition 0.
+pub fn produce_keys(
+    bootstrap: &str,
+    topic: &str,
+    keys: impl Iterator<Item = Option<String>>,
+    bytes: usize,
+) -> Result<Duration> {
     let counts = Counts::default();
     let producer: ThreadedProducer<Counts> = ClientConfig::new()
         .set("bootstrap.servers", bootstrap)
@@ -44,9 +55,14 @@ pub fn produce(bootstrap: &str, topic: &str, messages: u64, bytes: usize) -> Res
         .create_with_context(counts.clone())?;
     let value = vec![b'x'; bytes];
     let started = Instant::now();
-    for _ in 0..messages {
-        let mut record: BaseRecord<'_, (), [u8]> =
-            BaseRecord::to(topic).partition(0).payload(&value);
+    let mut messages = 0;
+    for key in keys {
+        messages += 1;
+        let record = BaseRecord::<'_, str, [u8]>::to(topic).payload(&value);
+        let mut record = match &key {
+            Some(key) => record.key(key),
+            None => record.partition(0),
+        };
         while let Err((error, back)) = producer.send(record) {
             if error.rdkafka_error_code() != Some(RDKafkaErrorCode::QueueFull) {
                 return Err(error.into());
@@ -63,4 +79,42 @@ pub fn produce(bootstrap: &str, topic: &str, messages: u64, bytes: usize) -> Res
         "{delivered} of {messages} were delivered"
     );
     Ok(elapsed)
+}
+
+/// Key and value of every message that the topic has.
+pub fn consume(
+    bootstrap: &str,
+    topic: &str,
+    partitions: i32,
+    mut visit: impl FnMut(&[u8], &[u8]),
+) -> Result<()> {
+    let consumer: BaseConsumer = ClientConfig::new()
+        .set("bootstrap.servers", bootstrap)
+        .set("group.id", "bench")
+        .set("enable.auto.commit", "false")
+        .set("enable.auto.offset.store", "false")
+        .set("enable.partition.eof", "true")
+        // By default it sleeps for a second whenever its queue is full.
+        .set("fetch.queue.backoff.ms", "5")
+        .create()?;
+    let mut all = TopicPartitionList::new();
+    for partition in 0..partitions {
+        all.add_partition_offset(topic, partition, Offset::Beginning)?;
+    }
+    consumer.assign(&all)?;
+    let mut left = partitions;
+    while left > 0 {
+        match consumer
+            .poll(Duration::from_secs(60))
+            .context("no message comes")?
+        {
+            Ok(one) => visit(
+                one.key().unwrap_or_default(),
+                one.payload().unwrap_or_default(),
+            ),
+            Err(KafkaError::PartitionEOF(_)) => left -= 1,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
 }

@@ -89,7 +89,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     (
         "bench",
-        &["ottla-protocol", "ottla-client", "ottla-storage"],
+        &[
+            "ottla-protocol",
+            "ottla-client",
+            "ottla-storage",
+            "ottla-state",
+            "ottla-cluster-client",
+        ],
     ),
     ("compat-tests", &[]),
     ("rocksdb-sys", &[]),
@@ -175,6 +181,7 @@ const LOGIC: &[&str] = &[
     "protocol/src",
     "client/src",
     "storage/src",
+    "state/src",
     "controller/src",
     "config/src",
     "metrics/src",

@@ -145,6 +145,7 @@ impl World {
             producer_epoch: 0,
             committed,
             coordinator_epoch: 0,
+            stamp_ms: Some(self.now_ms),
         };
         let (stamp_ms, partitions) = (self.now_ms, self.transactions[at].firsts.clone());
         self.transactions[at].is_committed = committed;

@@ -1,0 +1,296 @@
+//! State reconstruction beside what people do without it: a librdkafka consumer that fills a map.
+//! The log is in the page cache. Apache Kafka has nothing to put beside it.
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_cluster_client::cluster::{ClientOptions, Cluster};
+use ottla_cluster_client::fault::Fault;
+use ottla_cluster_client::state::Remote;
+use ottla_state::question::Via;
+use ottla_state::topic::{Moment, delete_snapshots, take_snapshots};
+use ottla_state::{At, Digest, StateError};
+use rand::{Rng as _, SeedableRng as _};
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::Read as _;
+use std::ops::Range;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::paced::{Load, Paced, quantile_ms};
+use crate::peer::{Kind, Peer, Places};
+use crate::real_client;
+use crate::report::Report;
+
+const TOPIC: &str = "accounts";
+const LIVE: &str = "live";
+const PARTITIONS: i32 = 8;
+/// With its key and its framing a record takes 200 bytes.
+const VALUE_BYTES: usize = 174;
+/// Records between the snapshot and the cut.
+const BEHIND_SNAPSHOT: u64 = 10_000;
+/// So many ask at once beside the producer.
+const READERS: usize = 4;
+
+struct Run {
+    peer: Peer,
+    keys: u64,
+    report: Report,
+}
+
+pub fn run(places: &Places, keys: u64, versions: u64) -> Result<Report> {
+    let peer = Peer::start_with(Kind::Ottla, places, &["ottla.durability=memory"])?;
+    peer.client()?.create_topic(TOPIC, PARTITIONS, &[])?;
+    peer.client()?.create_topic(LIVE, 1, &[])?;
+    let mut run = Run {
+        peer,
+        keys,
+        report: Report::default(),
+    };
+    run.write(0..keys * versions)?;
+    rustix::fs::sync();
+    run.beside_the_limit()?;
+    let plain = run.plain_consumer()?;
+    run.whole_state("from the log", places, plain)?;
+    run.one_key("from the log", 3)?;
+    run.beside_a_producer()?;
+    run.timed("a snapshot is taken", |brokers| {
+        take_snapshots(brokers, TOPIC)
+    })?;
+    run.write(0..BEHIND_SNAPSHOT)?;
+    run.timed("near a snapshot: the first page", |brokers| {
+        latest(brokers)?
+            .state(brokers, b"")?
+            .records()
+            .next(brokers)
+    })?;
+    let (by_snapshot, _) = run.timed("near a snapshot: the digest", digest)?;
+    run.whole_state("near a snapshot", places, plain)?;
+    run.one_key("near a snapshot", 101)?;
+    ask(&run.peer.bootstrap, |brokers| {
+        delete_snapshots(brokers, TOPIC)
+    })?;
+    run.build_index()?;
+    run.one_key("with the index", 101)?;
+    ensure!(run.timed("with the index: the digest", digest)?.0 == by_snapshot);
+    run.peer.stop()?;
+    Ok(run.report)
+}
+
+fn key(n: u64) -> String {
+    format!("account-{n:08}")
+}
+
+/// With the seconds that it took, those for connecting included.
+fn ask<T>(
+    bootstrap: &str,
+    work: impl FnOnce(&mut Remote<'_>) -> Result<T, StateError>,
+) -> Result<(T, f64)> {
+    let began = Instant::now();
+    let mut cluster = Cluster::connect(ClientOptions {
+        bootstrap: vec![bootstrap.to_owned()],
+        client_id: "bench".to_owned(),
+        timeout: Duration::from_secs(30),
+        say: |remark| eprintln!("{remark}"),
+    })?;
+    let found = work(&mut Remote::new(&mut cluster)).map_err(Fault::from)?;
+    Ok((found, began.elapsed().as_secs_f64()))
+}
+
+fn latest(brokers: &mut Remote<'_>) -> Result<Moment, StateError> {
+    Moment::at(brokers, TOPIC, &At::Latest)
+}
+
+fn digest(brokers: &mut Remote<'_>) -> Result<Vec<Digest>, StateError> {
+    latest(brokers)?.digest(brokers)
+}
+
+/// Key and value of each record; answers how many.
+fn read_state(
+    brokers: &mut Remote<'_>,
+    mut visit: impl FnMut(&[u8], &[u8]),
+) -> Result<u64, StateError> {
+    let (mut pages, mut count) = (latest(brokers)?.state(brokers, b"")?.records(), 0);
+    while let Some(page) = pages.next(brokers)? {
+        page.each(|record| {
+            visit(
+                record.key().unwrap_or_default(),
+                record.value().unwrap_or_default(),
+            );
+            count += 1;
+            Ok::<_, StateError>(())
+        })?;
+    }
+    Ok(count)
+}
+
+impl Run {
+    fn add(&mut self, figure: &str, value: f64) {
+        self.report.add(Kind::Ottla, figure, value);
+    }
+
+    fn timed<T>(
+        &mut self,
+        what: &str,
+        work: impl FnOnce(&mut Remote<'_>) -> Result<T, StateError>,
+    ) -> Result<(T, f64)> {
+        let (found, seconds) = ask(&self.peer.bootstrap, work)?;
+        self.add(&format!("{what}, s"), seconds);
+        Ok((found, seconds))
+    }
+
+    /// Each key once, then keys by chance: the last records lie all over the log.
+    fn write(&self, numbers: Range<u64>) -> Result<()> {
+        let mut chance = rand::rngs::StdRng::seed_from_u64(numbers.end);
+        let in_turn = if numbers.end >= self.keys {
+            self.keys
+        } else {
+            0
+        };
+        let keys = numbers.map(|n| {
+            if n < in_turn {
+                n
+            } else {
+                chance.random_range(0..self.keys)
+            }
+        });
+        real_client::produce_keys(
+            &self.peer.bootstrap,
+            TOPIC,
+            keys.map(|n| Some(key(n))),
+            VALUE_BYTES,
+        )?;
+        Ok(())
+    }
+
+    /// The limit: one core reads the segments and hashes them, without looking for records.
+    fn beside_the_limit(&mut self) -> Result<()> {
+        let (began, mut size_bytes) = (Instant::now(), 0);
+        let (mut buffer, mut hashed) = (vec![0; 256 << 10], Digest::default());
+        for partition in 0..PARTITIONS {
+            let folder = self.peer.folder().join(format!("data/{TOPIC}-{partition}"));
+            for entry in std::fs::read_dir(folder)? {
+                let path = entry?.path();
+                if path.extension().is_some_and(|suffix| suffix == "log") {
+                    let mut file = File::open(path)?;
+                    while let read @ 1.. = file.read(&mut buffer)? {
+                        hashed.add(b"", &buffer[..read], []);
+                        size_bytes += read;
+                    }
+                }
+            }
+        }
+        std::hint::black_box(hashed);
+        let limit = began.elapsed().as_secs_f64();
+        let ((digests, seconds), cpu, _) =
+            self.peer.cpu_of(|| ask(&self.peer.bootstrap, digest))?;
+        ensure!(digests.iter().map(|one| one.keys).sum::<u64>() == self.keys);
+        self.add("the log, GB", size_bytes as f64 / 1e9);
+        self.add("one core reads and hashes it, s", limit);
+        self.add("from the log: the digest, s", seconds);
+        self.add("from the log: the digest, broker CPU-s", cpu);
+        Ok(())
+    }
+
+    fn plain_consumer(&mut self) -> Result<f64> {
+        let (began, mut map) = (Instant::now(), HashMap::new());
+        real_client::consume(&self.peer.bootstrap, TOPIC, PARTITIONS, |key, value| {
+            map.insert(key.to_vec(), value.to_vec());
+        })?;
+        let seconds = began.elapsed().as_secs_f64();
+        ensure!(map.len() as u64 == self.keys);
+        self.add("librdkafka fills a map, s", seconds);
+        Ok(seconds)
+    }
+
+    fn whole_state(&mut self, how: &str, places: &Places, plain: f64) -> Result<()> {
+        let bootstrap = &self.peer.bootstrap;
+        let (count, read) = ask(bootstrap, |brokers| read_state(brokers, |_, _| ()))?;
+        let mut map = HashMap::new();
+        let insert = |key: &[u8], value: &[u8]| drop(map.insert(key.to_vec(), value.to_vec()));
+        let (_, mapped) = ask(bootstrap, |brokers| read_state(brokers, insert))?;
+        ensure!(count == self.keys && map.len() as u64 == self.keys);
+        let (began, mut dump) = (Instant::now(), Command::new(&places.ottla));
+        dump.args(["-b", bootstrap, "state", "dump", TOPIC, "-o", "ndjson"]);
+        ensure!(dump.stdout(Stdio::null()).status()?.success());
+        let dumped = began.elapsed().as_secs_f64();
+        for (what, seconds) in [
+            ("read", read),
+            ("as NDJSON", dumped),
+            ("into the same map", mapped),
+        ] {
+            self.add(
+                &format!("{how}: the state {what}, times librdkafka's rate"),
+                plain / seconds,
+            );
+        }
+        Ok(())
+    }
+
+    fn one_key(&mut self, how: &str, times: u64) -> Result<()> {
+        for n in 0..times {
+            let key = key(self.keys / times * n);
+            let (found, seconds) = ask(&self.peer.bootstrap, |brokers| {
+                latest(brokers)?.get(brokers, key.as_bytes())
+            })?;
+            found.entry.context(key)?;
+            self.add(&format!("{how}: one key, ms"), seconds * 1e3);
+        }
+        Ok(())
+    }
+
+    fn beside_a_producer(&mut self) -> Result<()> {
+        let load = Load {
+            bootstrap: self.peer.bootstrap.clone(),
+            topic: LIVE.to_owned(),
+            record_bytes: 100,
+            batch_bytes: 1_000,
+            bytes_per_second: 1e6,
+        };
+        let readers = || {
+            std::thread::scope(|scope| {
+                let all = [(); READERS].map(|()| scope.spawn(|| ask(&load.bootstrap, digest)));
+                all.into_iter()
+                    .try_for_each(|one| one.join().ok().context("a reader")?.map(drop))
+            })
+        };
+        let paced = Paced::start(&load)?;
+        std::thread::sleep(Duration::from_secs(15));
+        let (alone, ((), beside)) = (paced.finish()?, Paced::during(&load, readers)?);
+        let [alone, beside] = [&alone, &beside].map(|latency| quantile_ms(latency, 0.99));
+        self.add("produce alone, 99th percentile, ms", alone);
+        self.add(
+            &format!("beside {READERS} digests, times as long"),
+            beside / alone,
+        );
+        Ok(())
+    }
+
+    /// It is done when the broker is idle; the proof shows that it is there.
+    fn build_index(&mut self) -> Result<()> {
+        let began = Instant::now();
+        self.peer.client()?.set_topic(
+            TOPIC,
+            &[("ottla.state.index".to_owned(), "true".to_owned())],
+        )?;
+        let nap = || {
+            std::thread::sleep(Duration::from_secs(3));
+            Ok(())
+        };
+        while self.peer.cpu_of(nap)?.1 > 0.1 {}
+        self.add(
+            "the index is built, s at most",
+            began.elapsed().as_secs_f64(),
+        );
+        let (checks, _) = ask(&self.peer.bootstrap, |brokers| {
+            latest(brokers)?.verify(brokers)
+        })?;
+        ensure!(
+            checks
+                .iter()
+                .filter(|check| check.via == Via::Index)
+                .count()
+                == PARTITIONS as usize
+        );
+        Ok(())
+    }
+}
