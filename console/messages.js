@@ -29,7 +29,7 @@ const LETTERS_IN_A_ROW = 200;
 const LIVE_DRAW_MS = 200;
 
 /** @type {import("./dom.js").Column<Message>[]} */
-const COLUMNS = [
+export const COLUMNS = [
   ["Partition", (one) => one.partition, "number"],
   ["Offset", (one) => button(String(one.offset), () => inspect(one)), "number"],
   ["Local time", (one) => time(one.timestamp)],

@@ -20,6 +20,7 @@ import {
 } from "./dom.js";
 import { count, size } from "./format.js";
 import { messages } from "./messages.js";
+import { stateTab } from "./state.js";
 
 /**
  * @typedef {{name: string, partitions: number, replication_factor: number, internal: boolean,
@@ -109,6 +110,7 @@ export function topicPage(left, topic, tab = "messages") {
   /** @type {[tab: string, name: string, content: () => Node[]][]} */
   const pages = [
     ["messages", "Messages", () => messages(left, topic)],
+    ["state", "State", () => stateTab(left, topic)],
     ["partitions", "Partitions", () => partitions(left, topic)],
     ["config", "Configuration", () => configuration(path`admin/topics/${topic}/config`, true)],
   ];

@@ -18,6 +18,7 @@ pub(crate) mod profile;
 pub(crate) mod scope;
 pub(crate) mod scripts;
 pub(crate) mod server;
+pub(crate) mod state;
 pub(crate) mod storage;
 pub(crate) mod top;
 pub(crate) mod topic;

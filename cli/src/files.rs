@@ -11,21 +11,26 @@ use ottla_config::text::as_utf8;
 const TEXT_BYTES_MAX: u64 = 64 << 20;
 
 /// `-` is standard input.
+pub(crate) fn open(path: &Path) -> Outcome<Box<dyn Read>> {
+    Ok(match path == Path::new("-") {
+        true => Box::new(io::stdin()),
+        false => Box::new(File::open(path).map_err(|error| not_read(path, &error))?),
+    })
+}
+
+fn not_read(path: &Path, error: &io::Error) -> Fault {
+    let exit = match error.kind() {
+        ErrorKind::NotFound => Exit::NotFound,
+        _ => Exit::Failed,
+    };
+    Fault::new("E1002", exit, format!("cannot read {}", path.display())).why(error.to_string())
+}
+
 pub(crate) fn read_text(path: &Path) -> Outcome<String> {
     let mut bytes = Vec::new();
-    let mut read = |from: &mut dyn Read| from.take(TEXT_BYTES_MAX).read_to_end(&mut bytes);
-    let read = match path == Path::new("-") {
-        true => read(&mut io::stdin()),
-        false => File::open(path).and_then(|mut file| read(&mut file)),
-    };
+    let read = open(path)?.take(TEXT_BYTES_MAX).read_to_end(&mut bytes);
+    let size_bytes = read.map_err(|error| not_read(path, &error))?;
     let what = || format!("cannot read {}", path.display());
-    let size_bytes = read.map_err(|error| {
-        let exit = match error.kind() {
-            ErrorKind::NotFound => Exit::NotFound,
-            _ => Exit::Failed,
-        };
-        Fault::new("E1002", exit, what()).why(error.to_string())
-    })?;
     if size_bytes as u64 == TEXT_BYTES_MAX {
         return Err(Fault::new("E1002", Exit::Usage, what()).why("it has 64 MiB or more"));
     }

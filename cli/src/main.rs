@@ -21,7 +21,7 @@ use ottla_cluster_client::fault::{Fault, Outcome};
 use arguments::ClientArgs;
 use commands::{
     apply, bench, cluster, completion, config, consume, debug, dev, doctor, error, group, links,
-    produce, profile, scripts, server, storage, top, topic, transact, transaction,
+    produce, profile, scripts, server, state, storage, top, topic, transact, transaction,
 };
 use output::{OutputFormat, all_written, say, say_as_it_is};
 
@@ -60,6 +60,9 @@ enum Command {
     Produce(produce::ProduceArgs),
     /// Read records of topics
     Consume(consume::ConsumeArgs),
+    /// Read the keys of a topic as they were at any time, compare them, and put them back
+    #[command(subcommand)]
+    State(state::StateCommand),
     /// Run a command on the records of a topic and produce what it prints, exactly once
     Transact(transact::TransactArgs),
     /// Show transactions, and abort those that hang
@@ -117,6 +120,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Storage(command) => storage::run(&command, cli.client.output),
         Command::Produce(args) => produce::run(&args, &cli.client),
         Command::Consume(args) => consume::run(&args, &cli.client),
+        Command::State(command) => state::run(&command, &cli.client),
         Command::Transact(args) => transact::run(&args, &cli.client),
         Command::Transaction(command) => transaction::run(&command, &cli.client),
         Command::Completion(args) => completion::run(&args, scripts::added_to(Cli::command())),

@@ -211,6 +211,18 @@ pub(crate) fn not_written(why: &str) -> Fault {
     Fault::new("E1004", Exit::Failed, "cannot write to standard output").why(why)
 }
 
+/// Whoever read a pipe and has gone (`| head`) knows it; what is left of the records did not arrive
+/// all the same, and the exit code says so.
+pub(crate) fn lost(error: &io::Error) -> Fault {
+    match error.kind() {
+        io::ErrorKind::BrokenPipe => {
+            let what = "nobody reads standard output any more";
+            Fault::new("E1004", Exit::Failed, what).told()
+        }
+        _ => not_written(&error.to_string()),
+    }
+}
+
 /// A line for the person at the terminal; standard output stays clean.
 pub(crate) fn say(text: &str) {
     say_as_it_is(&runnable(text));

@@ -8,9 +8,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_cluster_client::fault::{Fault, Outcome};
-use ottla_cluster_client::record::{Record, Text};
+use ottla_cluster_client::record::{Record, Text, put_json};
 use ottla_cluster_client::values::show_time;
-use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Field {
@@ -313,14 +312,6 @@ fn from_json(written: &[u8]) -> Option<Vec<u8>> {
         }
         _ => Some(written.to_vec()),
     }
-}
-
-pub(crate) fn put_json(value: &impl Serialize, into: &mut Vec<u8>) {
-    let written = serde_json::to_writer(into, value);
-    assert!(
-        written.is_ok(),
-        "memory takes everything, and all keys are text"
-    );
 }
 
 #[cfg(test)]

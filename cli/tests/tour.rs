@@ -1,5 +1,5 @@
-//! The first ten minutes of the README and the examples of `docs/command-line.md`, executed as they
-//! are written there.
+//! The first ten minutes of the README and the examples of `docs/command-line.md` and
+//! `docs/state.md`, executed as they are written there.
 //!
 //! Lines that begin with `$ ` are run by one shell against a fresh `ottla dev`; the lines below
 //! them must come out, where `...` is any text. Another block is a file whose name its first line
@@ -21,6 +21,7 @@ use running::{Broker, OTTLA, free_port};
 
 const README: &str = include_str!("../../README.md");
 const EXAMPLES: &str = include_str!("../../docs/command-line.md");
+const STATE: &str = include_str!("../../docs/state.md");
 
 enum Step {
     /// A command, and the lines expected of it.
@@ -90,10 +91,15 @@ fn every_example_prints_what_its_page_shows() {
 }
 
 #[test]
+fn every_command_of_the_page_on_states_prints_what_it_shows() {
+    execute(&steps(STATE));
+}
+
+#[test]
 fn every_command_has_an_example() {
     let mut commands = tree::commands("");
     assert!(commands.len() > 50, "{commands:?}");
-    for step in steps(EXAMPLES) {
+    for step in [EXAMPLES, STATE].into_iter().flat_map(steps) {
         if let Step::Shell(line, _) = step {
             let calls = |name: &String| [format!("ottla {name} "), format!("{name}.sh ")];
             commands.retain(|name| {

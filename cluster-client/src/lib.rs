@@ -6,11 +6,13 @@
 pub mod cluster;
 pub mod configuration;
 pub mod consumer;
+pub mod cut;
 pub mod fault;
 pub mod group;
 pub mod health;
 pub mod producer;
 pub mod record;
+pub mod row;
 pub mod state;
 pub mod topics;
 pub mod values;

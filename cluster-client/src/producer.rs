@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use ottla_protocol::batch::BatchBuilder;
+use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -83,6 +83,7 @@ struct Delivery<'a> {
 }
 
 pub struct Producer {
+    pub compression: Compression,
     cluster: Cluster,
     id: Option<(ProducerId, i16)>,
     /// A batch was given up, which the next one with its sequence number would be taken for.
@@ -97,6 +98,7 @@ pub struct Producer {
 impl Producer {
     pub fn new(cluster: Cluster) -> Producer {
         Producer {
+            compression: Compression::None,
             cluster,
             id: None,
             needs_new_id: true,
@@ -107,21 +109,31 @@ impl Producer {
         }
     }
 
-    /// Sends the records in one transaction: readers of committed records see all or none. With an
-    /// error it is none.
-    pub fn transact(
-        mut cluster: Cluster,
-        id: &str,
-        topic: &str,
-        records: &[Record],
-    ) -> Outcome<Vec<Fate>> {
-        let transaction = Transactions::start(&mut cluster, id, TRANSACTION_MS)?;
-        let mut producer = Producer {
+    /// All that it sends is one transaction, which is aborted unless it ends within `timeout_ms`.
+    pub fn transactional(mut cluster: Cluster, id: &str, timeout_ms: i32) -> Outcome<Producer> {
+        let transaction = Transactions::start(&mut cluster, id, timeout_ms)?;
+        Ok(Producer {
             id: Some((transaction.producer_id, transaction.epoch)),
             needs_new_id: false,
             transaction: Some(transaction),
             ..Producer::new(cluster)
-        };
+        })
+    }
+
+    pub fn end_transaction(mut self, commit: bool) -> Outcome {
+        let end = |mut open: Transactions| open.end(&mut self.cluster, commit);
+        self.transaction.map_or(Ok(()), end)
+    }
+
+    /// Sends the records in one transaction: readers of committed records see all or none. With an
+    /// error it is none.
+    pub fn transact(
+        cluster: Cluster,
+        id: &str,
+        topic: &str,
+        records: &[Record],
+    ) -> Outcome<Vec<Fate>> {
+        let mut producer = Producer::transactional(cluster, id, TRANSACTION_MS)?;
         let sent = producer.send(topic, records).and_then(|fates| {
             for fate in &fates {
                 if let Fate::Refused(fault) | Fate::Unknown(fault) = fate {
@@ -130,8 +142,7 @@ impl Producer {
             }
             Ok(fates)
         });
-        let mut transaction = producer.transaction.expect("it was put there above");
-        match (transaction.end(&mut producer.cluster, sent.is_ok()), sent) {
+        match (producer.end_transaction(sent.is_ok()), sent) {
             // An abort that fails is made up for by the timeout, or by the next one with this id.
             (_, Err(fault)) => Err(fault),
             (Ok(()), fates) => fates,
@@ -248,6 +259,7 @@ impl Producer {
         let (id, epoch) = self.id.expect("a delivery begins with an id");
         let sequence = self.sequences.get(&(delivery.topic.to_owned(), partition));
         let mut batch = BatchBuilder::new()
+            .compression(self.compression)
             .producer(id, epoch, sequence.copied().unwrap_or(0))
             .transactional(self.transaction.is_some());
         for place in &delivery.queues[&partition].batches[0] {

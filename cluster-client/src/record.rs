@@ -1,6 +1,8 @@
 //! One record with its place, and its form in JSON, which is the same wherever it is shown.
 
-use base64::Engine as _;
+pub mod from_json;
+
+use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use memchr::memmem;
 use ottla_protocol::batch::BatchBuilder;
@@ -73,9 +75,18 @@ impl Serialize for Text<'_> {
             return serializer.serialize_str(text);
         }
         let mut object = serializer.serialize_map(Some(1))?;
-        object.serialize_entry("base64", &BASE64.encode(bytes))?;
+        let encoded = Base64Display::new(bytes, &BASE64);
+        object.serialize_entry("base64", &format_args!("{encoded}"))?;
         object.end()
     }
+}
+
+pub fn put_json(value: &impl Serialize, into: &mut Vec<u8>) {
+    let written = serde_json::to_writer(into, value);
+    assert!(
+        written.is_ok(),
+        "memory takes everything, and all keys are text"
+    );
 }
 
 /// In the order in which people look for them.

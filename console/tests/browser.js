@@ -181,6 +181,32 @@ test("it is dark where the system is, unless it is told otherwise", async () => 
   assert.equal(await ground(), light);
 });
 
+test("a state is shown at a cut, page by page, with the history of a key", async () => {
+  const messages = Array.from({ length: 120 }, (_, n) => ({ key: `k${n}`, value: `v${n}` }));
+  messages.push({ key: MARKUP, value: "old" }, { key: MARKUP, value: "new" });
+  await api("POST", "/admin/topics", { name: "stock", partitions: 1 });
+  await api("POST", "/produce/stock", { messages });
+  await page.goto(`${SITE}/#/topics/stock/state`);
+  await sees("Keys: 121. Cut: 0:122.");
+  await press("Next page");
+  await sees("v119");
+  assert.equal((await values()).length, 21);
+
+  await field("At").fill("0:121");
+  await field("Key begins with").fill("<img");
+  await press("Show");
+  await sees("Keys: 1. Cut: 0:121.");
+  await press("History");
+  await sees(/^new$/);
+  assert.deepEqual(await values(), ["old", "new", "old"]);
+  await press("Close");
+
+  await field("Local time").fill("2020-01-01T12:00");
+  await press("Show");
+  await sees("the oldest cut is");
+  assert.deepEqual(await values(), []);
+});
+
 test("the routes are explained", async () => {
   await page.goto(`${SITE}/docs`);
   await page.getByText("POST /produce/{topic}").click();

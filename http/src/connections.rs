@@ -5,7 +5,7 @@ use std::future::Future as _;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -56,6 +56,7 @@ impl Listener for Bounded {
                         Connection {
                             stream,
                             idle,
+                            unanswered: Arc::default(),
                             greeting: Some((Arc::clone(&self.state), address)),
                             _place: place,
                         },
@@ -76,12 +77,20 @@ impl Listener for Bounded {
 }
 
 /// Where a request comes from.
-#[derive(Clone, Copy)]
-pub(crate) struct Peer(pub(crate) SocketAddr);
+#[derive(Clone)]
+pub(crate) struct Peer {
+    pub(crate) address: SocketAddr,
+    /// While a route holds this, the silence is ours and the connection is not idle: the first pass
+    /// over a large log may take minutes.
+    pub(crate) unanswered: Weak<()>,
+}
 
 impl Connected<IncomingStream<'_, Bounded>> for Peer {
     fn connect_info(stream: IncomingStream<'_, Bounded>) -> Peer {
-        Peer(*stream.remote_addr())
+        Peer {
+            address: *stream.remote_addr(),
+            unanswered: Arc::downgrade(&stream.io().unanswered),
+        }
     }
 }
 
@@ -89,6 +98,7 @@ impl Connected<IncomingStream<'_, Bounded>> for Peer {
 pub(super) struct Connection {
     stream: TcpStream,
     idle: Pin<Box<Sleep>>,
+    unanswered: Arc<()>,
     /// Until the first bytes came: they tell whether this is HTTP at all.
     greeting: Option<(Arc<Node>, SocketAddr)>,
     _place: OwnedSemaphorePermit,
@@ -104,6 +114,9 @@ impl Connection {
         if result.is_ready() {
             self.idle.as_mut().reset(Instant::now() + IDLE_MAX);
             return result;
+        }
+        if Arc::strong_count(&self.unanswered) > 1 {
+            self.idle.as_mut().reset(Instant::now() + IDLE_MAX);
         }
         std::task::ready!(self.idle.as_mut().poll(context));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))

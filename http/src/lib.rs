@@ -19,6 +19,7 @@ mod openapi;
 mod problem;
 mod process;
 mod producers;
+mod rebuilds;
 mod routes;
 mod scan;
 mod server;

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_cluster_client::record::Record;
+use ottla_cluster_client::record::from_json::{bytes, headers};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -55,21 +54,6 @@ pub(crate) struct Message<'a> {
 /// A value that is left out is a mistake, and must not delete a key as `null` does.
 fn also_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
     Deserialize::deserialize(from).map(Some)
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Header<'a> {
-    #[serde(borrow)]
-    key: &'a RawValue,
-    #[serde(borrow)]
-    value: Option<&'a RawValue>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct Binary {
-    base64: String,
 }
 
 /// What the body of a produce asks for.
@@ -146,40 +130,6 @@ impl Message<'_> {
     }
 }
 
-fn bytes(json: Option<&RawValue>) -> Result<Option<Vec<u8>>, String> {
-    let json = json.map_or("null", RawValue::get);
-    if json == "null" {
-        return Ok(None);
-    }
-    if json.starts_with('"') {
-        let text: String = serde_json::from_str(json).map_err(|why| why.to_string())?;
-        return Ok(Some(text.into_bytes()));
-    }
-    match serde_json::from_str(json) {
-        Ok(Binary { base64 }) if json.starts_with('{') => BASE64
-            .decode(base64)
-            .map(Some)
-            .map_err(|why| format!("it is not base64: {why}")),
-        _ => Ok(Some(json.into())),
-    }
-}
-
-type Headers = Vec<(Vec<u8>, Option<Vec<u8>>)>;
-
-fn headers(json: &RawValue) -> Result<Headers, String> {
-    if let Ok(named) = serde_json::from_str::<BTreeMap<String, &RawValue>>(json.get()) {
-        let header = |(name, value): (String, _)| Ok((name.into_bytes(), bytes(Some(value))?));
-        return named.into_iter().map(header).collect();
-    }
-    let listed: Vec<Header<'_>> = serde_json::from_str(json.get())
-        .map_err(|_| r#"headers are an object, or a list of {"key", "value"}"#)?;
-    let header = |one: Header<'_>| {
-        let key = bytes(Some(one.key))?.ok_or("a header has a key")?;
-        Ok((key, bytes(one.value)?))
-    };
-    listed.into_iter().map(header).collect()
-}
-
 /// Stands for [`Record`] in schemas.
 pub(crate) struct RecordSchema;
 
@@ -188,10 +138,13 @@ impl JsonSchema for RecordSchema {
         "Record".into()
     }
 
-    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        let binary = serde_json::json!({
+            "type": "object", "required": ["base64"], "properties": {"base64": {"type": "string"}},
+        });
         let bytes = serde_json::json!({
             "description": "Text where the bytes are UTF-8.",
-            "anyOf": [{"type": ["string", "null"]}, generator.subschema_for::<Binary>()],
+            "anyOf": [{"type": ["string", "null"]}, binary],
         });
         schemars::json_schema!({
             "type": "object",

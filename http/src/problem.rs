@@ -5,6 +5,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_cluster_client::fault::{Exit, Fault};
 use ottla_protocol::error::ErrorCode;
+use ottla_state::{StateError, time_text};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -33,6 +34,16 @@ pub(crate) struct Problem {
     /// Kafka's number of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     kafka_code: Option<i16>,
+    /// With 410: the oldest cut that can be rebuilt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    oldest: Option<Box<Oldest>>,
+}
+
+/// Under the names of the parameters that take them.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+struct Oldest {
+    at: String,
+    offsets: String,
 }
 
 impl Problem {
@@ -51,6 +62,7 @@ impl Problem {
             hint: hint.as_ref().into(),
             kafka_error: None,
             kafka_code: None,
+            oldest: None,
         }
     }
 
@@ -102,6 +114,22 @@ impl From<Fault> for Problem {
             kafka_error: fault.code.map(ErrorCode::name),
             kafka_code: fault.code.map(ErrorCode::code),
             ..Problem::new(status, fault.id, detail, own.unwrap_or(hint))
+        }
+    }
+}
+
+impl From<StateError> for Problem {
+    fn from(error: StateError) -> Problem {
+        let StateError::OutsideWindow { window, .. } = &error else {
+            return Fault::from(error).into();
+        };
+        let (at, offsets) = (time_text(window.from_ms), window.from.to_string());
+        let Problem {
+            id, detail, hint, ..
+        } = Fault::from(error).into();
+        Problem {
+            oldest: Some(Box::new(Oldest { at, offsets })),
+            ..Problem::new(StatusCode::GONE, id, detail, hint)
         }
     }
 }

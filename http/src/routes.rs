@@ -9,6 +9,7 @@ pub(crate) mod logs;
 pub(crate) mod metrics;
 pub(crate) mod produce;
 pub(crate) mod records;
+pub(crate) mod state;
 pub(crate) mod topics;
 
 use std::sync::Arc;
@@ -54,8 +55,11 @@ async fn door(
     next: Next,
 ) -> Response {
     let echoed = ECHOED.map(|name| Some((name.clone(), request.headers().get(name)?.clone())));
-    let mut response = match admit(&node, route, peer, &request) {
-        Ok(()) => next.run(request).await,
+    let mut response = match admit(&node, route, &peer, &request) {
+        Ok(()) => {
+            let _held_until_answered = peer.unanswered.upgrade();
+            next.run(request).await
+        }
         Err(problem) => problem.into_response(),
     };
     let headers = response.headers_mut();
@@ -72,8 +76,8 @@ async fn door(
     response
 }
 
-fn admit(node: &Node, route: &Route, peer: Peer, request: &Request) -> Answer<()> {
-    guard::admit_address(route.access, peer.0.ip(), &node.config)?;
+fn admit(node: &Node, route: &Route, peer: &Peer, request: &Request) -> Answer<()> {
+    guard::admit_address(route.access, peer.address.ip(), &node.config)?;
     guard::admit(
         route.access,
         request.method(),
@@ -92,11 +96,15 @@ fn admit(node: &Node, route: &Route, peer: Peer, request: &Request) -> Answer<()
 }
 
 pub(crate) fn not_found(path: &str) -> Problem {
+    let hint = match path.starts_with("/state/") && path.contains("/keys/") {
+        true => "a slash in a key is written %2F",
+        false => SEE_DOCS,
+    };
     Problem::new(
         StatusCode::NOT_FOUND,
         "E1602",
         format!("nothing is served at {path}"),
-        SEE_DOCS,
+        hint,
     )
 }
 

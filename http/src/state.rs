@@ -25,6 +25,7 @@ use crate::input::LARGE_BODIES_BYTES;
 use crate::members::Members;
 use crate::problem::{Answer, Problem};
 use crate::producers::Producers;
+use crate::rebuilds::Rebuilds;
 use crate::routes::metrics::LastScrape;
 
 /// How long a broker may take to answer.
@@ -48,6 +49,7 @@ pub(crate) struct Node {
     pub(crate) producers: Producers,
     pub(crate) keys: Keys,
     pub(crate) members: Members,
+    pub(crate) rebuilds: Rebuilds,
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) streams: Arc<Semaphore>,
     /// One at a time, so that however many there are they take one core at most.
@@ -73,6 +75,7 @@ impl Node {
             producers: Producers::default(),
             keys: Keys::default(),
             members: Members::default(),
+            rebuilds: Rebuilds::default(),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             scrapes: Arc::new(Semaphore::new(1)),

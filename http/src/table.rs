@@ -10,7 +10,7 @@ use crate::guard::Access;
 use crate::input::{BODY_BYTES_MAX, LARGE_BODY_BYTES_MAX};
 use crate::message::Message;
 use crate::routes::{
-    cluster, configs, consume, groups, health, logs, metrics, produce, records, topics,
+    cluster, configs, consume, groups, health, logs, metrics, produce, records, state, topics,
 };
 use crate::scan::Selection;
 use crate::state::Node;
@@ -48,8 +48,9 @@ pub(crate) struct Example {
 }
 
 /// The names in paths: what each means, and what it is in the examples.
-pub(crate) const NAMES: [(&str, &str, &str); 5] = [
+pub(crate) const NAMES: [(&str, &str, &str); 6] = [
     ("topic", "The topic's name.", "events"),
+    ("key", "The key, percent-encoded.", "order123"),
     ("group", "The group's id.", "billing"),
     ("consumer", "The consumer's name.", "consumer1"),
     ("broker", "The broker's id.", "1"),
@@ -70,6 +71,14 @@ pub(crate) const ANSWERS_OF_ALL: [(u16, &str); 8] = [
     (
         503,
         "this broker starts or stops, or one that is needed is away",
+    ),
+];
+
+const ANSWERS_AT_A_CUT: &[(u16, &str)] = &[
+    (200, "the header `Ottla-Cut` names the cut"),
+    (
+        410,
+        "the cut lies before the window; `oldest` is the first that can be rebuilt",
     ),
 ];
 
@@ -163,6 +172,10 @@ impl Route {
     }
 }
 
+const RECORD_OF_STATE: &str =
+    r#"{"partition":0,"offset":0,"timestamp":...,"key":"order123","value":"paid","headers":[]}"#;
+const SNAPSHOTS: &str = r#"{"topic":"events","snapshots":[{"partition":0,"offset":1,...}]}"#;
+
 pub(crate) const ROUTES: &[Route] = &[
     route("POST", "/admin/topics", || post(topics::create))
         .help("Creates a topic.")
@@ -210,6 +223,50 @@ pub(crate) const ROUTES: &[Route] = &[
         .query::<Selection>("from=start&until=end")
         .media(&[records::NDJSON, records::EVENTS])
         .prints(r#"{"topic":"events","partition":0,"offset":0,..."value":"paid","headers":[]}"#),
+    route("GET", "/state/{topic}", || get(state::list))
+        .help(
+            "The last record of each key at a cut, one a line, by partition and offset. The header \
+             `Ottla-Next` is there while more follow.",
+        )
+        .query::<state::asked::Listing>("prefix=order&limit=100")
+        .answers(ANSWERS_AT_A_CUT)
+        .media(&[records::NDJSON])
+        .prints(RECORD_OF_STATE),
+    route("GET", "/state/{topic}/keys/{key}", || get(state::key))
+        .help("The record of one key at a cut; 404 if the key is absent there.")
+        .query::<state::asked::OfKey>("offsets=0:1,1:0,2:0")
+        .answers(ANSWERS_AT_A_CUT)
+        .prints(RECORD_OF_STATE),
+    route("GET", "/state/{topic}/keys/{key}/history", || get(state::history))
+        .help("The records of one key up to a cut, oldest first; a tombstone has the value `null`.")
+        .query::<state::asked::OfKey>("")
+        .answers(ANSWERS_AT_A_CUT)
+        .media(&[records::NDJSON])
+        .prints(RECORD_OF_STATE),
+    route("GET", "/state/{topic}/diff", || get(state::diff))
+        .help("The keys that were `added`, `changed` or `removed` between two cuts, with values.")
+        .query::<state::asked::Between>("from=0:0,1:0,2:0&to=latest")
+        .answers(ANSWERS_AT_A_CUT)
+        .media(&[records::NDJSON])
+        .prints(r#"{"key":"order123","change":"added","before":null,"after":"paid"}"#),
+    route("GET", "/state/{topic}/digest", || get(state::digest))
+        .help("The digest of each partition's state at a cut, and their sum.")
+        .query::<state::asked::When>("")
+        .answers(ANSWERS_AT_A_CUT)
+        .result::<state::Digests>(
+            r#"{..."cut":"0:1,1:0,2:0","partitions":[{..."offset":1,"keys":1,"digest":"..."}],...}"#,
+        ),
+    route("GET", "/state/{topic}/window", || get(state::window))
+        .help("The cuts that can be rebuilt exactly.")
+        .result::<state::Window>(
+            r#"{"from":"0:0,1:0,2:0","to":"0:1,1:0,2:0","from_time":"...","to_time":"..."}"#,
+        ),
+    route("POST", "/state/{topic}/snapshots", || post(state::take_snapshots))
+        .help("Has every replica in sync take a snapshot of the latest state, and waits for them.")
+        .result::<state::Snapshots>(SNAPSHOTS),
+    route("GET", "/state/{topic}/snapshots", || get(state::snapshots))
+        .help("The snapshots of the replicas in sync.")
+        .result::<state::Snapshots>(SNAPSHOTS),
     route("POST", "/consumers/{group}", || post(consume::join))
         .help(
             "Joins a group, whose partitions are shared with all its members, over HTTP or not. \

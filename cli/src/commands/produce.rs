@@ -16,6 +16,7 @@ use clap::{Args, ValueEnum};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::record::Record;
 use ottla_cluster_client::values::key_value;
+use ottla_protocol::batch::Compression;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
@@ -35,6 +36,18 @@ pub(crate) enum Codec {
     Snappy,
     Lz4,
     Zstd,
+}
+
+impl From<Codec> for Compression {
+    fn from(codec: Codec) -> Compression {
+        match codec {
+            Codec::None => Compression::None,
+            Codec::Gzip => Compression::Gzip,
+            Codec::Snappy => Compression::Snappy,
+            Codec::Lz4 => Compression::Lz4,
+            Codec::Zstd => Compression::Zstd,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -12,7 +12,12 @@ pub(crate) type Scope = BTreeMap<String, Option<BTreeSet<i32>>>;
 pub(crate) fn parse(texts: &[String]) -> Outcome<Scope> {
     let mut scope = Scope::new();
     for text in texts {
-        let (topic, partitions) = match text.split_once(':') {
+        // The name of a view may end with a time, which has colons of its own.
+        let is_whole = |name: &str| {
+            name.split_once('@')
+                .is_none_or(|(_, cut)| !cut.contains('T') || cut.ends_with('Z'))
+        };
+        let (topic, partitions) = match text.rsplit_once(':').filter(|(name, _)| is_whole(name)) {
             None => (text.as_str(), None),
             Some((topic, list)) => {
                 let numbers: Result<BTreeSet<i32>, _> = list
@@ -63,6 +68,12 @@ mod tests {
         let scope = parse(&texts).unwrap();
         assert_eq!(scope["a"], None);
         assert_eq!(scope["b"], Some(BTreeSet::from([0, 1, 2])));
+        let view = "a@2026-12-18T03:00:00Z";
+        assert_eq!(parse(&[view.to_owned()]).unwrap()[view], None);
+        assert_eq!(
+            parse(&[format!("{view}:1")]).unwrap()[view],
+            Some([1].into())
+        );
         assert!(parse(&["a:x".to_owned()]).is_err());
     }
 }

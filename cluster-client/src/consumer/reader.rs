@@ -123,6 +123,14 @@ impl Reader {
         self.leaders = leaders;
     }
 
+    /// The same for the partitions of one topic, from 0 on.
+    pub fn assign_topic(&mut self, topic: &str, spans: impl Iterator<Item = Span>) -> Outcome {
+        let partitions = (0..).map(|index| (topic.to_owned(), index));
+        self.spans = partitions.zip(spans).collect();
+        self.leaders = self.cluster.leaders(&self.topics())?;
+        Ok(())
+    }
+
     /// The last records of a poll come again with the next.
     pub fn put_back(&mut self, records: &[Record]) {
         for record in records.iter().rev() {

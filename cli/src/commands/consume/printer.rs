@@ -2,12 +2,12 @@
 
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::record::Record;
+use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::record::{Record, put_json};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::output::{OutputFormat, csv_field, not_written, say};
-use crate::record_format::{RecordFormat, put_json};
+use crate::output::{OutputFormat, csv_field, lost, say};
+use crate::record_format::RecordFormat;
 
 enum Form {
     Pattern(RecordFormat),
@@ -85,18 +85,6 @@ impl Printer {
             true => Err(lost(&io::ErrorKind::BrokenPipe.into())),
             false => Ok(()),
         }
-    }
-}
-
-/// Whoever read a pipe and has gone (`| head`) knows it; what is left of the records did not arrive
-/// all the same, and the exit code says so.
-fn lost(error: &io::Error) -> Fault {
-    match error.kind() {
-        io::ErrorKind::BrokenPipe => {
-            let what = "nobody reads standard output any more";
-            Fault::new("E1004", Exit::Failed, what).told()
-        }
-        _ => not_written(&error.to_string()),
     }
 }
 

@@ -50,7 +50,7 @@ enum End {
     Failed(Fault),
 }
 
-struct Lines<R> {
+pub(in crate::commands) struct Lines<R> {
     input: BufReader<R>,
     /// Known when the first line was seen.
     encoding: Option<Encoding>,
@@ -58,7 +58,7 @@ struct Lines<R> {
 }
 
 impl<R: Read> Lines<R> {
-    fn new(input: BufReader<R>) -> Self {
+    pub(in crate::commands) fn new(input: BufReader<R>) -> Self {
         Lines {
             input,
             encoding: None,
@@ -85,7 +85,7 @@ impl<R: Read> Lines<R> {
         (lines, None)
     }
 
-    fn next(&mut self) -> Outcome<Option<Line>> {
+    pub(in crate::commands) fn next(&mut self) -> Outcome<Option<Line>> {
         let mut line = Vec::new();
         let (mut begun, mut too_long, mut ended) = (false, false, false);
         while !ended {
@@ -138,7 +138,7 @@ impl<R: Read> Lines<R> {
 }
 
 fn not_read(error: io::Error) -> Fault {
-    Fault::new("E1304", Exit::Failed, "cannot read standard input").why(error.to_string())
+    Fault::new("E1304", Exit::Failed, "cannot read the input").why(error.to_string())
 }
 
 fn unreadable(why: Unreadable) -> Fault {

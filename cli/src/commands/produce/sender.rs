@@ -17,7 +17,7 @@ use ottla_cluster_client::producer::{
 };
 use ottla_cluster_client::record::{OVERHEAD_BYTES, Record};
 use ottla_cluster_client::values::epoch_ms;
-use ottla_protocol::batch::{BatchBuilder, Compression};
+use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::types::ProducerId;
@@ -35,7 +35,7 @@ const REQUEST_OVERHEAD_BYTES: usize = 1024;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const INIT_PRODUCER_ID: i16 = 22;
 /// A transaction that is open for longer is aborted; the longest that brokers allow by default.
-const TRANSACTION_MS: i32 = 900_000;
+pub(in crate::commands) const TRANSACTION_MS: i32 = 900_000;
 /// Answers of a partition that nobody can write to now: its leader or its disk is away, and the
 /// batch was not written.
 const AWAY: [ErrorCode; 4] = [
@@ -365,13 +365,7 @@ impl Sender {
     }
 
     fn build(&self, partition: i32, records: &[Numbered]) -> Outcome<Bytes> {
-        let mut builder = BatchBuilder::new().compression(match self.options.codec {
-            Codec::None => Compression::None,
-            Codec::Gzip => Compression::Gzip,
-            Codec::Snappy => Compression::Snappy,
-            Codec::Lz4 => Compression::Lz4,
-            Codec::Zstd => Compression::Zstd,
-        });
+        let mut builder = BatchBuilder::new().compression(self.options.codec.into());
         if let Some((producer_id, epoch)) = self.producer {
             let sequence = self.next_sequence.get(&partition).copied().unwrap_or(0);
             builder = builder

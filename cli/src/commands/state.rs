@@ -1,0 +1,106 @@
+//! `ottla state`: the keys of a topic as they were at a cut. [`ottla_state`] rebuilds them; here
+//! are arguments, forms of output, and the commands that write a state back.
+
+mod cells;
+mod copy;
+mod diff;
+mod digest;
+mod fields;
+mod file;
+mod printer;
+mod read;
+mod revert;
+mod session;
+mod sqlite;
+mod upkeep;
+mod writer;
+
+use clap::{Args, Subcommand};
+use ottla_cluster_client::cut;
+use ottla_cluster_client::fault::Outcome;
+use ottla_state::At;
+
+use crate::arguments::ClientArgs;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum StateCommand {
+    /// Show the record of one key
+    Get(read::GetArgs),
+    /// Show the last record of every key, or write them to an SQLite file
+    Dump(read::DumpArgs),
+    /// Show every record of one key, oldest first
+    History(read::HistoryArgs),
+    /// Show which keys were added, changed and removed between two cuts; JSON values by field
+    Diff(diff::DiffArgs),
+    /// Put an earlier state back: shows the difference, and with --yes appends it
+    Revert(revert::RevertArgs),
+    /// Make a new topic that begins with a state
+    Copy(copy::CopyArgs),
+    /// Show which cuts can be rebuilt
+    Window(upkeep::WindowArgs),
+    /// Take, list or delete snapshots, from which states are rebuilt sooner
+    Snapshot(upkeep::SnapshotArgs),
+    /// Compare every replica, snapshot and index with a plain replay of the leader's log
+    Verify(StateArgs),
+    /// Show the digest of a state or of a file; with both, compare them
+    Digest(digest::DigestArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AtArgs {
+    /// A time (2026-12-18T03:00:00Z; UTC without a zone), an age (15m), an offset for each
+    /// partition (0:120,1:98), or latest
+    #[arg(
+        long,
+        alias = "offsets",
+        value_name = "CUT",
+        default_value = "latest",
+        allow_hyphen_values = true
+    )]
+    at: String,
+}
+
+impl AtArgs {
+    pub(crate) fn parse(&self) -> Outcome<At> {
+        cut::parse(&self.at)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StateArgs {
+    /// Name of the topic
+    topic: String,
+    #[command(flatten)]
+    at: AtArgs,
+}
+
+#[derive(Debug, Args)]
+struct PrefixArgs {
+    /// Only keys that begin so
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
+    /// The prefix is given in base64
+    #[arg(long, requires = "prefix")]
+    base64: bool,
+}
+
+impl PrefixArgs {
+    fn bytes(&self) -> Outcome<Vec<u8>> {
+        read::decoded(self.prefix.as_deref().unwrap_or_default(), self.base64)
+    }
+}
+
+pub(crate) fn run(command: &StateCommand, client: &ClientArgs) -> Outcome {
+    match command {
+        StateCommand::Get(args) => read::get(args, client),
+        StateCommand::Dump(args) => read::dump(args, client),
+        StateCommand::History(args) => read::history(args, client),
+        StateCommand::Diff(args) => diff::run(args, client),
+        StateCommand::Revert(args) => revert::run(args, client),
+        StateCommand::Copy(args) => copy::run(args, client),
+        StateCommand::Window(args) => upkeep::window(args, client),
+        StateCommand::Snapshot(args) => upkeep::snapshot(args, client),
+        StateCommand::Verify(args) => upkeep::verify(args, client),
+        StateCommand::Digest(args) => digest::run(args, client),
+    }
+}

@@ -1,0 +1,107 @@
+//! Keys and values, which may be any bytes, as cells for a terminal and for a spreadsheet, and a
+//! table that is written while its rows still come.
+
+use std::io::Write as _;
+
+use base64::display::Base64Display;
+use base64::engine::general_purpose::STANDARD as BASE64;
+
+use crate::output::csv_field;
+
+const LETTERS_MAX: usize = 200;
+const BINARY: &str = "base64:";
+/// So many rows decide how wide the columns are.
+const MEASURED_ROWS: usize = 1_000;
+/// A longer cell pushes the rest of its own row aside, and no other.
+const WIDTH_MAX: usize = 60;
+
+/// On one line, not too long, and with nothing that a terminal would obey.
+pub(super) fn brief(bytes: &[u8]) -> String {
+    let encoded;
+    let text = match std::str::from_utf8(bytes) {
+        Ok("") => "\"\"",
+        Ok(text) => text,
+        Err(_) => {
+            let enough = &bytes[..bytes.len().min(LETTERS_MAX)];
+            encoded = format!("{BINARY}{}", Base64Display::new(enough, &BASE64));
+            &encoded
+        }
+    };
+    let (mut cell, mut letters) = (String::new(), text.chars());
+    for letter in letters.by_ref().take(LETTERS_MAX) {
+        match letter.is_control() {
+            true => cell.extend(letter.escape_default()),
+            false => cell.push(letter),
+        }
+    }
+    if letters.next().is_some() {
+        cell += &format!("… ({} bytes)", bytes.len());
+    }
+    cell
+}
+
+/// The rest of a line of CSV. Null is nothing between the commas, an empty text is `""`.
+pub(super) fn put_csv(cells: &[Option<&[u8]>], into: &mut Vec<u8>) {
+    for (index, cell) in cells.iter().enumerate() {
+        into.extend((index > 0).then_some(b','));
+        let Some(bytes) = *cell else { continue };
+        match std::str::from_utf8(bytes) {
+            Ok("") => into.extend_from_slice(b"\"\""),
+            Ok(text) if needs_apostrophe(text) => csv_field(&[b"'", bytes].concat(), into),
+            Ok(_) => csv_field(bytes, into),
+            Err(_) => write!(into, "{BINARY}{}", Base64Display::new(bytes, &BASE64))
+                .expect("memory takes everything"),
+        }
+    }
+    into.push(b'\n');
+}
+
+/// A spreadsheet would run it as a formula, or it begins like a cell that we have marked.
+fn needs_apostrophe(text: &str) -> bool {
+    let is_negative_number = || text.starts_with('-') && text.parse().is_ok_and(f64::is_finite);
+    let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']) && !is_negative_number();
+    is_formula || text.starts_with(['\t', '\r', '\'']) || text.starts_with(BINARY)
+}
+
+/// Looks like [`crate::output::Table`], which holds all its rows. Without rows it is nothing.
+pub(super) struct Columns {
+    waiting: Vec<Vec<String>>,
+    /// Empty until they are measured.
+    widths: Vec<usize>,
+}
+
+impl Columns {
+    pub(super) fn new(names: &[&str]) -> Columns {
+        Columns {
+            waiting: vec![names.iter().map(|name| name.to_uppercase()).collect()],
+            widths: Vec::new(),
+        }
+    }
+
+    pub(super) fn row(&mut self, cells: Vec<String>, into: &mut Vec<u8>) {
+        self.waiting.push(cells);
+        if self.waiting.len() > MEASURED_ROWS {
+            self.flush(into);
+        }
+    }
+
+    pub(super) fn flush(&mut self, into: &mut Vec<u8>) {
+        if self.widths.is_empty() {
+            let [names, _, ..] = &self.waiting[..] else {
+                return;
+            };
+            let width = |column: usize| {
+                let widths = self.waiting.iter().map(|row| row[column].chars().count());
+                widths.filter(|width| *width <= WIDTH_MAX).max()
+            };
+            self.widths = (0..names.len()).filter_map(width).collect();
+        }
+        for row in self.waiting.drain(..) {
+            for (cell, width) in row.iter().zip(&self.widths) {
+                write!(into, " {cell:width$} ").expect("memory takes everything");
+            }
+            into.truncate(into.trim_ascii_end().len());
+            into.push(b'\n');
+        }
+    }
+}

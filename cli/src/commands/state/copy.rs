@@ -1,0 +1,194 @@
+//! `ottla state copy`: a new topic that begins with a state, each record in its partition and with
+//! its timestamp and headers; on request followed by all that was committed since.
+
+use std::collections::BTreeMap;
+use std::slice;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::configuration::{Resource, SOURCE_TOPIC, describe};
+use ottla_cluster_client::consumer::reader::{Reader, Reading, Span};
+use ottla_cluster_client::fault::{Exit, Outcome};
+use ottla_cluster_client::producer::Producer;
+use ottla_cluster_client::record::Record;
+use ottla_cluster_client::row;
+use ottla_cluster_client::topics::{add_partitions, create, delete_all, new_topic};
+use ottla_cluster_client::values::{config_value, key_value};
+use ottla_state::Cut;
+use ottla_state::topic::{Moment, State};
+
+use super::session::{Session, shown, tell, tell_left_out};
+use super::writer::{WriteArgs, Writer};
+use super::{PrefixArgs, StateArgs};
+use crate::arguments::ClientArgs;
+use crate::commands::produce::counted;
+
+/// Records keep their timestamps, however old: the copy must take them, and not let them expire.
+const KEEPING: [(&str, &str); 5] = [
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+    ("message.timestamp.type", "CreateTime"),
+    ("message.timestamp.before.max.ms", "9223372036854775807"),
+    ("message.timestamp.after.max.ms", "9223372036854775807"),
+];
+const NEW_PARTITIONS_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+pub(crate) struct CopyArgs {
+    #[command(flatten)]
+    state: StateArgs,
+    /// Name of the new topic. It gets the partitions and the configuration of the other, but
+    /// unlimited retention
+    #[arg(long, value_name = "TOPIC")]
+    into: String,
+    #[command(flatten)]
+    prefix: PrefixArgs,
+    /// Then copy what was committed after the cut, until Ctrl-C
+    #[arg(long)]
+    follow: bool,
+    /// Configuration of the new topic, for example -c cleanup.policy=compact
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    config: Vec<String>,
+    #[command(flatten)]
+    write: WriteArgs,
+}
+
+pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
+    let (prefix, into) = (args.prefix.bytes()?, &args.into);
+    let (mut session, moment) = Session::at(&args.state, client)?;
+    let mut writer = Writer::new(Producer::new(client.connect()?), into, &args.write);
+    session.catch_interrupt()?;
+    create_like(&mut session.cluster, &moment, args)?;
+    let copied = session.state(&moment, &prefix).and_then(|state| {
+        session.each(state.records(), |partition, record| {
+            writer.stored.clear();
+            writer.add(row::of_page(partition, record).into_record())
+        })?;
+        writer.flush().map(|()| state)
+    });
+    // Half a state would pass for a whole one.
+    let state = copied.inspect_err(|_| {
+        match delete_all(&mut session.cluster, slice::from_ref(into)).as_deref() {
+            Ok([(_, Ok(()))]) => tell(&format!("the unfinished topic \"{into}\" is deleted again")),
+            _ => tell(&format!(
+                "\"{into}\" is unfinished: `ottla topic delete {into}` removes it"
+            )),
+        }
+    })?;
+    tell(&format!(
+        "{} at {} copied into {into}",
+        counted(state.keys(), "key"),
+        shown(&moment)
+    ));
+    tell_left_out(&state);
+    writer.stored.clear();
+    match args.follow {
+        true => follow(args, client, &session, &state, writer),
+        false => Ok(()),
+    }
+}
+
+fn create_like(cluster: &mut Cluster, source: &Moment, args: &CopyArgs) -> Outcome {
+    let described = describe(&Resource::Topic(&source.topic), cluster)?;
+    let own = described.iter().flat_map(|result| &result.configs);
+    let own = own.filter(|one| one.config_source == SOURCE_TOPIC);
+    let own = own.filter_map(|one| Some((one.name.as_str(), one.value.as_deref()?)));
+    let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+    let mut configs = BTreeMap::from_iter(own.chain(KEEPING).map(owned));
+    for pair in &args.config {
+        let (key, value) = key_value(pair)?;
+        configs.insert(key.clone(), config_value(&key, &value)?);
+    }
+    let told = cluster.existing_topics(slice::from_ref(&source.topic))?;
+    let partitions = told.iter().flat_map(|topic| &topic.partitions);
+    let replicas = partitions.map(|one| one.replica_nodes.len() as i16).min();
+    let (count, configs) = (source.cut().0.len() as i32, Vec::from_iter(configs));
+    let topic = new_topic(&args.into, count, replicas.unwrap_or(-1), &configs);
+    create(cluster, topic, false).map_err(|fault| match fault.exit {
+        Exit::Conflict => fault.hint("a copy makes its topic: name a new one"),
+        _ => fault,
+    })
+}
+
+fn follow<'a>(
+    args: &'a CopyArgs,
+    client: &ClientArgs,
+    session: &Session,
+    state: &State,
+    mut writer: Writer<'a>,
+) -> Outcome {
+    let (topic, prefix) = (&args.state.topic, args.prefix.bytes()?);
+    let reading = Reading {
+        read_committed: true,
+        has_end: false,
+        endless: true,
+        lost: None,
+    };
+    let mut reader = Reader::new(client.connect()?, reading);
+    let onwards = |next_offset| Span {
+        next_offset,
+        stop_offset: i64::MAX,
+    };
+    let (cut, mut next) = (state.moment.cut().0, state.resume().0);
+    reader.assign_topic(topic, next.iter().copied().map(onwards))?;
+    tell(&format!("following {topic}; Ctrl-C ends"));
+    let (mut late, mut looked, mut count) = (BTreeMap::<i32, Late>::new(), Instant::now(), 0);
+    while !session.is_stopped() {
+        let mut records = reader.poll()?;
+        records.retain(|one| one.key.as_deref().unwrap_or_default().starts_with(&prefix));
+        let is_below = |one: &mut Record| cut.get(one.partition as usize) > Some(&one.offset);
+        for record in records.extract_if(.., is_below) {
+            let is_late = state.undecided(record.partition).contains(record.offset);
+            late.entry(record.partition)
+                .or_default()
+                .see(record, is_late);
+        }
+        next = reader.next_offsets().into_values().collect();
+        let passed = late.extract_if(.., |at, _| next[*at as usize] >= cut[*at as usize]);
+        for record in passed.flat_map(|(_, late)| late.in_order()).chain(records) {
+            writer.add(record)?;
+        }
+        writer.flush()?;
+        count += writer.stored.drain(..).len() as u64;
+        if looked.elapsed() >= NEW_PARTITIONS_INTERVAL {
+            looked = Instant::now();
+            // The reader deals with a cluster that does not answer.
+            let told = reader.cluster.existing_topics(slice::from_ref(topic));
+            let partitions = told.iter().flatten().map(|one| one.partitions.len()).sum();
+            if partitions > next.len() {
+                add_partitions(&mut reader.cluster, &args.into, partitions as i32, false)?;
+                writer = Writer::new(Producer::new(client.connect()?), &args.into, &args.write);
+                next.resize(partitions, 0);
+                reader.assign_topic(topic, next.iter().copied().map(onwards))?;
+            }
+        }
+    }
+    tell(&format!(
+        "{} followed, up to offsets {}",
+        counted(count, "record"),
+        Cut(next)
+    ));
+    Ok(())
+}
+
+/// One partition's records below the cut whose transaction was committed beyond it, by key.
+#[derive(Default)]
+struct Late(BTreeMap<Option<Vec<u8>>, Vec<Record>>);
+
+impl Late {
+    /// In the copy they come behind the state, and must not undo a later record of their key.
+    fn see(&mut self, record: Record, is_late: bool) {
+        if is_late {
+            self.0.entry(record.key.clone()).or_default().push(record);
+        } else if record.key.is_some() {
+            self.0.remove(&record.key);
+        }
+    }
+
+    fn in_order(self) -> Vec<Record> {
+        let mut records = Vec::from_iter(self.0.into_values().flatten());
+        records.sort_unstable_by_key(|record| record.offset);
+        records
+    }
+}

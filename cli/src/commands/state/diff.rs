@@ -1,0 +1,88 @@
+//! `ottla state diff`: the counts, and then each key that differs.
+
+use clap::Args;
+use ottla_cluster_client::cut;
+use ottla_cluster_client::fault::Outcome;
+use ottla_state::topic::{Diff, State};
+use serde_json::json;
+
+use super::PrefixArgs;
+use super::printer::Printer;
+use super::session::{Session, shown, tell, tell_left_out};
+use crate::arguments::ClientArgs;
+use crate::output::{OutputFormat, Table};
+
+#[derive(Debug, Args)]
+pub(crate) struct DiffArgs {
+    /// Name of the topic
+    topic: String,
+    /// A time (2026-12-18T03:00:00Z; UTC without a zone), an age (15m), or an offset for each
+    /// partition (0:120,1:98)
+    #[arg(long, value_name = "CUT", allow_hyphen_values = true)]
+    from: String,
+    /// The cut to compare it with
+    #[arg(
+        long,
+        value_name = "CUT",
+        default_value = "latest",
+        allow_hyphen_values = true
+    )]
+    to: String,
+    #[command(flatten)]
+    prefix: PrefixArgs,
+    /// Print only the counts
+    #[arg(long)]
+    count: bool,
+}
+
+pub(super) fn run(args: &DiffArgs, client: &ClientArgs) -> Outcome {
+    let (from, to, prefix) = (
+        cut::parse(&args.from)?,
+        cut::parse(&args.to)?,
+        args.prefix.bytes()?,
+    );
+    let mut session = Session::open(client)?;
+    let (from, to) = (
+        session.moment(&args.topic, &from)?,
+        session.moment(&args.topic, &to)?,
+    );
+    let (from, to) = (session.state(&from, &prefix)?, session.state(&to, &prefix)?);
+    let diff = between(&mut session, &from, &to)?;
+    if !args.count {
+        return print(&mut session, diff, client.output);
+    }
+    let mut table = Table::new(&["added", "changed", "removed"]);
+    table.row(vec![
+        json!(diff.added),
+        json!(diff.changed),
+        json!(diff.removed),
+    ]);
+    table.print(client.output);
+    Ok(())
+}
+
+/// Also tells the counts.
+pub(super) fn between(session: &mut Session, from: &State, to: &State) -> Outcome<Diff> {
+    session.doing = "comparing";
+    let diff = session.ask(|brokers| Diff::between(brokers, from, to))?;
+    let Diff {
+        added,
+        changed,
+        removed,
+        ..
+    } = diff;
+    let cuts = format!("from {} to {}", shown(&from.moment), shown(&to.moment));
+    tell(&format!(
+        "{added} added, {changed} changed, {removed} removed {cuts}"
+    ));
+    tell_left_out(to);
+    Ok(diff)
+}
+
+pub(super) fn print(session: &mut Session, mut diff: Diff, output: OutputFormat) -> Outcome {
+    let mut printer = Printer::of_changes(output);
+    while let Some(change) = session.ask(|brokers| diff.next(brokers))? {
+        printer.change(&change)?;
+    }
+    printer.finish()
+}

@@ -1,0 +1,117 @@
+//! `ottla state digest`: of a topic, of a file, or of both with the first key that differs.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::row;
+use ottla_state::Digest;
+use ottla_state::topic::Moment;
+use serde_json::{Value, json};
+
+use super::AtArgs;
+use super::file::StateFile;
+use super::session::{Session, clear_progress, shown, tell};
+use crate::arguments::ClientArgs;
+use crate::output::Table;
+
+#[derive(Debug, Args)]
+pub(crate) struct DigestArgs {
+    /// Name of the topic
+    #[arg(required_unless_present = "file")]
+    topic: Option<String>,
+    #[command(flatten)]
+    at: AtArgs,
+    /// A dump in NDJSON, or lines of {"key": ..., "value": ...} in any order; - is standard input
+    #[arg(long)]
+    file: Option<PathBuf>,
+    /// A digest for each partition, instead of their sum
+    #[arg(long, conflicts_with = "file")]
+    partitions: bool,
+    /// Of keys and values only. So it is by itself for a file that has no field "headers"
+    #[arg(long)]
+    without_headers: bool,
+}
+
+pub(super) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
+    let at = args.at.parse()?;
+    let file = args.file.as_deref().map(StateFile::read).transpose()?;
+    let with_headers = !args.without_headers && file.as_ref().is_none_or(|file| file.has_headers);
+    let sum = |of: &Digest| {
+        if with_headers {
+            of.whole
+        } else {
+            of.without_headers
+        }
+    };
+    let mut table = Table::new(match args.partitions {
+        true => &["partition", "offset", "keys", "digest"],
+        false => &["of", "cut", "keys", "digest"],
+    });
+    let mut add = |of: Value, cut: Value, digest: &Digest| {
+        table.row(vec![
+            of,
+            cut,
+            json!(digest.keys),
+            json!(sum(digest).to_string()),
+        ]);
+    };
+    if let (Some(path), Some(file)) = (&args.file, &file) {
+        add(json!(path.to_string_lossy()), Value::Null, &file.digest);
+    }
+    let Some(topic) = &args.topic else {
+        table.print(client.output);
+        return Ok(());
+    };
+    let mut session = Session::open(client)?;
+    let moment = session.moment(topic, &at)?;
+    let (digests, mut all) = (
+        session.ask(|brokers| moment.digest(brokers))?,
+        Digest::default(),
+    );
+    for (partition, (offset, digest)) in moment.cut().0.into_iter().zip(digests).enumerate() {
+        all += digest;
+        if args.partitions {
+            add(json!(partition), json!(offset), &digest);
+        }
+    }
+    if !args.partitions {
+        add(json!(topic), json!(moment.cut().to_string()), &all);
+    }
+    clear_progress();
+    table.print(client.output);
+    let Some(file) = file else { return Ok(()) };
+    if (all.keys, sum(&all)) != (file.digest.keys, sum(&file.digest)) {
+        return fail_at_first_difference(&mut session, &moment, file, with_headers);
+    }
+    tell(if with_headers {
+        "equal in keys, values and headers"
+    } else {
+        "equal in keys and values"
+    });
+    Ok(())
+}
+
+fn fail_at_first_difference(
+    session: &mut Session,
+    moment: &Moment,
+    mut file: StateFile,
+    with_headers: bool,
+) -> Outcome {
+    let what = format!(
+        "the file is not the state of \"{}\" at {}",
+        moment.topic,
+        shown(moment)
+    );
+    let mut fault = Fault::new("E1723", Exit::Unhealthy, what);
+    file.has_headers = with_headers;
+    let pages = session.state(moment, &[])?.records();
+    session.each(pages, |partition, record| {
+        file.cross_off(row::of_page(partition, record))
+            .map_err(|why| fault.clone().why(why))
+    })?;
+    fault.why = file
+        .left_over()
+        .map(|line| format!("the key of line {line} is not in that state"));
+    Err(fault)
+}

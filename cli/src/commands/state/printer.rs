@@ -1,0 +1,167 @@
+//! Records and changes on standard output, in the form that was asked for, however many they are.
+
+use std::io::{self, IsTerminal as _, Write as _};
+
+use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::record::put_json;
+use ottla_cluster_client::row::{self, Changed, Headers, Row, put_headers};
+use ottla_cluster_client::values::show_time;
+use ottla_state::topic::{Change, Entry};
+use serde::Serialize;
+
+use super::cells::{Columns, brief, put_csv};
+use super::fields::{self, Field};
+use super::session::clear_progress;
+use crate::output::{OutputFormat, lost};
+
+const PIECE_BYTES: usize = 256 << 10;
+
+pub(super) struct Printer {
+    format: OutputFormat,
+    columns: Columns,
+    text: Vec<u8>,
+    headers: Vec<u8>,
+}
+
+#[derive(Serialize)]
+struct ByField<'a> {
+    #[serde(flatten)]
+    whole: Changed<'a>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    fields: Vec<Field>,
+}
+
+impl Printer {
+    pub(super) fn of_records(format: OutputFormat) -> Printer {
+        Printer::new(
+            format,
+            &[
+                "partition",
+                "offset",
+                "timestamp",
+                "key",
+                "value",
+                "headers",
+            ],
+        )
+    }
+
+    pub(super) fn of_changes(format: OutputFormat) -> Printer {
+        Printer::new(format, &["change", "key", "field", "before", "after"])
+    }
+
+    fn new(format: OutputFormat, names: &[&str]) -> Printer {
+        let text = match format {
+            OutputFormat::Csv => (names.join(",") + "\n").into_bytes(),
+            _ => Vec::new(),
+        };
+        Printer {
+            format,
+            columns: Columns::new(names),
+            text,
+            headers: Vec::new(),
+        }
+    }
+
+    pub(super) fn record<'a>(&mut self, row: Row<'a, impl Headers<'a>>) -> Outcome {
+        match self.format {
+            OutputFormat::Json | OutputFormat::Ndjson => row.put_line(&mut self.text),
+            OutputFormat::Csv => {
+                for number in [row.partition.into(), row.offset, row.timestamp_ms] {
+                    put_json(&number, &mut self.text);
+                    self.text.push(b',');
+                }
+                self.headers.clear();
+                put_headers(row.headers, &mut self.headers);
+                put_csv(
+                    &[Some(row.key), row.value, Some(&self.headers)],
+                    &mut self.text,
+                );
+            }
+            OutputFormat::Table => {
+                let cells = vec![
+                    row.partition.to_string(),
+                    row.offset.to_string(),
+                    show_time(row.timestamp_ms),
+                    brief(row.key),
+                    row.value.map_or_else(|| "(deleted)".to_owned(), brief),
+                    listed(row.headers),
+                ];
+                self.columns.row(cells, &mut self.text);
+            }
+        }
+        self.write_from(PIECE_BYTES)
+    }
+
+    pub(super) fn change(&mut self, change: &Change) -> Outcome {
+        let whole = Changed::from(change);
+        let values = [whole.before.0, whole.after.0];
+        let fields = fields::between(values[0], values[1]);
+        if matches!(self.format, OutputFormat::Json | OutputFormat::Ndjson) {
+            put_json(&ByField { whole, fields }, &mut self.text);
+            self.text.push(b'\n');
+            return self.write_from(PIECE_BYTES);
+        }
+        if fields.is_empty() && values[0] != values[1] {
+            self.part(&whole, None, values);
+        }
+        for one in &fields {
+            let sides = [&one.before, &one.after].map(|side| Some(side.as_ref()?.get().as_bytes()));
+            self.part(&whole, Some(&one.field), sides);
+        }
+        if let (Some(old), Some(new)) = (&change.before, &change.after)
+            && old.record.headers != new.record.headers
+        {
+            let [old, new] = [old, new].map(|one: &Entry| listed(row::of_entry(one).headers));
+            self.part(
+                &whole,
+                Some("headers"),
+                [Some(old.as_bytes()), Some(new.as_bytes())],
+            );
+        }
+        self.write_from(PIECE_BYTES)
+    }
+
+    fn part(&mut self, of: &Changed<'_>, field: Option<&str>, [old, new]: [Option<&[u8]>; 2]) {
+        let cells = [
+            Some(of.change.as_bytes()),
+            of.key.0,
+            field.map(str::as_bytes),
+            old,
+            new,
+        ];
+        if self.format == OutputFormat::Csv {
+            return put_csv(&cells, &mut self.text);
+        }
+        let cells = cells.map(|cell| brief(cell.unwrap_or(b"-")));
+        self.columns.row(cells.into(), &mut self.text);
+    }
+
+    pub(super) fn finish(mut self) -> Outcome {
+        self.columns.flush(&mut self.text);
+        self.write_from(0)
+    }
+
+    fn write_from(&mut self, least_bytes: usize) -> Outcome {
+        if self.text.len() < least_bytes {
+            return Ok(());
+        }
+        let mut output = io::stdout();
+        // The thread that fetches must not put its progress between these lines.
+        let terminal = output.is_terminal().then(|| io::stderr().lock());
+        if terminal.is_some() {
+            clear_progress();
+        }
+        let written = output.write_all(&self.text).and_then(|()| output.flush());
+        self.text.clear();
+        written.map_err(|error| lost(&error))
+    }
+}
+
+fn listed<'a>(headers: impl Headers<'a>) -> String {
+    let pairs = headers.map(|(key, value)| match value {
+        Some(value) => format!("{}={}", brief(key), brief(value)),
+        None => brief(key),
+    });
+    Vec::from_iter(pairs).join(",")
+}

@@ -1,0 +1,195 @@
+//! `ottla state get`, `dump` and `history`.
+
+use std::path::PathBuf;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use clap::Args;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::row::{self, Headers, Row};
+use ottla_state::topic::{Moment, Place};
+
+use super::cells::brief;
+use super::printer::Printer;
+use super::session::{Session, clear_progress, shown, tell, tell_left_out};
+use super::{PrefixArgs, StateArgs, sqlite};
+use crate::arguments::ClientArgs;
+use crate::commands::produce::counted;
+use crate::output::put_bytes;
+
+#[derive(Debug, Args)]
+struct KeyArgs {
+    #[command(flatten)]
+    state: StateArgs,
+    /// The key
+    #[arg(allow_negative_numbers = true)]
+    key: String,
+    /// The key is given in base64
+    #[arg(long)]
+    base64: bool,
+}
+
+#[derive(Debug, Args)]
+struct Destination {
+    /// Write a new SQLite file instead of printing
+    #[arg(long, value_name = "sqlite:FILE", value_parser = sqlite::destination)]
+    to: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct GetArgs {
+    #[command(flatten)]
+    of: KeyArgs,
+    /// Print only the value, byte for byte
+    #[arg(long, conflicts_with = "to")]
+    raw: bool,
+    #[command(flatten)]
+    destination: Destination,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DumpArgs {
+    #[command(flatten)]
+    state: StateArgs,
+    #[command(flatten)]
+    prefix: PrefixArgs,
+    /// At most so many records; with 0 the keys are only counted
+    #[arg(short = 'n', long, value_name = "COUNT")]
+    limit: Option<u64>,
+    #[command(flatten)]
+    destination: Destination,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct HistoryArgs {
+    #[command(flatten)]
+    of: KeyArgs,
+    #[command(flatten)]
+    destination: Destination,
+}
+
+enum Sink<'a> {
+    Printed(&'a mut Printer),
+    Table(sqlite::Rows<'a>),
+}
+
+impl Sink<'_> {
+    fn add<'a>(&mut self, row: Row<'a, impl Headers<'a>>) -> Outcome {
+        match self {
+            Sink::Printed(printer) => printer.record(row),
+            Sink::Table(rows) => rows.add(row),
+        }
+    }
+}
+
+impl Destination {
+    fn write<T>(
+        &self,
+        (session, client): (&mut Session, &ClientArgs),
+        (table, moment): (&str, &Moment),
+        fill: impl FnOnce(&mut Session, Sink<'_>) -> Outcome<T>,
+    ) -> Outcome<T> {
+        let Some(path) = &self.to else {
+            let mut printer = Printer::of_records(client.output);
+            let filled = fill(session, Sink::Printed(&mut printer))?;
+            return printer.finish().map(|()| filled);
+        };
+        session.catch_interrupt()?;
+        let filled = sqlite::write(path, table, moment, |rows| fill(session, Sink::Table(rows)))?;
+        tell(&format!(
+            "wrote the table \"{table}\" to {}",
+            path.display()
+        ));
+        Ok(filled)
+    }
+}
+
+pub(super) fn decoded(text: &str, is_base64: bool) -> Outcome<Vec<u8>> {
+    if !is_base64 {
+        return Ok(text.into());
+    }
+    // As a table shows it.
+    let bytes = BASE64.decode(text.trim_start_matches("base64:"));
+    bytes.map_err(|why| Fault::usage(format!("\"{text}\" is not base64")).why(why.to_string()))
+}
+
+pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
+    let key = decoded(&args.of.key, args.of.base64)?;
+    let (mut session, moment) = Session::at(&args.of.state, client)?;
+    let found = session.ask(|brokers| moment.get(brokers, &key))?;
+    for Place { partition, offset } in found.others {
+        tell(&format!(
+            "the key also has an earlier record in partition {partition}, offset {offset}"
+        ));
+    }
+    let Some(entry) = found.entry else {
+        let (key, topic, at) = (brief(&key), &moment.topic, shown(&moment));
+        let what = format!("\"{topic}\" has no key \"{key}\" at {at}");
+        return Err(Fault::new("E1721", Exit::NotFound, what));
+    };
+    let row = row::of_entry(&entry);
+    if args.raw {
+        clear_progress();
+        put_bytes(row.value.unwrap_or_default());
+        return Ok(());
+    }
+    args.destination
+        .write((&mut session, client), ("state", &moment), |_, mut sink| {
+            sink.add(row)
+        })
+}
+
+pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
+    let prefix = args.prefix.bytes()?;
+    let (mut session, moment) = Session::at(&args.state, client)?;
+    let fill = |session: &mut Session, mut sink: Sink<'_>| {
+        let state = session.state(&moment, &prefix)?;
+        let first = args.limit.map(|limit| state.page(None, limit).0);
+        let pages = first.as_ref().unwrap_or(&state).records();
+        session.each(pages, |partition, record| {
+            sink.add(row::of_page(partition, record))
+        })?;
+        Ok(state)
+    };
+    let state = args
+        .destination
+        .write((&mut session, client), ("state", &moment), fill)?;
+    let some = args.limit.filter(|limit| (1..state.keys()).contains(limit));
+    let some = some.map(|limit| format!("{limit} of ")).unwrap_or_default();
+    tell(&format!(
+        "{some}{} at {}",
+        counted(state.keys(), "key"),
+        shown(&moment)
+    ));
+    tell_left_out(&state);
+    Ok(())
+}
+
+pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
+    let key = decoded(&args.of.key, args.of.base64)?;
+    let (mut session, moment) = Session::at(&args.of.state, client)?;
+    let fill = |session: &mut Session, mut sink: Sink<'_>| {
+        let (mut entries, mut count) = (session.ask(|brokers| moment.history(brokers, &key))?, 0);
+        while let Some(entry) = session.ask(|brokers| entries.next(brokers))? {
+            sink.add(row::of_entry(&entry))?;
+            count += 1;
+        }
+        Ok(count)
+    };
+    let count = args
+        .destination
+        .write((&mut session, client), ("history", &moment), fill)?;
+    tell(&format!(
+        "{} up to {}",
+        counted(count, "record"),
+        shown(&moment)
+    ));
+    let window = session.ask(|brokers| ottla_state::topic::window(brokers, &moment.topic))?;
+    if window.from.0.iter().any(|offset| *offset > 0) {
+        tell(&format!(
+            "before offsets {}, records may have been removed",
+            window.from
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,210 @@
+//! `ottla state revert`: appends, in one transaction, what makes the latest state equal to an
+//! earlier one. Nothing locks other writers out, so the keys they wrote meanwhile are named.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use ottla_cluster_client::cluster::transactions::Transactions;
+use ottla_cluster_client::consumer::reader::{Reader, Reading, Span};
+use ottla_cluster_client::cut;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::producer::Producer;
+use ottla_cluster_client::record::Record;
+use ottla_cluster_client::row;
+use ottla_state::At;
+use ottla_state::topic::{Change, Diff, Place, State, window};
+
+use super::cells::brief;
+use super::printer::Printer;
+use super::session::{Session, shown, tell};
+use super::writer::{WriteArgs, Writer};
+use super::{PrefixArgs, diff};
+use crate::arguments::ClientArgs;
+use crate::commands::produce::counted;
+use crate::commands::produce::sender::TRANSACTION_MS;
+
+#[derive(Debug, Args)]
+pub(crate) struct RevertArgs {
+    /// Name of the topic
+    topic: String,
+    /// The state to put back: a time (2026-12-18T03:00:00Z; UTC without a zone), an age (15m), or
+    /// an offset for each partition (0:120,1:98)
+    #[arg(
+        long,
+        alias = "offsets",
+        value_name = "CUT",
+        allow_hyphen_values = true
+    )]
+    at: String,
+    #[command(flatten)]
+    prefix: PrefixArgs,
+    /// Append the records; without this nothing is written
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    write: WriteArgs,
+}
+
+pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
+    let (at, prefix, topic) = (cut::parse(&args.at)?, args.prefix.bytes()?, &args.topic);
+    let mut session = Session::open(client)?;
+    let then = session.moment(topic, &at)?;
+    let wanted = session.state(&then, &prefix)?;
+    // One id for the topic: a revert that was killed, or still runs, is aborted by the next.
+    let id = format!("ottla-state-revert-{topic}");
+    let begin = || Producer::transactional(client.connect()?, &id, TRANSACTION_MS);
+    let producer = args.yes.then(begin).transpose()?;
+    let now = session.moment(topic, &At::Latest)?;
+    let latest = session.state(&now, &prefix)?;
+    let diff = diff::between(&mut session, &latest, &wanted)?;
+    let keys = diff.added + diff.changed + diff.removed;
+    if keys == 0 {
+        tell("nothing to put back: the latest state is that state");
+        return Ok(());
+    }
+    let Some(producer) = producer else {
+        diff::print(&mut session, diff, client.output)?;
+        tell(&format!(
+            "nothing was written; --at {} --yes makes these changes",
+            cut::name(&then)
+        ));
+        return Ok(());
+    };
+    session.catch_interrupt()?;
+    let mut writer = Writer::new(producer, topic, &args.write);
+    let sent = send(
+        &mut session,
+        &latest,
+        diff,
+        &mut writer,
+        Printer::of_changes(client.output),
+    );
+    let ended = writer.producer.end_transaction(sent.is_ok());
+    sent.inspect_err(|_| tell("the transaction is aborted: the state is as it was"))?;
+    ended.inspect_err(|_| {
+        tell("the commit was not confirmed; a second revert shows what is left")
+    })?;
+    tell(&format!(
+        "{} put back to {}",
+        counted(keys, "key"),
+        shown(&then)
+    ));
+    tell(&format!("a revert with --at {} undoes it", cut::name(&now)));
+    // The id is given out again when all markers are written: then the next command sees the state.
+    Transactions::start(&mut session.cluster, &id, TRANSACTION_MS)?;
+    report(&written_meanwhile(client, &latest, &prefix, writer.stored)?)
+}
+
+fn send(
+    session: &mut Session,
+    latest: &State,
+    mut diff: Diff,
+    writer: &mut Writer<'_>,
+    mut printer: Printer,
+) -> Outcome {
+    // A consumer reads partitions in any order, so a key gets the same last record in all of its.
+    let mut scattered = BTreeMap::<Vec<u8>, BTreeSet<i32>>::new();
+    session.each(latest.scattered(), |partition, record| {
+        let key = record.key().unwrap_or_default();
+        scattered.entry(key.into()).or_default().insert(partition);
+        Ok(())
+    })?;
+    session.doing = "appending";
+    while let Some(change) = session.ask(|brokers| diff.next(brokers))? {
+        printer.change(&change)?;
+        let Change { before, after } = &change;
+        let Some(row) = after.as_ref().or(before.as_ref()).map(row::of_entry) else {
+            continue;
+        };
+        let mut partitions = scattered.remove(row.key).unwrap_or_default();
+        partitions.insert(row.partition);
+        let record = match after {
+            Some(_) => row.into_record(),
+            None => Record {
+                key: Some(row.key.into()),
+                ..Record::default()
+            },
+        };
+        for partition in partitions {
+            // With its old timestamp, retention might take it at once.
+            writer.add(Record {
+                partition,
+                timestamp_ms: -1,
+                ..record.clone()
+            })?;
+        }
+    }
+    printer.finish()?;
+    writer.flush()
+}
+
+/// The keys of records that are neither in `latest` nor `ours`, open transactions included; and
+/// whether one of ours lies behind them.
+fn written_meanwhile(
+    client: &ClientArgs,
+    latest: &State,
+    prefix: &[u8],
+    mut ours: Vec<Place>,
+) -> Outcome<BTreeMap<Vec<u8>, bool>> {
+    let (topic, cut) = (&latest.moment.topic, latest.moment.cut().0);
+    let end = Session::open(client)?
+        .ask(|brokers| window(brokers, topic))?
+        .to;
+    let reading = Reading {
+        read_committed: false,
+        has_end: true,
+        endless: false,
+        lost: None,
+    };
+    let mut reader = Reader::new(client.connect()?, reading);
+    let spans = latest.resume().0.into_iter().zip(end.0);
+    let spans = spans.map(|(next_offset, stop_offset)| Span {
+        next_offset,
+        stop_offset,
+    });
+    reader.assign_topic(topic, spans)?;
+    ours.sort_unstable();
+    let mut keys = BTreeMap::new();
+    while !reader.reached_end() {
+        for Record {
+            partition,
+            offset,
+            key,
+            ..
+        } in reader.poll()?
+        {
+            let Some(key) = key.filter(|key| key.starts_with(prefix)) else {
+                continue;
+            };
+            if ours.binary_search(&Place { partition, offset }).is_ok() {
+                keys.entry(key)
+                    .and_modify(|is_replaced| *is_replaced = true);
+            } else if offset >= cut[partition as usize]
+                || latest.undecided(partition).contains(offset)
+            {
+                keys.insert(key, false);
+            }
+        }
+    }
+    Ok(keys)
+}
+
+fn report(meanwhile: &BTreeMap<Vec<u8>, bool>) -> Outcome {
+    if meanwhile.is_empty() {
+        return Ok(());
+    }
+    for (key, is_replaced) in meanwhile {
+        let fate = if *is_replaced {
+            "replaced"
+        } else {
+            "not undone"
+        };
+        tell(&format!(
+            "written meanwhile, and {fate} by the revert: {}",
+            brief(key)
+        ));
+    }
+    let keys = counted(meanwhile.len() as u64, "key");
+    let what = format!("the revert is committed, but others wrote to {keys} while it ran");
+    Err(Fault::new("E1726", Exit::Partial, what))
+}

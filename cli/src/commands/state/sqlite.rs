@@ -1,0 +1,111 @@
+//! Records as a table of a new SQLite file. The file gets its name when it is whole, and never
+//! takes the place of another.
+
+use std::fs::Permissions;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::row::{Headers, Row, put_headers};
+use ottla_cluster_client::values::show_time;
+use ottla_state::topic::Moment;
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, Statement};
+
+use crate::files::not_made;
+
+/// What `--to` takes.
+pub(super) fn destination(text: &str) -> Result<PathBuf, String> {
+    let file = text.strip_prefix("sqlite:").filter(|file| !file.is_empty());
+    let file = file.ok_or("write sqlite:FILE; for other files, -o ndjson or -o csv and > FILE")?;
+    // A shell leaves a tilde in the middle of a word alone.
+    Ok(match (file.strip_prefix("~/"), std::env::home_dir()) {
+        (Some(below), Some(home)) => home.join(below),
+        _ => file.into(),
+    })
+}
+
+pub(super) struct Rows<'a> {
+    path: &'a Path,
+    insert: Statement<'a>,
+    headers: Vec<u8>,
+}
+
+/// Makes the file with `table`, which `fill` fills, and with a table `cut` that says what it holds.
+pub(super) fn write<T>(
+    path: &Path,
+    table: &str,
+    moment: &Moment,
+    fill: impl FnOnce(Rows<'_>) -> Outcome<T>,
+) -> Outcome<T> {
+    let (of_file, of_sql) = (|error| not_made(path, &error), |error| failed(path, error));
+    if path.symlink_metadata().is_ok() {
+        return Err(of_file(io::ErrorKind::AlreadyExists.into()));
+    }
+    let draft = tempfile::Builder::new()
+        .prefix("ottla-unfinished-")
+        .permissions(Permissions::from_mode(0o666))
+        .tempfile_in(path.parent().unwrap_or(path));
+    // Its own message would name the draft.
+    let draft = draft.map_err(|error| of_file(error.kind().into()))?;
+    let database = Connection::open(draft.path()).map_err(of_sql)?;
+    let begin = format!(
+        "PRAGMA journal_mode = OFF; BEGIN;
+         CREATE TABLE cut (topic TEXT, offsets TEXT, time TEXT);
+         CREATE TABLE {table} (key TEXT NOT NULL, value TEXT, headers TEXT, \
+         partition INTEGER, offset INTEGER, timestamp INTEGER);"
+    );
+    database.execute_batch(&begin).map_err(of_sql)?;
+    let cut = (
+        &moment.topic,
+        moment.cut().to_string(),
+        moment.time_ms.map(show_time),
+    );
+    database
+        .execute("INSERT INTO cut VALUES (?, ?, ?)", cut)
+        .map_err(of_sql)?;
+    let insert = format!("INSERT INTO {table} VALUES (?, ?, ?, ?, ?, ?)");
+    let filled = fill(Rows {
+        path,
+        insert: database.prepare(&insert).map_err(of_sql)?,
+        headers: Vec::new(),
+    })?;
+    let end = format!("CREATE INDEX by_key ON {table} (key); COMMIT;");
+    database.execute_batch(&end).map_err(of_sql)?;
+    database.close().map_err(|(_, error)| of_sql(error))?;
+    let named = draft.persist_noclobber(path);
+    named
+        .map(|_| filled)
+        .map_err(|refused| of_file(refused.error))
+}
+
+impl Rows<'_> {
+    pub(super) fn add<'a>(&mut self, row: Row<'a, impl Headers<'a>>) -> Outcome {
+        self.headers.clear();
+        put_headers(row.headers, &mut self.headers);
+        let (key, value, headers) = (cell(row.key), row.value.map(cell), cell(&self.headers));
+        let cells = (
+            key,
+            value,
+            headers,
+            row.partition,
+            row.offset,
+            row.timestamp_ms,
+        );
+        let inserted = self.insert.execute(cells);
+        inserted.map(drop).map_err(|error| failed(self.path, error))
+    }
+}
+
+/// SQLite's functions end a text at its first zero byte.
+fn cell(bytes: &[u8]) -> ValueRef<'_> {
+    match std::str::from_utf8(bytes) {
+        Ok(text) if !text.contains('\0') => ValueRef::Text(bytes),
+        _ => ValueRef::Blob(bytes),
+    }
+}
+
+fn failed(path: &Path, error: rusqlite::Error) -> Fault {
+    not_made(path, &io::Error::other(error))
+}

@@ -1,0 +1,126 @@
+//! `ottla state window`, `snapshot` and `verify`: what the brokers keep of a topic's states.
+
+use clap::Args;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_state::question::Via;
+use ottla_state::time_text;
+use ottla_state::topic::{self, Check, Verdict};
+use serde_json::json;
+
+use super::StateArgs;
+use super::cells::brief;
+use super::session::{Session, clear_progress, shown, tell};
+use crate::arguments::ClientArgs;
+use crate::commands::produce::counted;
+use crate::output::Table;
+
+#[derive(Debug, Args)]
+pub(crate) struct WindowArgs {
+    /// Name of the topic
+    topic: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SnapshotArgs {
+    /// Name of the topic
+    topic: String,
+    /// Show those that there are, and take none
+    #[arg(long)]
+    list: bool,
+    /// Delete all of them; no state is lost by that
+    #[arg(long, conflicts_with = "list")]
+    delete: bool,
+}
+
+pub(super) fn window(args: &WindowArgs, client: &ClientArgs) -> Outcome {
+    let window = Session::open(client)?.ask(|brokers| topic::window(brokers, &args.topic))?;
+    let mut table = Table::new(&["from_time", "to_time", "from", "to"]);
+    table.row(vec![
+        json!(time_text(window.from_ms)),
+        json!(time_text(window.to_ms)),
+        json!(window.from.to_string()),
+        json!(window.to.to_string()),
+    ]);
+    table.print(client.output);
+    Ok(())
+}
+
+pub(super) fn snapshot(args: &SnapshotArgs, client: &ClientArgs) -> Outcome {
+    let (all, done) = Session::open(client)?.ask(|brokers| {
+        Ok(match (args.list, args.delete) {
+            (true, _) => (topic::snapshots(brokers, &args.topic)?, ""),
+            (_, true) => (topic::delete_snapshots(brokers, &args.topic)?, " deleted"),
+            _ => (topic::take_snapshots(brokers, &args.topic)?, " taken"),
+        })
+    })?;
+    let mut table = Table::new(&[
+        "partition",
+        "offset",
+        "broker",
+        "taken",
+        "keys",
+        "size_bytes",
+    ]);
+    for one in &all {
+        table.row(vec![
+            json!(one.partition),
+            json!(one.snapshot.offset),
+            json!(one.broker.0),
+            json!(time_text(one.snapshot.taken_ms)),
+            json!(one.snapshot.digest.keys),
+            json!(one.snapshot.size_bytes),
+        ]);
+    }
+    table.print(client.output);
+    tell(&(counted(all.len() as u64, "snapshot") + done));
+    Ok(())
+}
+
+pub(super) fn verify(args: &StateArgs, client: &ClientArgs) -> Outcome {
+    let (mut session, moment) = Session::at(args, client)?;
+    let checks = session.ask(|brokers| moment.verify(brokers))?;
+    let mut table = Table::new(&["partition", "broker", "from", "verdict", "keys", "detail"]);
+    let (mut wrong, mut unchecked) = (0, 0);
+    for Check {
+        partition,
+        broker,
+        via,
+        verdict,
+    } in &checks
+    {
+        let (word, keys, detail) = match verdict {
+            Verdict::Equal(digest) => ("equal", Some(digest.keys), digest.whole.to_string()),
+            Verdict::Differs(Some(key)) => ("differs", None, format!("first at {}", brief(key))),
+            Verdict::Differs(None) => ("differs", None, "by its digest".to_owned()),
+            Verdict::Damaged(why) => ("damaged", None, why.clone()),
+            Verdict::Unchecked(why) => ("unchecked", None, why.clone()),
+        };
+        wrong += usize::from(matches!(verdict, Verdict::Differs(_) | Verdict::Damaged(_)));
+        unchecked += usize::from(matches!(verdict, Verdict::Unchecked(_)));
+        let from = match via {
+            Via::Best | Via::Log => "log",
+            Via::Snapshot => "snapshot",
+            Via::Index => "index",
+        };
+        let place = [json!(partition), json!(broker.0), json!(from)];
+        table.row([place, [json!(word), json!(keys), json!(detail)]].concat());
+    }
+    clear_progress();
+    table.print(client.output);
+    let (all, at) = (checks.len(), shown(&moment));
+    if wrong > 0 {
+        let what = format!("{wrong} of {all} are not equal to the leader's log at {at}");
+        return Err(Fault::new("E1724", Exit::Unhealthy, what));
+    }
+    if unchecked > 0 {
+        let what = format!("{unchecked} of {all} could not be compared; the others are equal");
+        return Err(Fault::new("E1725", Exit::Partial, what));
+    }
+    match all > moment.cut().0.len() {
+        true => tell(&format!("all equal at {at}")),
+        false => {
+            tell("the log is readable; there is no replica, snapshot or index to compare it with")
+        }
+    }
+    Ok(())
+}

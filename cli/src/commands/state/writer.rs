@@ -1,0 +1,78 @@
+//! Records on their way to a topic, a few megabytes at a time. One that does not arrive is the end.
+
+use clap::Args;
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::producer::{Fate, Producer};
+use ottla_cluster_client::record::Record;
+use ottla_protocol::error::ErrorCode;
+use ottla_state::topic::Place;
+
+use super::cells::brief;
+use crate::commands::produce::Codec;
+
+const PORTION_BYTES: usize = 4 << 20;
+
+#[derive(Debug, Args)]
+pub(super) struct WriteArgs {
+    /// Compression of the batches
+    #[arg(short = 'z', long, value_enum, default_value = "none")]
+    compression: Codec,
+}
+
+pub(super) struct Writer<'a> {
+    pub(super) producer: Producer,
+    topic: &'a str,
+    waiting: Vec<Record>,
+    waiting_bytes: usize,
+    /// Where the records have arrived, until somebody takes this away.
+    pub(super) stored: Vec<Place>,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(mut producer: Producer, topic: &'a str, args: &WriteArgs) -> Self {
+        producer.compression = args.compression.into();
+        Writer {
+            producer,
+            topic,
+            waiting: Vec::new(),
+            waiting_bytes: 0,
+            stored: Vec::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, record: Record) -> Outcome {
+        self.waiting_bytes += record.size_bytes();
+        self.waiting.push(record);
+        if self.waiting_bytes >= PORTION_BYTES {
+            self.flush()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn flush(&mut self) -> Outcome {
+        if std::mem::take(&mut self.waiting_bytes) == 0 {
+            return Ok(());
+        }
+        let fates = self.producer.send(self.topic, &self.waiting)?;
+        for (record, fate) in self.waiting.drain(..).zip(fates) {
+            match fate {
+                Fate::Stored { partition, offset } => self.stored.push(Place { partition, offset }),
+                Fate::Refused(fault) | Fate::Unknown(fault) => return Err(about(&record, &fault)),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn about(record: &Record, fault: &Fault) -> Fault {
+    let mut fault = fault.clone();
+    if let Some(key) = &record.key {
+        fault.what = format!("key \"{}\": {}", brief(key), fault.what);
+    }
+    match fault.code {
+        Some(ErrorCode::MESSAGE_TOO_LARGE) => {
+            fault.hint("compress it with -z gzip, or raise the topic's max.message.bytes")
+        }
+        _ => fault,
+    }
+}

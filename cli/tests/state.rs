@@ -1,0 +1,471 @@
+//! `ottla state` and the routes below `/state` as people use them: in a shell, beside kcat, curl,
+//! jq and sqlite3, against real brokers.
+
+#![allow(clippy::unwrap_used)]
+
+use std::io::{BufRead as _, BufReader};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+#[path = "running/mod.rs"]
+mod running;
+
+use running::{Broker, OTTLA, free_port};
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+/// `open_transaction` produces what is written to descriptor 7, and commits when that is closed.
+const VERBS: &str = r#"set -eo pipefail
+trap 'kill $(jobs -p) 2>/dev/null || :' EXIT
+create() { ottla topic create "$@" >/dev/null; }
+put() { ottla produce -K = -Z "$@" >/dev/null; }
+pairs() { jq -r '"\(.key)=\(.value)"' | paste -sd' '; }
+dump() { ottla state dump -o ndjson "$@" | jq -sc 'sort_by(.key)[]' | pairs; }
+digest() { ottla state digest -o ndjson "$@" | jq -r .digest; }
+header() { tr -d '\r' <head | sed -n "s/^ottla-$1: //p"; }
+now() { sleep 0.01; TZ=UTC-2 date -Ins; sleep 0.01; }
+await() { until eval "$1" >/dev/null 2>&1; do sleep 0.05; done; }
+ends_at() { await "ottla state window $1 | grep ' $2\$'"; }
+open_transaction() { exec 7> >(put "$@" --transactional-id open); }
+"#;
+
+struct Shell {
+    broker: Broker,
+    folder: TempDir,
+}
+
+impl Shell {
+    fn new() -> Shell {
+        Shell::on(
+            tempfile::tempdir().unwrap(),
+            &["log.cleaner.backoff.ms=100"],
+        )
+    }
+
+    fn on(folder: TempDir, settings: &[&str]) -> Shell {
+        let broker = Broker::start_set(&folder.path().join("data"), settings);
+        Shell { broker, folder }
+    }
+
+    /// Standard output and standard error of a script that must end with this code.
+    #[track_caller]
+    fn ends(&self, code: i32, script: &str) -> [String; 2] {
+        let bin = Path::new(OTTLA).parent().unwrap().display();
+        let output = Command::new("timeout")
+            .args(["90", "bash", "-c", &format!("{VERBS}{script}")])
+            .env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()))
+            .env("OTTLA_BOOTSTRAP", &self.broker.address)
+            .envs([("HTTP", self.broker.http.as_str()), ("ROOT", ROOT)])
+            .current_dir(self.folder.path())
+            .output()
+            .unwrap();
+        let both = [&output.stdout, &output.stderr];
+        let [said, talk] = both.map(|text| String::from_utf8_lossy(text).trim().to_owned());
+        assert_eq!(output.status.code(), Some(code), "{script}\n{said}\n{talk}");
+        [said, talk]
+    }
+
+    #[track_caller]
+    fn run(&self, script: &str) -> String {
+        let [said, _] = self.ends(0, script);
+        said
+    }
+
+    #[track_caller]
+    fn prints(&self, script: &str, expected: &str) {
+        assert_eq!(self.run(script), expected, "{script}");
+    }
+
+    #[track_caller]
+    fn tells(&self, code: i32, script: &str, part: &str) {
+        let all = self.ends(code, script).join("\n");
+        assert!(all.contains(part), "{script}\nwanted: {part}\ngot: {all}");
+    }
+}
+
+#[test]
+fn keys_that_two_clients_place_differently_have_one_value_and_are_put_back_for_every_reader() {
+    for index in [false, true] {
+        let sh = Shell::new();
+        sh.run(&format!("create t -p 3 -c ottla.state.index={index}"));
+        sh.run(
+            r"printf '%s=old\n' {a..h} | put t; now >good
+            printf '%s\n' {a..d}=new {e..g}= x=new | kcat -b $OTTLA_BOOTSTRAP -Pt t -K= -Z",
+        );
+        let old = "a=old b=old c=old d=old e=old f=old g=old h=old";
+        sh.prints("dump t", "a=new b=new c=new d=new h=old x=new");
+        sh.prints("dump t --at $(<good)", old);
+        sh.tells(0, "dump t", "written later in another partition");
+        sh.prints("ottla state get t a --raw", "new");
+        sh.tells(0, "ottla state get t a", "earlier record in partition 1");
+        sh.prints(
+            "curl -sfD head $HTTP/state/t/keys/a | pairs; header also-in",
+            "a=new\n1:0",
+        );
+        sh.tells(3, "ottla state get t e", "has no key \"e\"");
+        sh.prints(
+            "curl -sf $HTTP/state/t/keys/e/history | pairs",
+            "e=old e=null",
+        );
+        sh.run("curl -sf $HTTP/state/t | ottla state digest t --file -");
+
+        sh.tells(
+            0,
+            "ottla state revert t --at $(<good)",
+            "nothing was written",
+        );
+        sh.prints(
+            "ottla state diff t --from $(<good) --count -o csv | tail -1",
+            "1,4,3",
+        );
+        sh.prints(
+            "ottla state revert t --at $(<good) --yes >/dev/null; dump t",
+            old,
+        );
+        for order in ["0 1 2", "2 1 0"] {
+            let read = format!("for p in {order}; do ottla consume t -e -p $p -o json; done");
+            let map = "jq -sc 'group_by(.key)[][-1] | select(.value)' | pairs";
+            sh.prints(&format!("{read} | {map}"), old);
+        }
+        sh.tells(
+            0,
+            "ottla state revert t --at $(<good) --yes",
+            "nothing to put back",
+        );
+        if index {
+            sh.run("await \"ottla state verify t | grep 'index *equal'\"");
+        }
+    }
+}
+
+#[test]
+fn a_revert_is_all_or_nothing_and_names_what_others_wrote_meanwhile() {
+    let sh = Shell::new();
+    sh.run("create t -p 1; put t a=1; printf 'big=%02000000d' 0 | put t -z gzip; put t a=2 big=");
+    sh.tells(1, "ottla state revert t --at 0:2 -y", "key \"big\"");
+    sh.prints("dump t", "a=2");
+    // It stands still until what it prints is read.
+    let [_, talk] = sh.ends(
+        7,
+        "open_transaction t; echo c=3 >&7; await 'ottla consume t -e | grep ^3'
+        ottla state revert t --at 0:2 -yz gzip -o json | { read -n1; put t a=3 b=3; wc; }",
+    );
+    for (fate, key) in [("replaced", "a"), ("not undone", "b"), ("not undone", "c")] {
+        assert!(
+            talk.contains(&format!("{fate} by the revert: {key}\n")),
+            "{talk}"
+        );
+    }
+    assert!(talk.contains("wrote to 3 keys"), "{talk}");
+    sh.prints("ottla state get t big --raw | wc -c", "2000000");
+    sh.tells(0, "ottla state get t big", "0… (2000000 bytes)");
+    sh.tells(1, "ottla state copy t --into u", "deleted again");
+    sh.tells(3, "ottla state dump u", "does not exist");
+}
+
+#[test]
+fn a_copy_keeps_its_records_and_follows_a_transaction_that_was_open_at_the_cut_once() {
+    let sh = Shell::new();
+    sh.run(
+        r"create t -p 2 -c cleanup.policy=compact
+        echo '1 1000 h=1,n old=1' | ottla produce t -f '%p %d %h %k=%v'
+        open_transaction t -p 0; printf '%s\n' a=open b=open >&7; ends_at t 0:2,1:1
+        put t -p 0 b=plain c=1 c=2
+        ottla state copy t --into u --follow 7>&- & copy=$!
+        ends_at u 0:2,1:1
+        echo d=open >&7; exec 7>&-; ends_at u 0:4,1:1
+        ottla topic alter t -p 3; put t -p 2 e=1; ends_at u 0:4,1:1,2:1
+        kill $copy; wait $copy",
+    );
+    sh.prints(
+        "ottla consume u -e -p 0 -o json | pairs",
+        "b=plain c=2 a=open d=open",
+    );
+    sh.prints("digest u", &sh.run("digest t"));
+    sh.prints(
+        "ottla state get u old -o json",
+        &sh.run("ottla state get t old -o json"),
+    );
+    sh.run(
+        "ottla topic config u | grep 'retention.ms *-1'; ottla topic config u | grep ' compact'",
+    );
+    sh.tells(4, "ottla state copy t --into u", "name a new one");
+    sh.prints("digest u", &sh.run("digest t"));
+}
+
+#[test]
+fn any_bytes_come_through_every_form() {
+    let sh = Shell::new();
+    sh.run(
+        r#"create t -p 1; curl -sf $HTTP/produce/t -d '
+        {"key": "a/b c+ü", "value": "=1+1", "headers": {"h": null, "i": ""}}
+        {"key": {"base64": "//4="}, "value": {"base64": "gA=="}}
+        {"key": "", "value": "\u001b[2J,\""} {"key": "-5", "value": ""} {"value": "no key"}'"#,
+    );
+    for (key, offset) in [
+        ("a%2Fb%20c+%C3%BC", "0"),
+        ("%FF%FE", "1"),
+        ("__4?base64", "1"),
+    ] {
+        sh.prints(
+            &format!("curl -sf $HTTP/state/t/keys/{key} | jq .offset"),
+            offset,
+        );
+    }
+    sh.tells(0, "curl -s $HTTP/state/t/keys/a/b", "%2F");
+    sh.prints("ottla state get t //4= --base64 --raw | base64", "gA==");
+    sh.tells(0, "ottla state dump t", r"\u{1b}[2J");
+    sh.tells(0, "ottla state dump t", "1 record without a key");
+    sh.run("cmp <(curl -sfD head $HTTP/state/t) <(ottla state dump t -o ndjson)");
+    sh.prints("header keyless", "1");
+    sh.prints(
+        "ottla state dump t -o csv | cut -d, -f4-5",
+        "key,value\na/b c+ü,'=1+1\nbase64://4=,base64:gA==\n\"\",\"\x1b[2J\n-5,\"\"",
+    );
+    sh.run("ottla state dump t --to sqlite:t.db");
+    sh.tells(
+        4,
+        "ottla state history t -5 --to sqlite:t.db",
+        "has that name",
+    );
+    let sql = "SELECT quote(key), quote(value) FROM state WHERE offset IN (1, 3)";
+    sh.prints(&format!("sqlite3 t.db '{sql}'"), "X'FFFE'|X'80'\n'-5'|''");
+    sh.prints(
+        r#"sed -n '/^# digest.py/,/^print/p' "$ROOT/docs/state.md" >digest.py
+        curl -sf $HTTP/state/t | python3 digest.py"#,
+        &sh.run("curl -sf $HTTP/state/t/digest | jq -r .partitions[0].digest"),
+    );
+}
+
+#[test]
+fn json_differs_by_field_with_all_its_digits() {
+    let sh = Shell::new();
+    sh.run(
+        r#"create t -p 1
+        put t 'j={"n":12345678901234567890123,"l":[1,{"a b":1}],"x":null,"s":{"a":1,"b":2}}' h=1 s=1
+        put t 'j={"n":12345678901234567890124,"l":[1,{"a b":2}],"s":{"b": 2, "a": 1}}' s=1
+        put t h=1 -H by=me"#,
+    );
+    let expected = r#"change,key,field,before,after
+changed,j,".l[1].""a b""",1,2
+changed,j,.n,12345678901234567890123,12345678901234567890124
+changed,j,.x,null,
+changed,h,headers,"",by=me"#;
+    sh.prints("ottla state diff t --from 0:3 -o csv", expected);
+    sh.tells(
+        0,
+        "ottla state diff t --from 0:3 -o json",
+        r#"{"field":".x","before":null}]}"#,
+    );
+}
+
+#[test]
+fn a_file_has_one_digest_however_it_was_saved_and_what_is_wrong_with_it_is_named() {
+    let sh = Shell::new();
+    sh.run(
+        r#"create t -p 2; put t ü=1 '7={"a": 1}' -H by=me
+        printf '%s\n' '{"key": 7, "value": {"a": 1}}' '' '{"value": "1", "key": "ü"}' >app"#,
+    );
+    let digest = sh.run("digest t --without-headers");
+    for saved in [
+        "cat",
+        r"sed '1s/^/\xef\xbb\xbf/; s/$/\r/'",
+        "iconv -f utf-8 -t utf-16",
+        "tac",
+    ] {
+        sh.prints(
+            &format!("{saved} <app >saved; digest --file saved"),
+            &digest,
+        );
+    }
+    for (code, change, told) in [
+        (
+            0,
+            r#"sed '$a{"key": "x", "value": null}'"#,
+            "equal in keys and values",
+        ),
+        (
+            8,
+            r#"sed '$a{"key": "x", "value": ""}'"#,
+            "line 4 is not in that state",
+        ),
+        (8, "sed 1d", "key \"7\" is missing"),
+        (8, "sed 3s/1/2/", "key \"ü\" has another value on line 3"),
+        (2, "sed 3p", "key \"ü\" is on line 3 already"),
+        (2, "sed s/value/worth/", "missing field `value`"),
+        (2, "head -c -5", "line 3 of"),
+        (2, "iconv -f utf-8 -t latin1", "neither UTF-8"),
+    ] {
+        sh.tells(
+            code,
+            &format!("{change} <app | ottla state digest t --file -"),
+            told,
+        );
+    }
+}
+
+#[test]
+fn a_cut_that_cannot_be_had_is_refused_with_one_that_can() {
+    let sh = Shell::new();
+    sh.run("create t -p 1 -c cleanup.policy=compact -c segment.ms=1; put t a=1; now >first");
+    sh.prints(
+        "put t b=1; curl -sf $HTTP/state/t?at=$(<first) | pairs",
+        "a=1",
+    );
+    for (cut, code, status, told) in [
+        ("yesterday", 2, "400", "is no cut"),
+        ("2999-01-01", 2, "400", "in the future"),
+        ("0:3", 2, "400", "beyond the end"),
+        ("0:1,1:0", 2, "400", "names 2 partitions"),
+        ("1h", 3, "410", "the oldest cut is"),
+    ] {
+        sh.tells(code, &format!("ottla state dump t --at {cut}"), told);
+        sh.prints(
+            &format!("curl -so body -w %{{http_code}} $HTTP/state/t?at={cut}"),
+            status,
+        );
+        sh.tells(0, "cat body", told);
+    }
+    for query in ["at=latest&offsets=0:1", "offset=0:1", "after=a", "limit=0"] {
+        sh.prints(
+            &format!("curl -s $HTTP/state/t?'{query}' | jq .status"),
+            "400",
+        );
+    }
+    sh.run(
+        "put t a=2; sleep 0.01; put t c=1; ottla topic compact t
+        await 'curl -s $HTTP/state/t?at=$(<first) | tee gone | jq -e .status==410'",
+    );
+    for form in ["at", "offsets"] {
+        let oldest = format!("$HTTP/state/t/keys/a?{form}=$(jq -r .oldest.{form} gone)");
+        sh.prints(&format!("curl -sf {oldest} | pairs"), "a=2");
+    }
+}
+
+#[test]
+fn pages_belong_to_one_cut_and_a_stream_that_fails_does_not_look_whole() {
+    let sh = Shell::new();
+    sh.run(
+        r#"create t -p 3; put t k{1..20}=0 other=0; curl -sf $HTTP/state/t?prefix=k >whole
+        for page in 1 2 3 4; do
+            curl -sfD head "$HTTP/state/t?prefix=k&limit=5&at=latest&after=$after" >>paged
+            after=$(header next); put t k{1..30}=$page
+        done
+        test -z "$after"; cmp whole paged"#,
+    );
+    sh.prints(
+        "curl -sfZ --parallel-immediate $HTTP/state/t?limit=[101-150] | wc -l",
+        "1550",
+    );
+    // Far more than sockets hold, so the end is not read before the topic is gone.
+    sh.run("create big -p 1; printf '%s=%0500000d\n' {1..200} | put big -z lz4");
+    let broken = "curl -s $HTTP/state/big | { read -n1; ottla topic delete big --yes; tail -1; }";
+    sh.tells(
+        18,
+        broken,
+        r#"{"error":{"detail":"topic \"big\" does not exist""#,
+    );
+}
+
+#[test]
+fn the_data_of_the_first_release_has_states_by_the_timestamps_of_its_records() {
+    let folder = tempfile::tempdir().unwrap();
+    let archive = format!("{ROOT}/compat-tests/tests/data/released/c884998/killed.tar.xz");
+    let mut unpack = Command::new("tar");
+    assert!(
+        unpack
+            .args(["-xJf", &archive, "-C"])
+            .arg(folder.path())
+            .status()
+            .unwrap()
+            .success()
+    );
+    let sh = Shell::on(folder, &[]);
+    let last = "map(select(.key)) | group_by(.key)[][-1] | select(.value)";
+    for topic in ["plain", "compacted", "zstd", "trimmed"] {
+        let replay = format!("ottla consume {topic} -e -o json | jq -sc '{last}'");
+        sh.run(&format!("{replay} | ottla state digest {topic} --file -"));
+    }
+    let time = sh.run("ottla consume zstd --offset 150 -n 1 -f %d");
+    let until = format!("jq -sc 'map(select(.timestamp <= {time})) | {last}'");
+    let compare = format!("ottla state digest zstd --at {time} --file -");
+    sh.tells(
+        0,
+        &format!("ottla consume zstd -e -o json | {until} | {compare}"),
+        "timestamps",
+    );
+    sh.tells(
+        0,
+        &format!("curl -sI $HTTP/state/zstd?at={time}"),
+        "ottla-cut-by: timestamps",
+    );
+    sh.tells(
+        3,
+        "ottla state dump compacted --at 0:1,1:1",
+        "the oldest cut is",
+    );
+}
+
+/// With the process of each.
+fn three_brokers() -> (Shell, Vec<Pid>) {
+    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let are_free = |first: &u16| (0..9).all(|n| is_free(first + n / 3 * 100 + n % 3));
+    let port = std::iter::repeat_with(free_port).find(are_free).unwrap();
+    let (folder, http) = (tempfile::tempdir().unwrap(), port + 2);
+    let mut process = Command::new(OTTLA)
+        .args(format!("dev --brokers 3 --data data --port {port} --http-port {http}").split(' '))
+        .current_dir(folder.path())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut banner = BufReader::new(process.stderr.take().unwrap())
+        .lines()
+        .map_while(Result::ok);
+    let pid = |line: String| Pid::from_raw(line.split_once("  process ")?.1.parse().ok()?);
+    let pids = banner.by_ref().filter_map(pid).take(3).collect();
+    std::thread::spawn(move || banner.for_each(drop));
+    let address = format!("localhost:{port},localhost:{}", port + 100);
+    let broker = Broker {
+        process,
+        address,
+        http: format!("127.0.0.1:{http}"),
+    };
+    (Shell { broker, folder }, pids)
+}
+
+#[test]
+fn times_and_snapshots_outlive_a_leader_and_a_damaged_snapshot_is_found_and_passed_over() {
+    let (sh, pids) = three_brokers();
+    sh.run(
+        r"create t -p 3 -r 3; put t k{1..60}=first; ottla state snapshot t
+        printf '%s\n' k{1..20}=second | kcat -b $OTTLA_BOOTSTRAP -Pt t -K=; now >good
+        put t k{10..40}=third --transactional-id one; await 'dump t | grep third'",
+    );
+    let then = "ottla state dump t --at $(<good) -o ndjson";
+    sh.prints(
+        &format!("{then} | tee before | grep -c second; grep -c first before"),
+        "20\n40",
+    );
+    sh.prints("ottla state verify t | grep -c ' equal '", "18");
+
+    let leader = sh.run("curl -sf $HTTP/admin/topics/t | jq '[.partitions[].leader] | max'");
+    kill_process(pids[leader.parse::<usize>().unwrap() - 1], Signal::KILL).unwrap();
+    sh.run(&format!(
+        "{then} | cmp before; curl -sf $HTTP/state/t?at=$(<good) | cmp before"
+    ));
+    sh.run("ottla state revert t --at $(<good) --yes; ottla state digest t --file before");
+    sh.run("await 'ottla state verify t'");
+    sh.prints(
+        "ottla state verify t --at $(<good) | grep -c 'snapshot *equal'",
+        "9",
+    );
+
+    sh.run("LC_ALL=C sed -i s/first/fir5t/g $(find data*/t-0/state-snapshots -name '*.log')");
+    sh.tells(8, "ottla state verify t", "snapshot  damaged");
+    sh.run(&format!("{then} | cmp before"));
+    sh.run("ottla state snapshot t --delete; ottla state verify t");
+    sh.prints("ottla state snapshot t --list -o json", "[]");
+}

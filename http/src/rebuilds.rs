@@ -1,0 +1,159 @@
+//! The work behind `/state`. It is done in steps, each of which waits for its turn and has a thread
+//! only while it runs: a slow reader holds nobody up, and one who goes away ends the work.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use axum::body::Body;
+use futures_util::{StreamExt as _, stream};
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::state::Remote;
+use ottla_state::topic::{Moment, State};
+use ottla_state::{At, Brokers, StateError};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::problem::{Answer, Problem};
+use crate::state::{CLIENT_ID, Node, TIMEOUT, in_turn};
+
+/// Under way or waiting. Each holds a connection, and half of those are left to other routes.
+const REQUESTS_MAX: usize = crate::connections::CONNECTIONS_MAX / 2;
+const KEPT_STATES: usize = 16;
+const KEPT_BYTES: usize = 64 << 20;
+
+/// Each kind of step has its own queue, so that a page does not wait behind a pass over a log.
+#[derive(Clone, Copy)]
+pub(crate) enum Step {
+    Short,
+    Key,
+    Pass,
+}
+
+pub(crate) struct Rebuilds {
+    requests: Arc<Semaphore>,
+    /// By [`Step`].
+    turns: [Arc<Semaphore>; 3],
+    /// A difference holds the places of all changed keys until it has been read.
+    pub(crate) differences: Arc<Semaphore>,
+    /// The states that are being paged through, each with its prefix; the last used is first.
+    kept: Mutex<VecDeque<(Vec<u8>, State)>>,
+}
+
+impl Default for Rebuilds {
+    fn default() -> Rebuilds {
+        let places = |count| Arc::new(Semaphore::new(count));
+        Rebuilds {
+            requests: places(REQUESTS_MAX),
+            turns: [4, 8, 2].map(places),
+            differences: places(4),
+            kept: Mutex::default(),
+        }
+    }
+}
+
+impl Rebuilds {
+    pub(crate) fn keep(&self, prefix: Vec<u8>, state: State) {
+        let mut kept = self.kept.lock();
+        kept.retain(|(of, known)| (of, &known.moment) != (&prefix, &state.moment));
+        kept.truncate(KEPT_STATES - 1);
+        let mut size_bytes = state.size_bytes();
+        kept.retain(|(_, known)| {
+            size_bytes += known.size_bytes();
+            size_bytes <= KEPT_BYTES
+        });
+        kept.push_front((prefix, state));
+    }
+
+    fn kept(&self, moment: &Moment, prefix: &[u8]) -> Option<State> {
+        let kept = self.kept.lock();
+        let found = kept
+            .iter()
+            .find(|(of, state)| of == prefix && state.moment == *moment);
+        found.map(|(_, state)| state.clone())
+    }
+}
+
+/// The work for one request.
+pub(crate) struct Rebuild {
+    node: Arc<Node>,
+    cluster: Option<Cluster>,
+    /// A step that runs sees by this whether the request is still there.
+    place: Arc<OwnedSemaphorePermit>,
+}
+
+impl Rebuild {
+    pub(crate) fn begin(node: &Arc<Node>) -> Answer<Rebuild> {
+        let place = Arc::clone(&node.rebuilds.requests).try_acquire_owned();
+        let busy = |_| Problem::busy(format!("{REQUESTS_MAX} requests for states are under way"));
+        Ok(Rebuild {
+            node: Arc::clone(node),
+            cluster: None,
+            place: Arc::new(place.map_err(busy)?),
+        })
+    }
+
+    pub(crate) async fn step<T: Send + 'static>(
+        &mut self,
+        step: Step,
+        work: impl FnOnce(&mut dyn Brokers) -> Result<T, StateError> + Send + 'static,
+    ) -> Answer<T> {
+        let (node, cluster) = (Arc::clone(&self.node), self.cluster.take());
+        let request = Arc::downgrade(&self.place);
+        let done = in_turn(&self.node.rebuilds.turns[step as usize], move || {
+            let mut cluster = cluster.map_or_else(|| node.connect(CLIENT_ID, TIMEOUT), Ok)?;
+            let is_wanted = |_, _| request.strong_count() > 0 && node.readiness.is_ready();
+            let outcome = work(&mut Remote::new(&mut cluster).watched_by(is_wanted));
+            node.must_be_ready()?;
+            Ok((cluster, outcome?))
+        });
+        let (cluster, result) = done.await?;
+        self.cluster = Some(cluster);
+        Ok(result)
+    }
+
+    pub(crate) async fn moment(&mut self, topic: &str, at: At) -> Answer<Moment> {
+        let topic = topic.to_owned();
+        self.step(Step::Short, move |brokers| Moment::at(brokers, &topic, &at))
+            .await
+    }
+
+    pub(crate) async fn state(&mut self, moment: &Moment, prefix: &[u8]) -> Answer<State> {
+        if let Some(state) = self.node.rebuilds.kept(moment, prefix) {
+            return Ok(state);
+        }
+        let (moment, prefix) = (moment.clone(), prefix.to_vec());
+        self.step(Step::Pass, move |brokers| moment.state(brokers, &prefix))
+            .await
+    }
+
+    /// What `fill` writes, piece by piece, until it writes nothing. A failure is a last line with
+    /// `error`, and then the connection is broken off: no client takes the body for whole.
+    pub(crate) fn lines(
+        self,
+        fill: impl FnMut(&mut dyn Brokers, &mut Vec<u8>) -> Result<(), StateError> + Send + 'static,
+    ) -> Body {
+        let pieces = stream::try_unfold((self, fill), |(mut rebuild, mut fill)| async move {
+            let step = rebuild.step(Step::Short, move |brokers| {
+                let mut piece = Vec::new();
+                fill(brokers, &mut piece).map(|()| (piece, fill))
+            });
+            let (piece, fill) = step.await?;
+            Ok((!piece.is_empty()).then_some((piece, (rebuild, fill))))
+        });
+        let told = pieces.flat_map(|piece: Answer<Vec<u8>>| {
+            let breach = piece
+                .is_err()
+                .then(|| Err(io::Error::other("a state broke off")));
+            let line = |problem| format!("{}\n", serde_json::json!({"error": problem})).into();
+            stream::iter([Ok(piece.unwrap_or_else(line))].into_iter().chain(breach))
+        });
+        Body::from_stream(told.then(async |piece| {
+            if piece.is_err() {
+                // hyper drops what it has not sent yet.
+                tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            }
+            piece
+        }))
+    }
+}

@@ -1,0 +1,337 @@
+//! The state of a topic at a cut. Bodies hold only what was asked for; which cut it is, and what
+//! else a reader should know, is in headers.
+
+pub(crate) mod asked;
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use ottla_cluster_client::cut;
+use ottla_cluster_client::record::put_json;
+use ottla_cluster_client::row::{self, Changed};
+use ottla_state::topic::{self, Diff, Moment, SnapshotOn};
+use ottla_state::{Brokers, Digest, StateError, time_text};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use self::asked::{Between, Listing, OfKey, When};
+use super::records::NDJSON;
+use crate::input::{Path, Query, within};
+use crate::problem::{Answer, Problem};
+use crate::rebuilds::{Rebuild, Step};
+use crate::state::This;
+use crate::table::JSON;
+
+const PIECE_BYTES: usize = 256 << 10;
+
+struct Head(HeaderMap);
+
+impl Head {
+    fn of(moment: &Moment) -> Head {
+        Head(HeaderMap::new())
+            .with("ottla-cut", moment.cut())
+            .with_any("ottla-time", moment.time_ms.map(time_text))
+            .basis(moment)
+    }
+
+    fn basis(self, moment: &Moment) -> Head {
+        self.with_any("ottla-cut-by", moment.by_timestamps.then_some("timestamps"))
+    }
+
+    fn with(self, name: &'static str, value: impl Display) -> Head {
+        self.with_any(name, Some(value))
+    }
+
+    fn with_any(mut self, name: &'static str, value: Option<impl Display>) -> Head {
+        if let Some(value) = value {
+            let value = HeaderValue::try_from(value.to_string());
+            self.0
+                .insert(name, value.expect("numbers, times and our own words"));
+        }
+        self
+    }
+
+    fn above(self, kind: &str, body: impl IntoResponse) -> Response {
+        (self.with("content-type", kind).0, body).into_response()
+    }
+}
+
+pub(crate) async fn list(
+    node: This,
+    Path(topic): Path<String>,
+    Query(asked): Query<Listing>,
+) -> Answer<Response> {
+    within("limit", asked.limit, 1, (1, u32::MAX))?;
+    let ((at, after), prefix) = (asked.start()?, asked.prefix()?);
+    let mut rebuild = Rebuild::begin(&node)?;
+    let moment = rebuild.moment(&topic, at).await?;
+    let state = rebuild.state(&moment, &prefix).await?;
+    let whole = state.clone();
+    let page = rebuild.step(Step::Short, move |_| {
+        let (page, last) = match (after, asked.limit) {
+            (None, None) => (whole, None),
+            (_, limit) => whole.page(after, limit.map_or(u64::MAX, u64::from)),
+        };
+        Ok((page.records(), last))
+    });
+    let (mut pages, last) = page.await?;
+    let head = Head::of(&moment)
+        .with("ottla-keys", state.keys())
+        .with("ottla-keyless", state.keyless)
+        .with("ottla-shadowed", state.shadowed)
+        .with_any("ottla-next", last.map(|last| asked::after(last, &moment)));
+    if last.is_some() {
+        node.rebuilds.keep(prefix, state);
+    }
+    let lines = rebuild.lines(move |brokers, piece| {
+        while piece.len() < PIECE_BYTES
+            && let Some(page) = pages.next(brokers)?
+        {
+            piece.reserve(page.batches.len() * 3 / 2);
+            page.each(|record| {
+                row::of_page(page.partition, record).put_line(piece);
+                Ok::<_, StateError>(())
+            })?;
+        }
+        Ok(())
+    });
+    Ok(head.above(NDJSON, lines))
+}
+
+pub(crate) async fn key(node: This, uri: Uri, Query(asked): Query<OfKey>) -> Answer<Response> {
+    let (topic, key) = asked.topic_and_key(&uri)?;
+    let mut rebuild = Rebuild::begin(&node)?;
+    let moment = rebuild.moment(&topic, asked.when.parse()?).await?;
+    let head = Head::of(&moment);
+    let found = rebuild.step(Step::Key, move |brokers| {
+        let (found, mut line) = (moment.get(brokers, &key)?, Vec::new());
+        if let Some(entry) = &found.entry {
+            row::of_entry(entry).put_line(&mut line);
+        }
+        Ok((line, found.others))
+    });
+    let (line, others) = found.await?;
+    let others = others
+        .iter()
+        .map(|one| format!("{}:{}", one.partition, one.offset));
+    let head = head.with_any(
+        "ottla-also-in",
+        others.reduce(|all, next| all + "," + &next),
+    );
+    if line.is_empty() {
+        let detail = format!("the key is not in this state of \"{topic}\"");
+        let hint = "/history behind the key shows when it was written and deleted";
+        let absent = Problem::new(StatusCode::NOT_FOUND, "E1721", detail, hint);
+        return Ok((head.0, absent).into_response());
+    }
+    Ok(head.above(JSON, line))
+}
+
+pub(crate) async fn history(node: This, uri: Uri, Query(asked): Query<OfKey>) -> Answer<Response> {
+    let (topic, key) = asked.topic_and_key(&uri)?;
+    let mut rebuild = Rebuild::begin(&node)?;
+    let moment = rebuild.moment(&topic, asked.when.parse()?).await?;
+    let head = Head::of(&moment);
+    let mut entries = rebuild
+        .step(Step::Key, move |brokers| moment.history(brokers, &key))
+        .await?;
+    let lines = rebuild.lines(move |brokers, piece| {
+        while piece.len() < PIECE_BYTES
+            && let Some(entry) = entries.next(brokers)?
+        {
+            row::of_entry(&entry).put_line(piece);
+        }
+        Ok(())
+    });
+    Ok(head.above(NDJSON, lines))
+}
+
+pub(crate) async fn diff(
+    node: This,
+    Path(topic): Path<String>,
+    Query(asked): Query<Between>,
+) -> Answer<Response> {
+    let to = asked.to.filter(|to| !to.is_empty());
+    let (from, to) = (
+        cut::parse(&asked.from)?,
+        cut::parse(to.as_deref().unwrap_or("latest"))?,
+    );
+    let prefix = asked.prefix.unwrap_or_default().into_bytes();
+    let mut rebuild = Rebuild::begin(&node)?;
+    let (from, to) = (
+        rebuild.moment(&topic, from).await?,
+        rebuild.moment(&topic, to).await?,
+    );
+    let head = Head::of(&to).with("ottla-from", from.cut()).basis(&from);
+    let place = Arc::clone(&node.rebuilds.differences).acquire_owned().await;
+    let (from, to) = (
+        rebuild.state(&from, &prefix).await?,
+        rebuild.state(&to, &prefix).await?,
+    );
+    let head = head.with("ottla-keyless", to.keyless);
+    let diff = rebuild.step(Step::Pass, move |brokers| {
+        Diff::between(brokers, &from, &to)
+    });
+    let mut diff = diff.await?;
+    let head = head
+        .with("ottla-added", diff.added)
+        .with("ottla-changed", diff.changed)
+        .with("ottla-removed", diff.removed);
+    let lines = rebuild.lines(move |brokers, piece| {
+        let _held_until_done = &place;
+        while piece.len() < PIECE_BYTES
+            && let Some(change) = diff.next(brokers)?
+        {
+            put_json(&Changed::from(&change), piece);
+            piece.push(b'\n');
+        }
+        Ok(())
+    });
+    Ok(head.above(NDJSON, lines))
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Sums {
+    keys: u64,
+    /// Over keys, values and headers, in hexadecimal.
+    digest: String,
+    digest_without_headers: String,
+}
+
+impl From<Digest> for Sums {
+    fn from(digest: Digest) -> Sums {
+        Sums {
+            keys: digest.keys,
+            digest: digest.whole.to_string(),
+            digest_without_headers: digest.without_headers.to_string(),
+        }
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+struct PartitionDigest {
+    partition: i32,
+    offset: i64,
+    #[serde(flatten)]
+    sums: Sums,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Digests {
+    topic: String,
+    cut: String,
+    partitions: Vec<PartitionDigest>,
+    #[serde(flatten)]
+    all: Sums,
+}
+
+pub(crate) async fn digest(
+    node: This,
+    Path(topic): Path<String>,
+    Query(when): Query<When>,
+) -> Answer<Response> {
+    let mut rebuild = Rebuild::begin(&node)?;
+    let moment = rebuild.moment(&topic, when.parse()?).await?;
+    let (head, cut) = (Head::of(&moment), moment.cut());
+    let digests = rebuild
+        .step(Step::Pass, move |brokers| moment.digest(brokers))
+        .await?;
+    let (mut all, mut partitions) = (Digest::default(), Vec::new());
+    for ((partition, &offset), digest) in (0..).zip(&cut.0).zip(digests) {
+        all += digest;
+        partitions.push(PartitionDigest {
+            partition,
+            offset,
+            sums: digest.into(),
+        });
+    }
+    let (cut, all) = (cut.to_string(), all.into());
+    Ok(head.above(
+        JSON,
+        Json(Digests {
+            topic,
+            cut,
+            partitions,
+            all,
+        }),
+    ))
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Window {
+    /// The oldest cut by offsets.
+    from: String,
+    /// The latest.
+    to: String,
+    /// The oldest cut by time.
+    from_time: String,
+    /// The brokers' time.
+    to_time: String,
+}
+
+pub(crate) async fn window(node: This, Path(topic): Path<String>) -> Answer<Json<Window>> {
+    let mut rebuild = Rebuild::begin(&node)?;
+    let window = rebuild
+        .step(Step::Short, move |brokers| topic::window(brokers, &topic))
+        .await?;
+    Ok(Json(Window {
+        from: window.from.to_string(),
+        to: window.to.to_string(),
+        from_time: time_text(window.from_ms),
+        to_time: time_text(window.to_ms),
+    }))
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Snapshot {
+    #[serde(flatten)]
+    of: PartitionDigest,
+    broker: i32,
+    taken: String,
+    size_bytes: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Snapshots {
+    topic: String,
+    /// Each replica has its own.
+    snapshots: Vec<Snapshot>,
+}
+
+pub(crate) async fn take_snapshots(node: This, topic: Path<String>) -> Answer<Json<Snapshots>> {
+    on_snapshots(node, topic.0, Step::Pass, topic::take_snapshots).await
+}
+
+pub(crate) async fn snapshots(node: This, topic: Path<String>) -> Answer<Json<Snapshots>> {
+    on_snapshots(node, topic.0, Step::Short, topic::snapshots).await
+}
+
+async fn on_snapshots(
+    node: This,
+    topic: String,
+    step: Step,
+    act: fn(&mut dyn Brokers, &str) -> Result<Vec<SnapshotOn>, StateError>,
+) -> Answer<Json<Snapshots>> {
+    let shown = |SnapshotOn {
+                     partition,
+                     broker,
+                     snapshot,
+                 }| Snapshot {
+        of: PartitionDigest {
+            partition,
+            offset: snapshot.offset,
+            sums: snapshot.digest.into(),
+        },
+        broker: broker.0,
+        taken: time_text(snapshot.taken_ms),
+        size_bytes: snapshot.size_bytes,
+    };
+    let work = move |brokers: &mut dyn Brokers| {
+        let snapshots = act(brokers, &topic)?.into_iter().map(shown).collect();
+        Ok(Json(Snapshots { topic, snapshots }))
+    };
+    Rebuild::begin(&node)?.step(step, work).await
+}
