@@ -336,7 +336,7 @@ fn a_cut_that_cannot_be_had_is_refused_with_one_that_can() {
         );
     }
     sh.run(
-        "put t a=2; sleep 0.01; put t c=1; ottla topic compact t
+        "put t a=2; sleep 0.01; put t c=1; ottla topic compact t --http $HTTP
         await 'curl -s $HTTP/state/t?at=$(<first) | tee gone | jq -e .status==410'",
     );
     for form in ["at", "offsets"] {
