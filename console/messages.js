@@ -166,7 +166,7 @@ function tail(url, over, status, draw) {
 }
 
 /** @type {(bytes: Bytes, none: string) => HTMLElement} */
-function brief(bytes, none) {
+export function brief(bytes, none) {
   if (bytes === null) return h("em", "faint", none);
   const text = typeof bytes === "string" ? bytes : bytes.base64;
   const cut = text.length > LETTERS_IN_A_ROW ? `${text.slice(0, LETTERS_IN_A_ROW)}…` : text;

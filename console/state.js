@@ -3,7 +3,7 @@
 import { lines, path, query } from "./api.js";
 import { attempt, button, dialogue, field, fill, h, problemBox, table } from "./dom.js";
 import { count } from "./format.js";
-import { COLUMNS } from "./messages.js";
+import { COLUMNS, brief } from "./messages.js";
 
 /** @typedef {import("./messages.js").Message} Message */
 
@@ -70,5 +70,6 @@ async function history(topic, key, over) {
   const all = await lines(path`state/${topic}/keys/${base64}/history?base64`, over, PAGE_RECORDS);
   if (!all) return;
   const some = all.total > PAGE_RECORDS && `The newest ${PAGE_RECORDS} of ${count(all.total)}.`;
-  dialogue("History", [some, table(all.last.reverse(), COLUMNS)]);
+  const columns = COLUMNS.filter(([head]) => head !== "Key");
+  dialogue("History", [h("p", {}, brief(key, "")), some, table(all.last.reverse(), columns)]);
 }

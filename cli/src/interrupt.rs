@@ -11,6 +11,8 @@ use tokio::time::timeout;
 use crate::output::say;
 
 const TOLD_AFTER: Duration = Duration::from_secs(1);
+/// `timeout` signals its command and then the whole process group: that is one request.
+const SAME_REQUEST: Duration = Duration::from_millis(100);
 
 /// Set by Ctrl-C or SIGTERM; the second one ends at once. `doing` is said when the end takes long.
 pub(crate) fn stop_signal(doing: &'static str) -> Outcome<Arc<AtomicBool>> {
@@ -41,6 +43,7 @@ pub(crate) fn stop_signal(doing: &'static str) -> Outcome<Arc<AtomicBool>> {
         runtime.block_on(async {
             next_signal().await;
             told.store(true, Ordering::Relaxed);
+            let _its_echo = timeout(SAME_REQUEST, next_signal()).await;
             if timeout(TOLD_AFTER, next_signal()).await.is_err() {
                 say(&format!("{doing}; Ctrl-C again ends at once"));
                 next_signal().await;

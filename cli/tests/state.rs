@@ -174,7 +174,7 @@ fn a_copy_keeps_its_records_and_follows_a_transaction_that_was_open_at_the_cut_o
         echo '1 1000 h=1,n old=1' | ottla produce t -f '%p %d %h %k=%v'
         open_transaction t -p 0; printf '%s\n' a=open b=open >&7; ends_at t 0:2,1:1
         put t -p 0 b=plain c=1 c=2
-        ottla state copy t --into u --follow 7>&- & copy=$!
+        timeout 90 ottla state copy t --into u --follow 7>&- & copy=$!
         ends_at u 0:2,1:1
         echo d=open >&7; exec 7>&-; ends_at u 0:4,1:1
         ottla topic alter t -p 3; put t -p 2 e=1; ends_at u 0:4,1:1,2:1
@@ -438,7 +438,7 @@ fn three_brokers() -> (Shell, Vec<Pid>) {
 
 #[test]
 fn times_and_snapshots_outlive_a_leader_and_a_damaged_snapshot_is_found_and_passed_over() {
-    let (sh, pids) = three_brokers();
+    let (mut sh, pids) = three_brokers();
     sh.run(
         r"create t -p 3 -r 3; put t k{1..60}=first; ottla state snapshot t
         printf '%s\n' k{1..20}=second | kcat -b $OTTLA_BOOTSTRAP -Pt t -K=; now >good
@@ -468,4 +468,7 @@ fn times_and_snapshots_outlive_a_leader_and_a_damaged_snapshot_is_found_and_pass
     sh.run(&format!("{then} | cmp before"));
     sh.run("ottla state snapshot t --delete; ottla state verify t");
     sh.prints("ottla state snapshot t --list -o json", "[]");
+    // Brokers that outlive the test would write into its folder again.
+    kill_process(Pid::from_child(&sh.broker.process), Signal::TERM).unwrap();
+    sh.broker.process.wait().unwrap();
 }

@@ -1,5 +1,5 @@
 //! The work behind `/state`. It is done in steps, each of which waits for its turn and has a thread
-//! only while it runs: a slow reader holds nobody up, and one who goes away ends the work.
+//! only while it runs: a slow reader holds no thread, and one who goes away ends the work.
 
 use std::collections::VecDeque;
 use std::io;

@@ -12,8 +12,8 @@ const LETTERS_MAX: usize = 200;
 const BINARY: &str = "base64:";
 /// So many rows decide how wide the columns are.
 const MEASURED_ROWS: usize = 1_000;
-/// A longer cell pushes the rest of its own row aside, and no other.
-const WIDTH_MAX: usize = 60;
+/// A cell that is so much longer than most pushes the rest of its own row aside, and no other.
+const OUTLIER_LETTERS: usize = 50;
 
 /// On one line, not too long, and with nothing that a terminal would obey.
 pub(super) fn brief(bytes: &[u8]) -> String {
@@ -92,7 +92,10 @@ impl Columns {
             };
             let width = |column: usize| {
                 let widths = self.waiting.iter().map(|row| row[column].chars().count());
-                widths.filter(|width| *width <= WIDTH_MAX).max()
+                let mut widths = Vec::from_iter(widths);
+                widths.sort_unstable();
+                let most = widths[widths.len() / 2] + OUTLIER_LETTERS;
+                widths.into_iter().rfind(|width| *width <= most)
             };
             self.widths = (0..names.len()).filter_map(width).collect();
         }

@@ -83,6 +83,11 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
     ));
     tell_left_out(&state);
     writer.stored.clear();
+    if args.follow && state.shadowed > 0 {
+        tell(
+            "of a key that is written to several partitions again, the copy may keep another record",
+        );
+    }
     match args.follow {
         true => follow(args, client, &session, &state, writer),
         false => Ok(()),

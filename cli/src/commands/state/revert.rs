@@ -89,7 +89,10 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
         counted(keys, "key"),
         shown(&then)
     ));
-    tell(&format!("a revert with --at {} undoes it", cut::name(&now)));
+    tell(&format!(
+        "the same command with --at {} undoes it",
+        cut::name(&now)
+    ));
     // The id is given out again when all markers are written: then the next command sees the state.
     Transactions::start(&mut session.cluster, &id, TRANSACTION_MS)?;
     report(&written_meanwhile(client, &latest, &prefix, writer.stored)?)
@@ -102,7 +105,7 @@ fn send(
     writer: &mut Writer<'_>,
     mut printer: Printer,
 ) -> Outcome {
-    // A consumer reads partitions in any order, so a key gets the same last record in all of its.
+    // A consumer reads partitions in any order, so a key gets the same last record in each one.
     let mut scattered = BTreeMap::<Vec<u8>, BTreeSet<i32>>::new();
     session.each(latest.scattered(), |partition, record| {
         let key = record.key().unwrap_or_default();

@@ -48,7 +48,10 @@ pub(super) fn write<T>(
         .permissions(Permissions::from_mode(0o666))
         .tempfile_in(path.parent().unwrap_or(path));
     // Its own message would name the draft.
-    let draft = draft.map_err(|error| of_file(error.kind().into()))?;
+    let draft = draft.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => of_file(error).why("its folder does not exist"),
+        kind => of_file(kind.into()),
+    })?;
     let database = Connection::open(draft.path()).map_err(of_sql)?;
     let begin = format!(
         "PRAGMA journal_mode = OFF; BEGIN;
