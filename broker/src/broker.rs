@@ -8,7 +8,8 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use ottla_config::Config;
-use ottla_controller::{Command, CommandReply, MetadataImage, QuorumState};
+use ottla_controller::raft::History;
+use ottla_controller::{Command, CommandReply, ControllerError, MetadataImage, QuorumState};
 use ottla_metrics::Metrics;
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_replica::clock::Clock;
@@ -40,15 +41,21 @@ use crate::suspects::Suspects;
 use crate::telemetry::Subscriptions;
 use crate::traces::Traces;
 use crate::transactions::Transactions;
+use crate::views::Views;
 
 /// Called once with the controller's answer, after the change is durable and visible in the
 /// metadata cache.
 pub type Done = Box<dyn FnOnce(CommandReply) + Send>;
 
+/// Called on the controller's thread, unless the controller has stopped.
+pub type Lent = Box<dyn FnOnce(Result<History, ControllerError>) + Send>;
+
 /// The way to the cluster's controller, wherever it runs.
 pub trait ControllerHandle: Send + Sync {
     fn submit(&self, command: Command, done: Done);
     fn quorum(&self) -> QuorumState;
+    /// This node's own copy of the metadata log.
+    fn history(&self, lent: Lent);
     /// For how long this broker is a leader for others.
     fn lease(&self) -> &Arc<Lease>;
     /// Brokers that may be dead.
@@ -65,6 +72,7 @@ pub struct Broker {
     pub replicas: Arc<ReplicaManager>,
     pub controller: Arc<dyn ControllerHandle>,
     pub sessions: FetchSessions,
+    pub(crate) views: Views,
     pub openers: Openers,
     pub metrics: Arc<Metrics>,
     pub producer_ids: ProducerIds,
@@ -147,6 +155,7 @@ pub struct Producers<'a> {
 pub struct Groups<'a> {
     pub config: &'a Arc<Config>,
     pub coordinators: &'a Coordinators,
+    pub(crate) views: &'a Views,
     pub metadata: &'a MetadataCache,
 }
 
@@ -184,6 +193,7 @@ impl Broker {
             metadata: Arc::clone(&replicas.metadata),
             controller: seams.controller,
             sessions: FetchSessions::new(config.fetch_session_cache_slots),
+            views: Views::default(),
             openers: Openers::new(Arc::clone(&seams.clock), Arc::clone(&seams.metrics)),
             metrics: seams.metrics,
             producer_ids: ProducerIds::default(),
@@ -265,6 +275,7 @@ impl Broker {
         Groups {
             config: &self.config,
             coordinators: &self.coordinators,
+            views: &self.views,
             metadata: &self.metadata,
         }
     }

@@ -29,7 +29,7 @@ use ottla_replica::lease::Lease;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::broker::{Broker, ControllerHandle, Done};
+use crate::broker::{Broker, ControllerHandle, Done, Lent};
 use crate::peers::Standing;
 use crate::publisher::{Publisher, concerns_partitions};
 use crate::suspects::Suspects;
@@ -78,6 +78,8 @@ pub enum News {
     Passed(Posted, Passed),
     /// This node is about to stop: another one leads the quorum from now on, if one can.
     Leaves,
+    /// Somebody looks into the past.
+    WantsHistory(Lent),
 }
 
 /// A command on its way.
@@ -237,6 +239,10 @@ impl ControllerHandle for Mailbox {
             (seen.leader, seen.leader_epoch) == (own.leader, own.leader_epoch)
         };
         seen.filter(same).unwrap_or(&own).clone()
+    }
+
+    fn history(&self, lent: Lent) {
+        self.tell(News::WantsHistory(lent));
     }
 
     fn suspects(&self) -> &Suspects {
@@ -415,6 +421,7 @@ impl ControllerDriver {
                     self.controller.peer_ended(node);
                 }
             }
+            News::WantsHistory(lent) => lent(self.controller.history()),
             News::Leaves => self.controller.hand_over(),
             News::Passed(posted, Passed::Answered(position, reply)) => match reply {
                 // Nothing has come of it.

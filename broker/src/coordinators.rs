@@ -246,6 +246,7 @@ impl Coordinators {
         let version = broker.metadata.topics_version();
         let image = broker.metadata.image();
         let cluster = ImageTopics {
+            views: &broker.views,
             image: &image,
             version,
         };
@@ -309,7 +310,11 @@ impl Coordinators {
     ) -> Turned<Result<Vec<FetchedOffset>, ErrorCode>> {
         let version = broker.metadata.topics_version();
         let image = &*broker.metadata.image();
-        let topics = ImageTopics { image, version };
+        let topics = ImageTopics {
+            views: &broker.views,
+            image,
+            version,
+        };
         self.read(shard, |machine| machine.fetch_offsets(&topics, asked))
     }
 
@@ -322,7 +327,11 @@ impl Coordinators {
     ) -> Turned<Result<DescribedConsumerGroup, Refusal>> {
         let version = broker.metadata.topics_version();
         let image = &*broker.metadata.image();
-        let topics = ImageTopics { image, version };
+        let topics = ImageTopics {
+            views: &broker.views,
+            image,
+            version,
+        };
         let limits = &broker.live_config().group_limits;
         self.read(shard, |machine| {
             machine.describe_consumer(&topics, limits, group)

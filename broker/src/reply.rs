@@ -144,6 +144,23 @@ impl<T: 'static> Reply<T> {
 }
 
 impl<T: Send + 'static> Reply<T> {
+    /// What `look` finds: now, or after `waiter` was fired. Told that it is late, it must find
+    /// something.
+    pub(crate) fn when(
+        waiter: Arc<Waiter>,
+        deadline: Instant,
+        mut look: impl FnMut(bool) -> Option<T> + Send + 'static,
+    ) -> Reply<T> {
+        match look(false) {
+            Some(answer) => Reply::Now(answer),
+            None => Reply::Parked(Box::new(Looking {
+                waiter,
+                deadline,
+                look,
+            })),
+        }
+    }
+
     /// Goes on with another step, now or when the answer comes; for steps that answer.
     pub fn then<U: Send + 'static>(
         self,
@@ -156,6 +173,27 @@ impl<T: Send + 'static> Reply<T> {
             Reply::NoReply => Reply::NoReply,
             Reply::Close(reason) => Reply::Close(reason),
         }
+    }
+}
+
+struct Looking<F> {
+    waiter: Arc<Waiter>,
+    deadline: Instant,
+    look: F,
+}
+
+impl<T, F: FnMut(bool) -> Option<T> + Send> Parked<T> for Looking<F> {
+    fn waiter(&self) -> &Arc<Waiter> {
+        &self.waiter
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        Some(self.deadline)
+    }
+
+    fn resume(&mut self, now: Instant) -> Option<T> {
+        self.waiter.rearm();
+        (self.look)(now >= self.deadline)
     }
 }
 

@@ -21,6 +21,7 @@ mod followers;
 mod leaders;
 pub mod state;
 mod threads;
+mod views;
 
 use std::io;
 use std::net::SocketAddr;
@@ -492,6 +493,7 @@ fn network(broker: &Arc<Broker>, crews: &mut Crews) -> Result<Runtime, StartErro
     let runtime = data_runtime(workers(broker), blocking(broker)).map_err(StartError::Threads)?;
     serve_cold_reads(broker, &runtime);
     leaders::serve(broker);
+    views::serve(broker);
     crews.keep_awake(broker, &runtime)?;
     Ok(runtime)
 }

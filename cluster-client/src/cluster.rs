@@ -264,7 +264,12 @@ impl Cluster {
             match topic.error_code {
                 0 => {}
                 3 => return Err(self.unknown_topic(name)),
-                code => return Err(Fault::broker(&format!("topic \"{name}\""), code, None)),
+                code => {
+                    return Err(self.explained(
+                        name,
+                        Fault::broker(&format!("topic \"{name}\""), code, None),
+                    ));
+                }
             }
         }
         Ok(response.topics)

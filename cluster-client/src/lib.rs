@@ -16,3 +16,4 @@ pub mod row;
 pub mod state;
 pub mod topics;
 pub mod values;
+mod view;

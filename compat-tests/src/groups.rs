@@ -20,6 +20,7 @@ use anyhow::{Context as _, Result, bail};
 use clients::GroupClient;
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read, Write as _};
+use std::ops::RangeInclusive;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -151,12 +152,16 @@ impl<'a> Stage<'a> {
 
     /// Waits until the broker says that `offset` of partition 0 is committed.
     pub fn wait_committed(&self, offset: i64) -> Result<String> {
+        self.wait_committed_in(offset..=offset)
+    }
+
+    fn wait_committed_in(&self, offsets: RangeInclusive<i64>) -> Result<String> {
         let deadline = std::time::Instant::now() + LIMIT;
         loop {
             match self.committed()?.get(&0) {
-                Some((found, metadata)) if *found == offset => return Ok(metadata.clone()),
+                Some((found, metadata)) if offsets.contains(found) => return Ok(metadata.clone()),
                 found if std::time::Instant::now() > deadline => {
-                    bail!("committed {found:?}, not {offset}:\n{}", self.log.tail())
+                    bail!("committed {found:?}, not {offsets:?}:\n{}", self.log.tail())
                 }
                 _ => std::thread::sleep(Duration::from_millis(50)),
             }

@@ -199,7 +199,7 @@ pub fn consume_with(
     Ok(records)
 }
 
-fn is_transient(error: &KafkaError) -> bool {
+pub fn is_transient(error: &KafkaError) -> bool {
     matches!(
         error.rdkafka_error_code(),
         Some(
@@ -420,6 +420,28 @@ pub fn produce(
         Some(code) => Err(KafkaError::MessageProduction(code).into()),
         None => Ok(producer.deliveries.all()),
     }
+}
+
+/// Produces `a=1 b`: a value for one key, and a tombstone for another.
+pub fn change(bootstrap: &str, topic: &str, partition: i32, changes: &str) -> Result<()> {
+    let records = changes.split_whitespace().map(|change| {
+        let mut parts = change.split('=').map(|part| part.as_bytes().to_vec());
+        Record {
+            key: parts.next(),
+            value: parts.next(),
+            ..value_record(&[])
+        }
+    });
+    produce(bootstrap, topic, partition, &Vec::from_iter(records), &[]).map(drop)
+}
+
+/// As RFC 3339, a time after all that has happened and before all that follows.
+pub fn time_between() -> String {
+    let pause = || std::thread::sleep(Duration::from_millis(5));
+    pause();
+    let time = humantime::format_rfc3339_millis(std::time::SystemTime::now());
+    pause();
+    time.to_string()
 }
 
 /// What a group has committed for a topic, with metadata; the group is not joined.

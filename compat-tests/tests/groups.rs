@@ -5,7 +5,7 @@
 //! in `compat-tests/src/harness.rs`.
 
 use libtest_mimic::Arguments;
-use ottla_compat_tests::broker::Broker;
+use ottla_compat_tests::broker::{Broker, OTHER_BROKER};
 use ottla_compat_tests::groups::Stage;
 use ottla_compat_tests::groups::clients::{GROUP_CLIENTS, GroupClient};
 use ottla_compat_tests::groups::scenarios::{BROKERS_SESSION, GroupScenario};
@@ -33,6 +33,7 @@ fn main() -> ExitCode {
 }
 
 fn plan() -> Plan {
+    let is_ottla = std::env::var_os(OTHER_BROKER).is_none();
     let mut plan = Plan::default();
     for client in GROUP_CLIENTS {
         match (client.missing)() {
@@ -41,6 +42,8 @@ fn plan() -> Plan {
                 client
                     .scenarios
                     .iter()
+                    // Only Ottla has views.
+                    .filter(|scenario| is_ottla || **scenario != GroupScenario::View)
                     .map(|scenario| cell(client, *scenario)),
             ),
         }

@@ -287,13 +287,11 @@ impl Controller {
         self.image.clone()
     }
 
-    /// The image at an earlier position, made anew from a snapshot and the log; `None` if that
-    /// position is not applied yet or no longer kept.
-    pub fn image_at(&self, at: Offset) -> Result<Option<MetadataImage>, ControllerError> {
-        match at.0 >= 0 && at <= self.image.applied {
-            true => self.node.store().image_at(at.0.unsigned_abs()),
-            false => Ok(None),
-        }
+    /// What earlier images are made of.
+    pub fn history(&self) -> Result<History, ControllerError> {
+        self.node
+            .store()
+            .history(self.image.applied.0.unsigned_abs())
     }
 
     pub fn node_id(&self) -> BrokerId {

@@ -271,7 +271,7 @@ impl Offsets {
 
 impl OffsetValue {
     /// Whether it was committed for this topic, as far as its record says.
-    fn is_of(&self, id: TopicId) -> bool {
+    pub fn is_of(&self, id: TopicId) -> bool {
         self.topic_id == TopicId::ZERO || self.topic_id == id
     }
 }

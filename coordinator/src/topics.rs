@@ -1,12 +1,14 @@
 //! The topics of the cluster as the host lends them to a turn: a read-only view of its metadata.
 
+use std::borrow::Cow;
+
 use ottla_protocol::types::TopicId;
 
-/// One topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// One topic, or a view of one.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic<'a> {
     pub id: TopicId,
-    pub name: &'a str,
+    pub name: Cow<'a, str>,
     pub partitions: i32,
 }
 
@@ -20,7 +22,7 @@ pub trait Topics {
 
     fn by_id(&self, id: TopicId) -> Option<Topic<'_>>;
 
-    /// All names, internal topics too, for regular expressions.
+    /// All names, of internal topics too but not of views, for regular expressions.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_>;
 
     /// The racks of the replicas of a partition. A change makes groups assign anew, as in Kafka.

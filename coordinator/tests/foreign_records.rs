@@ -25,7 +25,7 @@ impl OneTopic {
     fn topic() -> Topic<'static> {
         Topic {
             id: topic_id(),
-            name: "t",
+            name: "t".into(),
             partitions: 2,
         }
     }

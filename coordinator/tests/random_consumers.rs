@@ -86,7 +86,7 @@ impl Topics for Cluster {
         let (name, (id, partitions)) = self.topics.get_key_value(name)?;
         Some(Topic {
             id: *id,
-            name,
+            name: (&**name).into(),
             partitions: *partitions,
         })
     }

@@ -204,7 +204,7 @@ const TOPICS: [&str; 100] = {
 fn topic(at: usize) -> Topic<'static> {
     Topic {
         id: TopicId(Uuid::from_u128(1 + at as u128)),
-        name: TOPICS[at],
+        name: TOPICS[at].into(),
         partitions: 10,
     }
 }

@@ -5,6 +5,7 @@
 //! Deliberately absent: sockets, threads and clocks.
 
 mod brokers;
+pub mod cluster;
 mod cut;
 mod digest;
 mod error;
@@ -15,6 +16,7 @@ pub mod question;
 #[cfg(test)]
 mod tests;
 pub mod topic;
+pub mod view_name;
 
 pub use brokers::{Brokers, Replicas, TopicLayout};
 pub use cut::{At, Cut, time_text};

@@ -4,25 +4,30 @@
 use std::sync::Arc;
 
 use ottla_controller::MetadataImage;
-use ottla_controller::image::TopicImage;
 use ottla_controller::record::ConfigResource;
 use ottla_coordinator::{GroupConfig, Topic, Topics};
 use ottla_protocol::types::TopicId;
 
 use ottla_config::{Config, group};
 
+use crate::views::{Named, Views};
+
 /// The image and its version, as a turn lends them.
 pub(super) struct ImageTopics<'a> {
     pub(super) image: &'a MetadataImage,
+    pub(super) views: &'a Views,
     /// Read before the image was: the image may be newer, never older.
     pub(super) version: u64,
 }
 
-fn topic(topic: &TopicImage) -> Topic<'_> {
+fn topic(named: Named<'_>) -> Topic<'_> {
     Topic {
-        id: topic.id,
-        name: &topic.name,
-        partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+        id: named.id(),
+        name: match named.view {
+            Some(view) => view.name.to_string().into(),
+            None => (&*named.topic.name).into(),
+        },
+        partitions: i32::try_from(named.topic.partitions.len()).unwrap_or(i32::MAX),
     }
 }
 
@@ -32,11 +37,11 @@ impl Topics for ImageTopics<'_> {
     }
 
     fn by_name(&self, name: &str) -> Option<Topic<'_>> {
-        self.image.topics.by_name(name).map(|found| topic(found))
+        self.views.by_name(self.image, name).map(topic)
     }
 
     fn by_id(&self, id: TopicId) -> Option<Topic<'_>> {
-        self.image.topics.by_id(id).map(|found| topic(found))
+        self.views.by_id(self.image, id).map(topic)
     }
 
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
@@ -44,7 +49,7 @@ impl Topics for ImageTopics<'_> {
     }
 
     fn racks(&self, id: TopicId, partition: i32) -> Vec<String> {
-        let topic = self.image.topics.by_id(id);
+        let topic = self.views.by_id(self.image, id).map(|named| named.topic);
         let Some(partition) = topic.and_then(|topic| topic.partition(partition)) else {
             return Vec::new();
         };

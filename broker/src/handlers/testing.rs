@@ -32,7 +32,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use crate::api::{Caller, dispatch};
-use crate::broker::{Broker, ControllerHandle, Done, Seams};
+use crate::broker::{Broker, ControllerHandle, Done, Lent, Seams};
 use crate::observe::clients::Client;
 use crate::reply::{Answer, Parked, Reply};
 use crate::suspects::Suspects;
@@ -71,6 +71,9 @@ impl ControllerHandle for InlineController {
             observers: Vec::new(),
         }
     }
+
+    /// It keeps no log.
+    fn history(&self, _: Lent) {}
 
     fn suspects(&self) -> &Suspects {
         &self.suspects

@@ -67,6 +67,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-protocol",
             "ottla-client",
             "ottla-storage",
+            "ottla-coordinator",
             "ottla-controller",
             "ottla-config",
             "ottla-broker",

@@ -7,6 +7,7 @@
 pub(super) mod delete;
 mod describe;
 pub(super) mod list;
+mod past;
 mod rebalance;
 mod remove_member;
 pub(super) mod seek;

@@ -2,6 +2,7 @@
 //! are arguments, forms of output, and the commands that write a state back.
 
 mod cells;
+mod cluster;
 mod copy;
 mod diff;
 mod digest;
@@ -13,6 +14,7 @@ mod revert;
 mod session;
 mod sqlite;
 mod upkeep;
+mod view;
 mod writer;
 
 use clap::{Args, Subcommand};
@@ -36,6 +38,10 @@ pub(crate) enum StateCommand {
     Revert(revert::RevertArgs),
     /// Make a new topic that begins with a state
     Copy(copy::CopyArgs),
+    /// Print the name under which any Kafka client reads a state as a topic
+    View(StateArgs),
+    /// Show which topics there were at a time, and what was configured
+    Cluster(cluster::ClusterArgs),
     /// Show which cuts can be rebuilt
     Window(upkeep::WindowArgs),
     /// Take, list or delete snapshots, from which states are rebuilt sooner
@@ -98,6 +104,8 @@ pub(crate) fn run(command: &StateCommand, client: &ClientArgs) -> Outcome {
         StateCommand::Diff(args) => diff::run(args, client),
         StateCommand::Revert(args) => revert::run(args, client),
         StateCommand::Copy(args) => copy::run(args, client),
+        StateCommand::View(args) => view::run(args, client),
+        StateCommand::Cluster(args) => cluster::run(args, client),
         StateCommand::Window(args) => upkeep::window(args, client),
         StateCommand::Snapshot(args) => upkeep::snapshot(args, client),
         StateCommand::Verify(args) => upkeep::verify(args, client),

@@ -339,7 +339,7 @@ impl Reader {
                         let doing = format!("fetching \"{name}\" partition {index}");
                         let fault = Fault::broker(&doing, error.0, None);
                         if !error.retriable() {
-                            return Err(fault);
+                            return Err(self.cluster.explained(name, fault));
                         }
                         trouble = Some(fault);
                         continue;

@@ -17,7 +17,7 @@ pub enum Target {
     TimeMs(i64),
     /// By so many records.
     Shift(i64),
-    /// As a file says.
+    /// As a file or an earlier state says.
     Each(BTreeMap<At, i64>),
 }
 

@@ -64,7 +64,7 @@ const USUAL: GroupClient = GroupClient {
 const NEW_PROTOCOL: &[(&str, &str)] = &[("protocol", "consumer")];
 
 const EAGER: &[GroupScenario] = &[
-    Start, Resume, Metadata, SeekTime, Rebalance, Static, Killed, Deleted,
+    Start, Resume, Metadata, SeekTime, Rebalance, Static, Killed, Deleted, View,
 ];
 
 pub const GROUP_CLIENTS: &[GroupClient] = &[
@@ -80,6 +80,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
             Cooperative,
             Killed,
             Deleted,
+            View,
         ],
         missing: || (!is_installed("kcat")).then(|| "no kcat: scripts/setup --all".to_owned()),
         command: kcat,
@@ -142,7 +143,19 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         name: "kafka-python",
         title: "kafka-python 3.0.12",
         how: "from PyPI; `compat-tests/clients/kafka_python_group.py`. A static leader that \
-              comes back may join twice, which is a rebalance; only its follower's return is quiet",
+              comes back may join twice, which is a rebalance; only its follower's return is \
+              quiet. It refuses to subscribe to a name with `@`, and so to a view",
+        scenarios: &[
+            Start,
+            Resume,
+            Metadata,
+            SeekTime,
+            Rebalance,
+            Static,
+            Cooperative,
+            Killed,
+            Deleted,
+        ],
         missing: || python_missing("kafka"),
         command: |options| python("kafka_python_group.py", options),
         quiet_leader: false,
@@ -164,7 +177,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         title: "kafkajs 2.2.4",
         how: "from npm; `compat-tests/clients/kafkajs_group.mjs`",
         scenarios: &[
-            Start, Resume, Metadata, SeekTime, Rebalance, Killed, Deleted,
+            Start, Resume, Metadata, SeekTime, Rebalance, Killed, Deleted, View,
         ],
         missing: || node_missing("kafkajs"),
         command: |options| node("kafkajs_group.mjs", options),
@@ -177,7 +190,9 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         how: "from npm; `compat-tests/clients/platformatic_group.mjs`. In a \
               rebalance it may read again what was committed, with Apache Kafka, too; that nothing \
               is lost is checked",
-        scenarios: &[Start, Resume, SeekTime, Rebalance, Static, Killed, Deleted],
+        scenarios: &[
+            Start, Resume, SeekTime, Rebalance, Static, Killed, Deleted, View,
+        ],
         missing: || node_missing("@platformatic/kafka"),
         command: |options| node("platformatic_group.mjs", options),
         strict: false,
@@ -187,7 +202,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         name: "platformatic-consumer",
         title: "@platformatic/kafka 1.35.0, `groupProtocol: 'consumer'`",
         how: "the same program with the new protocol",
-        scenarios: &[Start, Resume, SeekTime, Rebalance, Killed, Deleted],
+        scenarios: &[Start, Resume, SeekTime, Rebalance, Killed, Deleted, View],
         missing: || node_missing("@platformatic/kafka"),
         command: |options| node("platformatic_group.mjs", options),
         options: NEW_PROTOCOL,
@@ -218,6 +233,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
             Cooperative,
             Killed,
             Deleted,
+            View,
         ],
         missing: || go_missing("franz"),
         command: |options| program(&go_program("franz"), options),
@@ -241,7 +257,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         how: "a Go module, its `Reader`; `compat-tests/clients/go/segmentio/main.go`. In a \
               rebalance it may read again what was committed, with Apache Kafka, too; that nothing \
               is lost is checked",
-        scenarios: &[Start, Resume, Rebalance, Killed, Deleted],
+        scenarios: &[Start, Resume, Rebalance, Killed, Deleted, View],
         missing: || go_missing("segmentio"),
         command: |options| program(&go_program("segmentio"), options),
         strict: false,

@@ -22,10 +22,11 @@ pub enum GroupScenario {
     Cooperative,
     Killed,
     Deleted,
+    View,
 }
 
 impl GroupScenario {
-    pub const ALL: [GroupScenario; 9] = [
+    pub const ALL: [GroupScenario; 10] = [
         GroupScenario::Start,
         GroupScenario::Resume,
         GroupScenario::Metadata,
@@ -35,6 +36,7 @@ impl GroupScenario {
         GroupScenario::Cooperative,
         GroupScenario::Killed,
         GroupScenario::Deleted,
+        GroupScenario::View,
     ];
 
     /// The name in test names and on the page.
@@ -49,6 +51,7 @@ impl GroupScenario {
             GroupScenario::Cooperative => "cooperative",
             GroupScenario::Killed => "killed",
             GroupScenario::Deleted => "deleted",
+            GroupScenario::View => "view",
         }
     }
 
@@ -85,6 +88,10 @@ impl GroupScenario {
                 "a group with members is not deleted (NON_EMPTY_GROUP), one without is, a second \
                  time is GROUP_ID_NOT_FOUND; then the group starts from nothing"
             }
+            GroupScenario::View => {
+                "a state is read as `TOPIC@2026-12-18T03:00:00Z`: the last record of each key at \
+                 that time with its own offset and nothing else, and the position is committed"
+            }
         }
     }
 
@@ -99,6 +106,7 @@ impl GroupScenario {
             GroupScenario::Cooperative => cooperative(stage),
             GroupScenario::Killed => killed(stage),
             GroupScenario::Deleted => deleted(stage),
+            GroupScenario::View => view(stage),
         }
     }
 
@@ -185,6 +193,28 @@ fn resume(stage: &mut Stage<'_>) -> Result<()> {
         "resumed with {found:?}"
     );
     stage.close(next)
+}
+
+fn view(stage: &mut Stage<'_>) -> Result<()> {
+    client::change(stage.bootstrap, &stage.topic, 0, "a=1 b=1 c=1 a=2 d=1 c d")?;
+    let time = client::time_between();
+    client::change(stage.bootstrap, &stage.topic, 0, "a=3 b")?;
+    stage.topic = format!("{}@{time}", stage.topic);
+    let member = stage.start(&[])?;
+    offsets(stage, member, 2)?;
+    if stage.client.commits_when_told {
+        stage.tell(member, "commit")?;
+    }
+    // Behind the last record, or at the end for a client that commits its position.
+    stage.wait_committed_in(4..=7)?;
+    stage.close(member)?;
+    let found = offsets(stage, member, 2)?;
+    ensure!(found == [1, 3], "it read {found:?}");
+    let error = stage
+        .log
+        .read(|entries| first(entries, member, Kind::Error));
+    ensure!(error.is_none(), "{}", stage.log.tail());
+    Ok(())
 }
 
 fn metadata(stage: &mut Stage<'_>) -> Result<()> {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use ottla_protocol::batch::{BatchBuilder, RecordBatch, RecordBatchView};
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
-use ottla_storage::disk::Disk;
+use ottla_storage::disk::{Disk, RecordData};
 use ottla_storage::log::{AppendAt, Log, LogConfig, LogError, OpenLog, Origin, TailBudget};
 use raft::eraftpb::Entry;
 use uuid::Uuid;
@@ -62,7 +62,7 @@ impl EntryLog {
         };
         let (log, report) = Log::open(disk, DIRECTORY, config(), from, 0).map_err(failed)?;
         tracing::debug!(?report, "metadata log opened");
-        let entries = read_entries(&log, offset(after + 1))?;
+        let entries = decode_entries(&locate(&log, offset(after + 1), log.log_end_offset())?)?;
         Ok(EntryLog { log, entries })
     }
 
@@ -190,23 +190,14 @@ impl EntryLog {
         })
     }
 
-    /// Indexes of the first and the last entry that are on disk; the first is larger if none is.
-    pub(super) fn on_disk(&self) -> (u64, u64) {
-        let first = self.log.log_start_offset().0.unsigned_abs();
-        (first, self.next_index().saturating_sub(1))
+    /// The index from which entries are on disk.
+    pub(super) fn first_on_disk(&self) -> u64 {
+        self.log.log_start_offset().0.unsigned_abs()
     }
 
-    /// Entries `low..=high` from disk; fails if they are not all there.
-    pub(super) fn read(&self, low: u64, high: u64) -> Result<Vec<Entry>, ControllerError> {
-        let mut entries = read_entries(&self.log, offset(low))?;
-        entries.retain(|entry| (low..=high).contains(&entry.index));
-        match entries.len() as u64 == (high + 1).saturating_sub(low) {
-            true => Ok(entries.into()),
-            false => Err(ControllerError::Damaged {
-                path: DIRECTORY.to_owned(),
-                problem: "some of the entries asked for are missing",
-            }),
-        }
+    /// Where entries `low..=high` lie on disk.
+    pub(super) fn locate(&self, low: u64, high: u64) -> Result<Vec<RecordData>, ControllerError> {
+        locate(&self.log, offset(low), offset(high + 1))
     }
 }
 
@@ -236,7 +227,7 @@ fn leader_epoch(term: u64) -> LeaderEpoch {
 }
 
 /// Proposals carry the leader's wall time as context; raft's own entries have none.
-fn proposed_at_ms(entry: &Entry) -> i64 {
+pub(super) fn proposed_at_ms(entry: &Entry) -> i64 {
     let context: Result<[u8; 8], _> = entry.context.as_slice().try_into();
     context.map_or(0, i64::from_be_bytes).max(0)
 }
@@ -287,26 +278,30 @@ fn decode_entry(batch: &RecordBatchView<'_>) -> Result<Entry, ControllerError> {
     })
 }
 
-fn read_entries(log: &Log, from: Offset) -> Result<VecDeque<Entry>, ControllerError> {
-    let mut entries = VecDeque::<Entry>::new();
-    let (mut from, end) = (from.max(log.log_start_offset()), log.log_end_offset());
-    while from < end {
+fn locate(log: &Log, from: Offset, end: Offset) -> Result<Vec<RecordData>, ControllerError> {
+    let mut found = Vec::new();
+    let mut from = from.max(log.log_start_offset());
+    while from < end.min(log.log_end_offset()) {
         let read = log.read(from, READ_BYTES, end, true).map_err(failed)?;
-        for data in &read.data {
-            let bytes = match data {
-                ottla_storage::disk::RecordData::Bytes(bytes) => bytes.clone(),
-                ottla_storage::disk::RecordData::File(range) => {
-                    range.read().map_err(ControllerError::io(DIRECTORY))?
-                }
-            };
-            let mut rest = &bytes[..];
-            while !rest.is_empty() {
-                let batch = RecordBatchView::parse(rest).map_err(failed)?;
-                push_entry(&mut entries, decode_entry(&batch)?)?;
-                rest = &rest[batch.size_bytes()..];
-            }
-        }
+        found.extend(read.data);
         from = read.next_offset;
+    }
+    Ok(found)
+}
+
+pub(super) fn decode_entries(located: &[RecordData]) -> Result<VecDeque<Entry>, ControllerError> {
+    let mut entries = VecDeque::<Entry>::new();
+    for data in located {
+        let bytes = match data {
+            RecordData::Bytes(bytes) => bytes.clone(),
+            RecordData::File(range) => range.read().map_err(ControllerError::io(DIRECTORY))?,
+        };
+        let mut rest = &bytes[..];
+        while !rest.is_empty() {
+            let batch = RecordBatchView::parse(rest).map_err(failed)?;
+            push_entry(&mut entries, decode_entry(&batch)?)?;
+            rest = &rest[batch.size_bytes()..];
+        }
     }
     Ok(entries)
 }

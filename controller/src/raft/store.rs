@@ -21,7 +21,7 @@ use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::error::ControllerError;
-use super::history::image_at;
+use super::history::History;
 use super::log::EntryLog;
 use super::state::{self, DIRECTORY, StoredSnapshot};
 use crate::image::MetadataImage;
@@ -197,13 +197,17 @@ impl Store {
         self.log.get(index)
     }
 
-    /// The image at an index that is applied; `None` if that is too long ago.
-    pub(super) fn image_at(&self, index: u64) -> Result<Option<MetadataImage>, ControllerError> {
-        let snapshots = state::list_snapshots(&*self.disk)?;
-        match snapshots.iter().rev().find(|snapshot| **snapshot <= index) {
-            Some(snapshot) => image_at(&*self.disk, &self.log, *snapshot, index).map(Some),
-            None => Ok(None),
-        }
+    /// All that is kept, up to an index that is applied.
+    pub(super) fn history(&self, applied: u64) -> Result<History, ControllerError> {
+        // After a snapshot was installed the log does not reach back to those before it.
+        let mut snapshots = state::list_snapshots(&*self.disk)?.into_iter();
+        let snapshot = snapshots.find(|index| index + 1 >= self.log.first_on_disk());
+        let snapshot = snapshot.ok_or(ControllerError::NoSnapshot)?;
+        Ok(History {
+            disk: Arc::clone(&self.disk),
+            snapshot,
+            entries: self.log.locate(snapshot + 1, applied)?,
+        })
     }
 
     pub(super) fn bytes_since_snapshot(&self) -> usize {
@@ -365,7 +369,7 @@ fn readable_snapshots(
     Ok((newest, before))
 }
 
-fn image_of(snapshot: &StoredSnapshot) -> Result<MetadataImage, ControllerError> {
+pub(super) fn image_of(snapshot: &StoredSnapshot) -> Result<MetadataImage, ControllerError> {
     let index = snapshot.metadata.index;
     snapshot
         .image()

@@ -162,7 +162,7 @@ fn assignment_for(member: &Member, owned: &[TopicPartitions], topics: &dyn Topic
 /// In the order of the topics' names.
 pub(super) fn named(partitions: &[TopicPartitions], topics: &dyn Topics) -> Named {
     let known = partitions.iter().filter_map(|topic| {
-        let name = topics.by_id(topic.topic_id)?.name.to_owned();
+        let name = topics.by_id(topic.topic_id)?.name.into_owned();
         Some((name, topic.partitions.clone()))
     });
     let mut named: Named = known.collect();

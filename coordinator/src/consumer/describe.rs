@@ -87,7 +87,7 @@ fn by_topic(
     let known = found.into_iter().filter_map(|(topic_id, partitions)| {
         Some(AssignedTopic {
             topic_id,
-            topic: topics.by_id(topic_id)?.name.to_owned(),
+            topic: topics.by_id(topic_id)?.name.into_owned(),
             partitions,
         })
     });

@@ -45,7 +45,7 @@ impl TopicHashes {
         }
         let topic = topics.by_name(name)?;
         let racks = |partition| topics.racks(topic.id, partition);
-        let hash = hash_of_topic(topic, racks);
+        let hash = hash_of_topic(&topic, racks);
         self.by_name.insert(name.to_owned(), hash);
         Some(hash)
     }
@@ -66,12 +66,12 @@ fn put_text(bytes: &mut Vec<u8>, text: &str) {
     bytes.extend(units.to_le_bytes());
 }
 
-fn hash_of_topic(topic: Topic<'_>, racks: impl Fn(i32) -> Vec<String>) -> i64 {
+fn hash_of_topic(topic: &Topic<'_>, racks: impl Fn(i32) -> Vec<String>) -> i64 {
     let mut bytes = vec![MAGIC];
     let (high, low) = topic.id.0.as_u64_pair();
     bytes.extend(high.to_le_bytes());
     bytes.extend(low.to_le_bytes());
-    put_text(&mut bytes, topic.name);
+    put_text(&mut bytes, &topic.name);
     bytes.extend(topic.partitions.to_le_bytes());
     for partition in 0..topic.partitions {
         bytes.extend(partition.to_le_bytes());
@@ -101,7 +101,7 @@ mod tests {
         ));
         Topic {
             id,
-            name,
+            name: name.into(),
             partitions,
         }
     }
@@ -109,16 +109,16 @@ mod tests {
     /// The numbers were printed by a Java program that fed hash4j 0.22 as Kafka 4.4.0 does.
     #[test]
     fn hashes_are_those_of_kafka() {
-        let plain = hash_of_topic(topic("orders", 2), |_| Vec::new());
+        let plain = hash_of_topic(&topic("orders", 2), |_| Vec::new());
         assert_eq!(plain, -3_245_243_751_620_751_385);
-        let racks = hash_of_topic(topic("orders", 2), |partition| match partition {
+        let racks = hash_of_topic(&topic("orders", 2), |partition| match partition {
             0 => vec!["räb".to_owned(), "r-a".to_owned()],
             _ => Vec::new(),
         });
         assert_eq!(racks, -6_797_185_162_026_104_915);
         let both = [plain.to_le_bytes(), racks.to_le_bytes()].concat();
         assert_eq!(hash(&both), -7_462_997_627_080_668_368);
-        let big = hash_of_topic(topic("big", 1_000), |_| Vec::new());
+        let big = hash_of_topic(&topic("big", 1_000), |_| Vec::new());
         assert_eq!(big, -2_838_444_752_822_152_812);
     }
 }

@@ -35,8 +35,7 @@ impl GroupRecord {
                 partition,
                 value,
             } => {
-                key.put_i16(OFFSET_KEY);
-                put_string(&mut key, false, group);
+                key = GroupRecord::offsets_prefix(group);
                 put_string(&mut key, false, topic);
                 key.put_i32(*partition);
                 value.as_ref().map(encode_offset)
@@ -51,6 +50,14 @@ impl GroupRecord {
             }
         };
         (key.freeze(), value)
+    }
+
+    /// What the keys of all offsets of `group` begin with, and no others.
+    pub fn offsets_prefix(group: &str) -> BytesMut {
+        let mut key = BytesMut::new();
+        key.put_i16(OFFSET_KEY);
+        put_string(&mut key, false, group);
+        key
     }
 
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Decoded, RecordError> {

@@ -72,7 +72,7 @@ impl Topics for Cluster {
         let (name, (incarnation, partitions)) = self.topics.get_key_value(name)?;
         Some(Topic {
             id: id(name, *incarnation),
-            name,
+            name: (&**name).into(),
             partitions: *partitions,
         })
     }

@@ -2,7 +2,6 @@
 //! do not exist are refused one by one. From version 10 topics are named by their ids.
 
 use ottla_controller::MetadataImage;
-use ottla_controller::image::TopicImage;
 use ottla_coordinator::command::{CommitOffsets, CommittedOffset, TopicPartitionId};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_commit_response::{
@@ -17,6 +16,7 @@ use crate::coordinators::Committed;
 use crate::handlers::groups::{member, owned_text};
 use crate::handlers::wire::wire_name;
 use crate::reply::Reply;
+use crate::views::{Named, Views};
 
 /// From here the generation may be the epoch of a consumer group's member.
 const MEMBER_EPOCH_FROM: i16 = 9;
@@ -32,11 +32,11 @@ pub fn handle(
     let mut sorted = Sorted::default();
     for topic in &request.topics {
         let id = (ctx.version >= TOPIC_IDS_FROM).then_some(TopicId(topic.topic_id));
-        let known = named(&image, &topic.name.0, id);
+        let known = named(groups.views, &image, &topic.name.0, id);
         for asked in &topic.partitions {
             let position = (asked.committed_offset, asked.committed_leader_epoch);
             let metadata = asked.committed_metadata.as_ref();
-            sorted.add(known, asked.partition_index, position, metadata);
+            sorted.add(&known, asked.partition_index, position, metadata);
         }
     }
     let command = CommitOffsets {
@@ -71,18 +71,20 @@ pub(super) struct Sorted {
 impl Sorted {
     pub(super) fn add(
         &mut self,
-        topic: Result<&TopicImage, ErrorCode>,
+        topic: &Result<Named<'_>, ErrorCode>,
         index: i32,
         (offset, leader_epoch): (i64, i32),
         metadata: Option<&StrBytes>,
     ) {
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-        let topic = topic.and_then(|topic| topic.partition(index).map(|_| topic).ok_or(unknown));
+        let topic = topic.as_ref().map_err(|error| *error);
+        let topic =
+            topic.and_then(|named| named.topic.partition(index).map(|_| named).ok_or(unknown));
         self.refused.push(topic.err());
         let Ok(topic) = topic else { return };
         let partition = TopicPartitionId {
-            topic: topic.name.to_string(),
-            topic_id: topic.id,
+            topic: topic.name().to_owned(),
+            topic_id: topic.id(),
             partition: index,
         };
         let committed = CommittedOffset {
@@ -106,24 +108,18 @@ pub(super) fn results(
     }
 }
 
-/// The topic that the request means.
+/// The topic or view that the request means.
 pub(super) fn named<'a>(
+    views: &Views,
     image: &'a MetadataImage,
     name: &str,
     id: Option<TopicId>,
-) -> Result<&'a TopicImage, ErrorCode> {
+) -> Result<Named<'a>, ErrorCode> {
     let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-    Ok(match id {
-        Some(id) => image.topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
-        None => image.topics.by_name(name).ok_or(unknown)?,
-    })
-}
-
-/// The id of a topic that has this partition.
-pub(super) fn existing(image: &MetadataImage, topic: &str, partition: i32) -> Option<TopicId> {
-    let topic = image.topics.by_name(topic)?;
-    let partition = usize::try_from(partition).ok()?;
-    (partition < topic.partitions.len()).then_some(topic.id)
+    match id {
+        Some(id) => views.by_id(image, id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
+        None => views.by_name(image, name).ok_or(unknown),
+    }
 }
 
 fn response(

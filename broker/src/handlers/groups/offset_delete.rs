@@ -9,7 +9,6 @@ use ottla_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use crate::broker::Groups;
 use crate::context::RequestContext;
 use crate::coordinators::when_committed;
-use crate::handlers::groups::offset_commit::existing;
 use crate::handlers::groups::{owned_text, turn};
 use crate::handlers::wire::wire_name;
 use crate::reply::Reply;
@@ -23,8 +22,11 @@ pub fn handle(
     let mut known = Vec::new();
     let mut refused = Vec::new();
     for topic in &request.topics {
+        let named = groups.views.by_name(&image, &topic.name.0);
+        let named = named.map(|named| named.topic);
         for asked in &topic.partitions {
-            let exists = existing(&image, &topic.name.0, asked.partition_index).is_some();
+            let exists =
+                named.is_some_and(|topic| topic.partition(asked.partition_index).is_some());
             refused.push((!exists).then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
             if exists {
                 known.push((owned_text(&topic.name.0), asked.partition_index));

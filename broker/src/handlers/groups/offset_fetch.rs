@@ -21,6 +21,7 @@ use crate::coordinators::{Ends, when_committed};
 use crate::handlers::groups::{group_id, optional_text, owned_text};
 use crate::handlers::wire::{text, wire_name};
 use crate::reply::Reply;
+use crate::views::Views;
 
 /// From here one request asks for several groups.
 const GROUPS_FROM: i16 = 8;
@@ -45,7 +46,7 @@ pub fn handle(
     let version = ctx.version;
     let image = groups.metadata.image();
     let unknown = match version {
-        TOPIC_IDS_FROM.. => name_topics(&image, &mut request),
+        TOPIC_IDS_FROM.. => name_topics(groups.views, &image, &mut request),
         _ => Vec::new(),
     };
     let mut ends: Ends = Vec::new();
@@ -72,7 +73,7 @@ pub fn handle(
         .collect();
     let mut answer = response(version, found);
     if version >= TOPIC_IDS_FROM {
-        identify_topics(&image, &mut answer, unknown);
+        identify_topics(groups.views, &image, &mut answer, unknown);
     }
     when_committed(ctx, ends, answer, move |_, error| {
         let lost = asked.into_iter().map(|(group, asked)| Found {
@@ -87,15 +88,16 @@ pub fn handle(
 /// Gives the topics of the request their names. Those that nobody has are taken out, and given back
 /// by group, as they are answered.
 fn name_topics(
+    views: &Views,
     image: &MetadataImage,
     request: &mut OffsetFetchRequest,
 ) -> Vec<Vec<OffsetFetchResponseTopics>> {
     let groups = request.groups.iter_mut().map(|group| {
         let mut unknown = Vec::new();
         if let Some(topics) = &mut group.topics {
-            topics.retain_mut(|topic| match image.topics.by_id(TopicId(topic.topic_id)) {
+            topics.retain_mut(|topic| match views.by_id(image, TopicId(topic.topic_id)) {
                 Some(known) => {
-                    topic.name = wire_name(&known.name);
+                    topic.name = wire_name(known.name());
                     true
                 }
                 None => {
@@ -125,14 +127,15 @@ fn unknown_topic(asked: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics 
 
 /// Gives the topics of the answer their ids; of topics that were deleted nothing is told.
 fn identify_topics(
+    views: &Views,
     image: &MetadataImage,
     response: &mut OffsetFetchResponse,
     unknown: Vec<Vec<OffsetFetchResponseTopics>>,
 ) {
     for (group, unknown) in response.groups.iter_mut().zip(unknown) {
         group.topics.retain_mut(|topic| {
-            let known = image.topics.by_name(&topic.name.0);
-            topic.topic_id = known.map_or(topic.topic_id, |known| known.id.0);
+            let known = views.by_name(image, &topic.name.0).map(|known| known.id());
+            topic.topic_id = known.map_or(topic.topic_id, |id| id.0);
             known.is_some()
         });
         if group.error_code == ErrorCode::NONE.0 {

@@ -83,11 +83,11 @@ fn command(
     let image = groups.metadata.image();
     let mut sorted = Sorted::default();
     for topic in &request.topics {
-        let found = named(&image, &topic.name.0, None);
+        let found = named(groups.views, &image, &topic.name.0, None);
         for asked in &topic.partitions {
             let position = (asked.committed_offset, asked.committed_leader_epoch);
             let metadata = asked.committed_metadata.as_ref();
-            sorted.add(found, asked.partition_index, position, metadata);
+            sorted.add(&found, asked.partition_index, position, metadata);
         }
     }
     let instance = request.group_instance_id.as_ref();

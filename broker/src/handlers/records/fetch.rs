@@ -5,6 +5,7 @@
 
 mod answer;
 mod long_poll;
+mod of_view;
 mod pass;
 mod warming;
 

@@ -12,6 +12,9 @@ use ottla_replica::partition::Partition;
 use ottla_replica::partition::map::HostedTopic;
 
 use crate::broker::{Broker, Logs};
+use crate::context::RequestContext;
+use crate::reply::Reply;
+use crate::views::{REFUSED, View};
 
 /// The hosted topic, if any of its partitions live here.
 pub(super) fn topic(logs: &Logs<'_>, key: &TopicKey) -> Option<Arc<HostedTopic>> {
@@ -31,7 +34,39 @@ pub(super) fn partition(
     if let Some(partition) = hosted.and_then(|topic| topic.partition(index)) {
         return Ok(Arc::clone(partition));
     }
-    Err(missing(&logs.metadata.image(), key, index))
+    match view(logs, key) {
+        // It has no log to write to or to delete from.
+        Some(_) => Err((REFUSED, None)),
+        None => Err(missing(&logs.metadata.image(), key, index)),
+    }
+}
+
+pub(super) fn view(logs: &Logs<'_>, key: &TopicKey) -> Option<Arc<View>> {
+    logs.broker.views.named(&logs.metadata.image(), key)?.view
+}
+
+/// The partition of its topic that a partition of a view shows.
+pub(super) fn behind(
+    logs: &Logs<'_>,
+    view: &View,
+    index: i32,
+) -> Result<Arc<Partition>, (ErrorCode, Option<CurrentLeader>)> {
+    let key = TopicKey::Id(view.topic_id);
+    partition(logs, &key, topic(logs, &key).as_deref(), index)
+}
+
+/// Ready when the ends of the views among `topics` are known. Each comes with the number of
+/// partitions that are asked for; without any, another broker only tells the name.
+pub(super) fn when_views_end<'a>(
+    ctx: &RequestContext<'_>,
+    topics: impl Iterator<Item = (&'a str, usize)>,
+) -> Reply<()> {
+    let (views, image) = (&ctx.broker.views, ctx.broker.metadata.image());
+    let unknown = topics.filter_map(|(name, partitions)| {
+        let view = views.by_name(&image, name)?.view?;
+        (partitions > 0 && view.end(0).is_err()).then_some(view)
+    });
+    views.when_checked(unknown.collect(), ctx.signal, ctx.now)
 }
 
 fn missing(

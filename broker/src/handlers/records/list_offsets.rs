@@ -16,7 +16,7 @@ use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_protocol::types::LeaderEpoch;
 use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::{Isolation, Partition, PartitionError};
-use ottla_replica::purgatory::Waiter;
+use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 use ottla_storage::log::ByTime;
 use parking_lot::Mutex;
 
@@ -25,7 +25,9 @@ use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
 use crate::observe::leaders;
+use crate::past;
 use crate::reply::{Parked, Reply};
+use crate::views::View;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -44,23 +46,41 @@ const EARLIEST_PENDING_UPLOAD_FROM: i16 = 11;
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
 
 pub fn handle(
-    logs: Logs<'_>,
+    _logs: Logs<'_>,
     ctx: &RequestContext<'_>,
     request: ListOffsetsRequest,
 ) -> Reply<ListOffsetsResponse> {
     if let Some(reply) = crate::state::jobs::handle(ctx, &request) {
         return reply;
     }
+    if let Some(reply) = past::handle(ctx, &request) {
+        return reply;
+    }
+    let named = request.topics.iter();
+    let named = named.map(|topic| (topic.name.0.as_str(), topic.partitions.len()));
+    let (broker, signal, version) = (Arc::clone(ctx.broker), Arc::clone(ctx.signal), ctx.version);
+    hosted::when_views_end(ctx, named).then(ctx.now, move |(), _| {
+        reply(&broker, &signal, version, request)
+    })
+}
+
+fn reply(
+    broker: &Arc<Broker>,
+    signal: &Arc<ConnectionSignal>,
+    version: i16,
+    request: ListOffsetsRequest,
+) -> Reply<ListOffsetsResponse> {
+    let logs = broker.logs();
     let is_search = asks_by_time(&request);
     if !logs.cold_reads.is_served() || !(is_search || leaders::is_question(&request)) {
-        return Reply::Now(answer(&logs, ctx.version, request));
+        return Reply::Now(answer(&logs, version, request));
     }
     let search = Arc::new(Search {
-        waiter: Waiter::new(ctx.signal),
+        waiter: Waiter::new(signal),
         answer: Mutex::new(None),
     });
     let wanted = Arc::downgrade(&search);
-    let (broker, version) = (Arc::clone(ctx.broker), ctx.version);
+    let broker = Arc::clone(broker);
     let began = broker.clock.now();
     logs.cold_reads.push(line(&logs, &request), move || {
         carry_out(&wanted, &broker, version, request);
@@ -187,6 +207,7 @@ fn answer_topic(
 ) -> ListOffsetsTopicResponse {
     let key = TopicKey::Name(topic.name.0.as_str().into());
     let hosted = hosted::topic(logs, &key);
+    let view = hosted::view(logs, &key);
     let mut named = Vec::with_capacity(topic.partitions.len());
     named.extend(topic.partitions.iter().map(|asked| asked.partition_index));
     named.sort_unstable();
@@ -200,6 +221,10 @@ fn answer_topic(
         .map(|asked| {
             if twice(asked.partition_index) {
                 return failed(asked, ErrorCode::INVALID_REQUEST);
+            }
+            if let Some(view) = &view {
+                return look_up_in_view(logs, view, version, asked)
+                    .unwrap_or_else(|error| failed(asked, error));
             }
             let index = asked.partition_index;
             match hosted::partition(logs, &key, hosted.as_deref(), index) {
@@ -279,6 +304,30 @@ fn look_up(
         .with_timestamp(timestamp)
         .with_offset(offset)
         .with_leader_epoch(epoch.0))
+}
+
+/// A view begins at 0 and ends at its cut. A time is looked up in its topic: the record found there
+/// may be one of the view's gaps, but all that the view has before it is older.
+fn look_up_in_view(
+    logs: &Logs<'_>,
+    view: &View,
+    version: i16,
+    asked: &ListOffsetsPartition,
+) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
+    let index = asked.partition_index;
+    let partition = hosted::behind(logs, view, index).map_err(|(error, _)| error)?;
+    let found = look_up(&partition, version, asked, Isolation::ReadUncommitted);
+    let found = found.map_err(|error| error.code(version))?;
+    let end = view.end(index)?.0;
+    let found = match asked.timestamp {
+        LATEST => found.with_offset(end),
+        EARLIEST | EARLIEST_LOCAL => found.with_offset(0),
+        // Only reading all of the view would tell.
+        MAX_TIMESTAMP => return Err(Unknown::Timestamp.code(version)),
+        _ if found.offset >= end => found.with_offset(-1).with_timestamp(-1),
+        _ => found,
+    };
+    Ok(found.with_leader_epoch(LeaderEpoch::NONE.0))
 }
 
 /// "There is none", which is not an error.

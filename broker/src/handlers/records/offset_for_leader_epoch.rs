@@ -1,6 +1,8 @@
 //! OffsetForLeaderEpoch: where a leadership ended, so that a reader can tell whether its position
 //! still belongs to the same history.
 
+use std::sync::Arc;
+
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderTopic;
 use ottla_protocol::messages::offset_for_leader_epoch_response::{
@@ -17,35 +19,44 @@ use crate::handlers::records::hosted;
 use crate::reply::Reply;
 
 pub fn handle(
-    logs: Logs<'_>,
-    _ctx: &RequestContext<'_>,
+    _logs: Logs<'_>,
+    ctx: &RequestContext<'_>,
     request: OffsetForLeaderEpochRequest,
 ) -> Reply<OffsetForLeaderEpochResponse> {
-    let topics = request
-        .topics
-        .into_iter()
-        .map(|topic| answer_topic(&logs, topic))
-        .collect();
-    Reply::Now(OffsetForLeaderEpochResponse::default().with_topics(topics))
+    let named = request.topics.iter();
+    let named = named.map(|topic| (topic.topic.0.as_str(), topic.partitions.len()));
+    let broker = Arc::clone(ctx.broker);
+    hosted::when_views_end(ctx, named).map(move |()| {
+        let topics = request.topics.into_iter();
+        let topics = topics.map(|topic| answer_topic(&broker.logs(), topic));
+        OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
+    })
 }
 
 fn answer_topic(logs: &Logs<'_>, topic: OffsetForLeaderTopic) -> OffsetForLeaderTopicResult {
     let key = TopicKey::Name(topic.topic.0.as_str().into());
     let hosted = hosted::topic(logs, &key);
+    let view = hosted::view(logs, &key);
     let partitions = topic
         .partitions
         .iter()
         .map(|asked| {
             let answer = EpochEndOffset::default().with_partition(asked.partition);
-            let found = hosted::partition(logs, &key, hosted.as_deref(), asked.partition)
-                .map_err(|(error, _)| error)
-                .and_then(|partition| {
-                    let current = LeaderEpoch(asked.current_leader_epoch);
-                    let epoch = LeaderEpoch(asked.leader_epoch);
-                    partition
-                        .end_offset_for_epoch(current, epoch)
-                        .map_err(|error| error.error_code())
-                });
+            let current = LeaderEpoch(asked.current_leader_epoch);
+            let epoch = LeaderEpoch(asked.leader_epoch);
+            let partition = match &view {
+                Some(view) => hosted::behind(logs, view, asked.partition),
+                None => hosted::partition(logs, &key, hosted.as_deref(), asked.partition),
+            };
+            let found = partition.map_err(|(error, _)| error).and_then(|partition| {
+                let found = partition.end_offset_for_epoch(current, epoch);
+                let found = found.map_err(|error| error.error_code())?;
+                match &view {
+                    // Every leader has the same view: no position in it is ever taken back.
+                    Some(view) => Ok(Some((epoch, view.end(asked.partition)?))),
+                    None => Ok(found),
+                }
+            });
             match found {
                 Ok(Some((epoch, end_offset))) => answer
                     .with_leader_epoch(epoch.0)

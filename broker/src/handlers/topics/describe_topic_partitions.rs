@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_config::ListenerName;
 use ottla_controller::MetadataImage;
-use ottla_controller::image::{PartitionImage, TopicImage};
+use ottla_controller::image::PartitionImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -22,6 +22,7 @@ use crate::handlers::wire::{
     ALL_TOPIC_OPERATIONS, broker_id, broker_ids, is_internal, owned, wire_name,
 };
 use crate::reply::Reply;
+use crate::views::{Named, Views};
 
 /// The version of Metadata that knows every error code used here.
 const LIKE_METADATA_VERSION: i16 = 12;
@@ -42,6 +43,7 @@ pub fn handle(
     };
     let names = names(&image, &request, &start);
     let page = Page {
+        views: &ctx.broker.views,
         image: &image,
         listener: ctx.listener,
         start: &start,
@@ -115,6 +117,7 @@ struct Page<'a> {
     image: &'a MetadataImage,
     listener: &'a ListenerName,
     start: &'a Start,
+    views: &'a Views,
 }
 
 impl Page<'_> {
@@ -126,13 +129,14 @@ impl Page<'_> {
             if left == 0 {
                 return answer(told, Some(cursor(&name, 0)));
             }
-            let Some(topic) = self.image.topics.by_name(&name) else {
+            let Some(named) = self.views.by_name(self.image, &name) else {
                 told.push(missing(&name));
                 continue;
             };
+            let topic = named.topic;
             let first = self.start.partition_of(&name);
             let after = topic.partitions.len().min(first.saturating_add(left));
-            told.push(self.topic(topic, first, after));
+            told.push(self.topic(&named, first, after));
             left -= after.saturating_sub(first);
             if after < topic.partitions.len() {
                 return answer(told, Some(cursor(&name, after)));
@@ -144,15 +148,18 @@ impl Page<'_> {
     /// Partitions `first` to `after`, exclusive.
     fn topic(
         &self,
-        topic: &TopicImage,
+        named: &Named<'_>,
         first: usize,
         after: usize,
     ) -> DescribeTopicPartitionsResponseTopic {
-        let partitions = (0i32..).zip(&topic.partitions).take(after).skip(first);
+        let partitions = (0i32..)
+            .zip(&named.topic.partitions)
+            .take(after)
+            .skip(first);
         DescribeTopicPartitionsResponseTopic::default()
-            .with_name(Some(wire_name(&topic.name)))
-            .with_topic_id(topic.id.0)
-            .with_is_internal(is_internal(&topic.name))
+            .with_name(Some(wire_name(named.name())))
+            .with_topic_id(named.id().0)
+            .with_is_internal(is_internal(named.name()))
             .with_partitions(
                 partitions
                     .map(|(index, p)| self.partition(index, p))

@@ -5,6 +5,9 @@
 //! that the client usually gets it in the first answer; if that takes too long it is told to ask
 //! again, which clients do by themselves. Authorization has no place here yet: everybody may
 //! describe everything.
+//!
+//! A view is told only to who names it, and only after its cut was looked at: this is where clients
+//! take an error as final.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,8 +24,10 @@ use ottla_protocol::messages::{BrokerId as WireBrokerId, MetadataResponse};
 use ottla_protocol::metadata_view::{AskedTopic, MetadataView};
 use ottla_protocol::topic_name;
 use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_replica::metadata::TopicKey;
+use ottla_state::view_name;
 
-use crate::broker::Topics;
+use crate::broker::{Broker, Topics};
 use crate::context::{RequestContext, TimedOut};
 use crate::errors::ToErrorCode;
 use crate::handlers::wire::{
@@ -30,6 +35,7 @@ use crate::handlers::wire::{
     broker_ids, is_internal, is_reachable, text, wire_name,
 };
 use crate::reply::Reply;
+use crate::views::{Named, REFUSED, Views};
 
 /// How long an answer waits for the topics it creates.
 const CREATION_WAIT_MS: i32 = 1_000;
@@ -49,13 +55,7 @@ const TOPIC_OPERATIONS_FROM: i16 = 8;
 /// What is asked for, in the order asked, each once.
 enum Asked {
     All,
-    These(Vec<Wanted>),
-}
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Wanted {
-    Name(Arc<str>),
-    Id(TopicId),
+    These(Vec<TopicKey>),
 }
 
 /// How the image is told to this client.
@@ -64,7 +64,7 @@ struct Telling {
     listener: ListenerName,
     topic_operations: i32,
     cluster_operations: i32,
-    node_id: BrokerId,
+    broker: Arc<Broker>,
     just_gone: BTreeSet<BrokerId>,
 }
 
@@ -86,36 +86,48 @@ pub fn handle(
     } else {
         Vec::new()
     };
-    let broker = Arc::clone(ctx.broker);
-    if missing.is_empty() {
-        let suspects = topics.controller.suspects();
-        if suspects.include(|| leaders(&image, &asked)) {
-            return suspects.wait(ctx, move || {
-                telling.response(&broker.metadata.image(), &asked, &BTreeMap::new())
-            });
-        }
-        return Reply::Now(telling.response(&image, &asked, &BTreeMap::new()));
+    let asked = Arc::new(asked);
+    let suspects = topics.controller.suspects();
+    let why_missing = if !missing.is_empty() {
+        let asked = Arc::clone(&asked);
+        let reasons = move |outcome| reasons(outcome, &asked);
+        ctx.submit(creation(&topics, missing), CREATION_WAIT_MS, reasons)
+    } else if suspects.include(|| leaders(&ctx.broker.views, &image, &asked)) {
+        suspects.wait(ctx, BTreeMap::new)
+    } else {
+        Reply::Now(BTreeMap::new())
+    };
+    let views = asked.by_name_or_id(&ctx.broker.views, &image);
+    let views = views.filter_map(|named| named.view).collect();
+    let signal = Arc::clone(ctx.signal);
+    why_missing.then(ctx.now, move |why_missing, now| {
+        let checked = telling.broker.views.when_checked(views, &signal, now);
+        checked
+            .map(move |()| telling.response(&telling.broker.metadata.image(), &asked, &why_missing))
+    })
+}
+
+impl Asked {
+    fn by_name_or_id<'a>(
+        &self,
+        views: &Views,
+        image: &'a MetadataImage,
+    ) -> impl Iterator<Item = Named<'a>> {
+        let wanted = match self {
+            Asked::All => &[][..],
+            Asked::These(wanted) => wanted,
+        };
+        wanted.iter().filter_map(|key| views.named(image, key))
     }
-    ctx.submit(
-        creation(&topics, missing),
-        CREATION_WAIT_MS,
-        move |outcome| {
-            let why_missing = reasons(outcome, &asked);
-            telling.response(&broker.metadata.image(), &asked, &why_missing)
-        },
-    )
 }
 
 /// Whom an answer names as leaders.
-fn leaders(image: &MetadataImage, asked: &Asked) -> BTreeSet<BrokerId> {
+fn leaders(views: &Views, image: &MetadataImage, asked: &Asked) -> BTreeSet<BrokerId> {
     let topics: Vec<&TopicImage> = match asked {
         Asked::All => image.topics.iter().map(|topic| &**topic).collect(),
-        Asked::These(wanted) => {
-            let topics = wanted.iter().filter_map(|wanted| match wanted {
-                Wanted::Name(name) => image.topics.by_name(name),
-                Wanted::Id(id) => image.topics.by_id(*id),
-            });
-            topics.map(|topic| &**topic).collect()
+        Asked::These(_) => {
+            let named = asked.by_name_or_id(views, image);
+            named.map(|named| named.topic).collect()
         }
     };
     let partitions = topics.into_iter().flat_map(|topic| &topic.partitions);
@@ -149,9 +161,9 @@ fn asked(request: &MetadataView<'_>, version: i16) -> Asked {
     let mut wanted = Vec::new();
     for topic in request.topics() {
         let next = match topic.name {
-            _ if topic.topic_id != TopicId::ZERO => Wanted::Id(topic.topic_id),
-            Some(name) => Wanted::Name(Arc::from(name)),
-            None => Wanted::Id(TopicId::ZERO),
+            _ if topic.topic_id != TopicId::ZERO => TopicKey::Id(topic.topic_id),
+            Some(name) => TopicKey::Name(Arc::from(name)),
+            None => TopicKey::Id(TopicId::ZERO),
         };
         if seen.insert(next.clone()) {
             wanted.push(next);
@@ -172,7 +184,7 @@ fn creatable(topics: &Topics<'_>, asked: &Asked, image: &MetadataImage) -> Vec<A
         return Vec::new();
     };
     let missing = wanted.iter().filter_map(|wanted| match wanted {
-        Wanted::Name(name) if image.topics.by_name(name).is_none() => Some(name),
+        TopicKey::Name(name) if image.topics.by_name(name).is_none() => Some(name),
         _ => None,
     });
     missing
@@ -226,7 +238,9 @@ fn reasons(
                 return BTreeMap::new();
             };
             let names = wanted.iter().filter_map(|wanted| match wanted {
-                Wanted::Name(name) if topic_name::validate(name).is_ok() && !is_internal(name) => {
+                TopicKey::Name(name)
+                    if topic_name::validate(name).is_ok() && !is_internal(name) =>
+                {
                     Some(name)
                 }
                 _ => None,
@@ -253,7 +267,7 @@ impl Telling {
                     && request.include_cluster_authorized_operations,
                 ALL_CLUSTER_OPERATIONS,
             ),
-            node_id: topics.node_id,
+            broker: Arc::clone(ctx.broker),
             just_gone: topics.controller.suspects().just_gone(ctx.now),
         }
     }
@@ -268,7 +282,7 @@ impl Telling {
             Asked::All => image
                 .topics
                 .iter()
-                .map(|topic| self.topic(image, topic))
+                .map(|topic| self.topic(image, &Named::topic(topic)))
                 .collect(),
             Asked::These(wanted) => wanted
                 .iter()
@@ -291,7 +305,7 @@ impl Telling {
             .with_cluster_id(Some(text(&image.cluster_id)))
             // Every broker takes what a controller is asked and passes it on, so each may name
             // itself.
-            .with_controller_id(broker_id(self.node_id))
+            .with_controller_id(broker_id(self.broker.node_id))
             .with_topics(topics)
             .with_cluster_authorized_operations(self.cluster_operations)
     }
@@ -299,24 +313,27 @@ impl Telling {
     fn wanted(
         &self,
         image: &MetadataImage,
-        wanted: &Wanted,
+        wanted: &TopicKey,
         why_missing: &BTreeMap<Arc<str>, ErrorCode>,
     ) -> MetadataResponseTopic {
-        match wanted {
-            Wanted::Name(name) => match image.topics.by_name(name) {
-                Some(topic) => self.topic(image, topic),
-                None => self.missing_name(name, why_missing.get(name).copied()),
-            },
-            Wanted::Id(TopicId::ZERO) => MetadataResponseTopic::default()
-                .with_error_code(ErrorCode::INVALID_REQUEST.0)
-                .with_name(None),
-            Wanted::Id(id) => match image.topics.by_id(*id) {
-                Some(topic) => self.topic(image, topic),
-                None => MetadataResponseTopic::default()
-                    .with_error_code(ErrorCode::UNKNOWN_TOPIC_ID.0)
-                    .with_name(None)
-                    .with_topic_id(id.0),
-            },
+        let failed = |error: ErrorCode| MetadataResponseTopic::default().with_error_code(error.0);
+        match (self.broker.views.named(image, wanted), wanted) {
+            (
+                Some(Named {
+                    view: Some(view), ..
+                }),
+                _,
+            ) if view.is_refused() => failed(REFUSED)
+                .with_name(Some(wire_name(&view.name)))
+                .with_topic_id(view.id.0),
+            (Some(named), _) => self.topic(image, &named),
+            (None, TopicKey::Name(name)) => self.missing_name(name, why_missing.get(name).copied()),
+            (None, TopicKey::Id(TopicId::ZERO)) => {
+                failed(ErrorCode::INVALID_REQUEST).with_name(None)
+            }
+            (None, TopicKey::Id(id)) => failed(ErrorCode::UNKNOWN_TOPIC_ID)
+                .with_name(None)
+                .with_topic_id(id.0),
         }
     }
 
@@ -324,7 +341,9 @@ impl Telling {
         let missing = MetadataResponseTopic::default()
             .with_name(Some(wire_name(name)))
             .with_is_internal(is_internal(name));
-        if let Err(error) = topic_name::validate(name) {
+        // A view is unknown as long as its topic is.
+        let viewed = view_name::topic_of(name).filter(|_| view_name::cut_of(name).is_ok());
+        if let Err(error) = topic_name::validate(viewed.unwrap_or(name)) {
             return missing.with_error_code(error.error_code().0);
         }
         missing
@@ -332,14 +351,14 @@ impl Telling {
             .with_topic_authorized_operations(self.topic_operations)
     }
 
-    fn topic(&self, image: &MetadataImage, topic: &TopicImage) -> MetadataResponseTopic {
+    fn topic(&self, image: &MetadataImage, named: &Named<'_>) -> MetadataResponseTopic {
         let partitions = (0i32..)
-            .zip(&topic.partitions)
+            .zip(&named.topic.partitions)
             .map(|(index, partition)| self.partition(image, index, partition));
         MetadataResponseTopic::default()
-            .with_name(Some(wire_name(&topic.name)))
-            .with_topic_id(topic.id.0)
-            .with_is_internal(is_internal(&topic.name))
+            .with_name(Some(wire_name(named.name())))
+            .with_topic_id(named.id().0)
+            .with_is_internal(is_internal(named.name()))
             .with_partitions(partitions.collect())
             .with_topic_authorized_operations(self.topic_operations)
     }

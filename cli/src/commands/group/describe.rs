@@ -13,7 +13,7 @@ use ottla_protocol::consumer_protocol::Assignment;
 use serde_json::{Value, json};
 
 use super::rebalance::{self, LastRebalance};
-use super::resolve;
+use super::{past, resolve};
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::output::{CLEAR_SCREEN, OutputFormat, Table, put};
@@ -56,6 +56,11 @@ pub(crate) struct DescribeArgs {
     /// [default: what the broker's configuration says, if that can be reached]
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
+    /// Show the offsets that were committed at a time (2026-12-18T03:00:00Z) or an age (1h); only
+    /// Ottla knows them
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(conflicts_with_all = ["watch", "http"])]
+    at: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -82,6 +87,11 @@ struct Seen {
 }
 
 pub(super) fn describe(args: &DescribeArgs, client: &ClientArgs) -> Outcome {
+    if let Some(at) = &args.at {
+        let mut cluster = client.connect()?;
+        let groups = resolve(&mut cluster, &args.names.groups, args.names.regex)?;
+        return past::describe(&mut cluster, &groups, at, client.output);
+    }
     let http = args.http.as_deref();
     look(
         &args.names,

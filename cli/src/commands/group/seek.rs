@@ -14,7 +14,7 @@ use ottla_cluster_client::group::view::GroupView;
 use ottla_cluster_client::values::epoch_ms;
 use serde_json::json;
 
-use super::refused;
+use super::{past, refused};
 use crate::arguments::ClientArgs;
 use crate::commands::scope;
 use crate::files::read_text;
@@ -24,7 +24,9 @@ use crate::output::{OutputFormat, Table, say};
 const NON_EMPTY_GROUP: i16 = 68;
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("target").required(true).args(["to", "by", "ago", "from_file"])))]
+#[command(group(
+    ArgGroup::new("target").required(true).args(["to", "by", "ago", "from_file", "to_state"])
+))]
 pub(crate) struct SeekArgs {
     /// Name of the group
     group: String,
@@ -52,6 +54,10 @@ pub(crate) struct SeekArgs {
     /// standard input
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
+    /// To the offsets that the group had committed at a time (2026-12-18T03:00:00Z) or an age (1h);
+    /// only Ottla knows them
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    to_state: Option<String>,
     /// Only this topic, or some of its partitions; may be repeated
     #[arg(short, long, value_name = "TOPIC[:P,P]")]
     topic: Vec<String>,
@@ -62,7 +68,7 @@ pub(crate) struct SeekArgs {
 
 pub(super) fn run(args: &SeekArgs, client: &ClientArgs) -> Outcome {
     let scope = scope::parse(&args.topic)?;
-    let target = target(args)?;
+    let target = target(args, client)?;
     let mut cluster = client.connect()?;
     let moves = planned(&mut cluster, &args.group, &scope, &target)?;
     if !args.dry_run {
@@ -107,7 +113,7 @@ pub(crate) fn planned(
     plan(cluster, target, &partitions, &current)
 }
 
-fn target(args: &SeekArgs) -> Outcome<Target> {
+fn target(args: &SeekArgs, client: &ClientArgs) -> Outcome<Target> {
     let now = SystemTime::now();
     if let Some(by) = args.by {
         return Ok(Target::Shift(by));
@@ -118,6 +124,9 @@ fn target(args: &SeekArgs) -> Outcome<Target> {
     }
     if let Some(path) = &args.from_file {
         return from_csv(&read_text(path)?, &args.group).map(Target::Each);
+    }
+    if let Some(at) = &args.to_state {
+        return past::offsets(&mut client.connect()?, &args.group, at).map(Target::Each);
     }
     parse_to(args.to.as_deref().unwrap_or_default(), now)
 }

@@ -4,7 +4,7 @@ use ottla_storage::disk::memory::{Crash, InjectedError, Injection, Operation};
 use ottla_storage::disk::{Disk, read_file};
 
 use super::*;
-use crate::reconstruct::diff;
+use crate::reconstruct::Past;
 
 #[test]
 fn a_node_that_is_alone_leads_and_has_named_its_cluster_when_open_returns() {
@@ -84,7 +84,7 @@ fn everything_is_there_again_after_a_restart_and_epochs_go_on() {
     disk.crash(ottla_storage::disk::memory::Crash::Process);
     // The same seed again must not make the same ids again.
     let mut alone = Alone::open(&disk, 1).unwrap();
-    assert_eq!(diff(&before, &alone.controller.image()), []);
+    assert_eq!(before.snapshot(), alone.controller.image().snapshot());
     assert_eq!(alone.controller.image().cluster_id, cluster_id);
     let epoch = alone.broker_epoch;
     alone.register(2).unwrap();
@@ -148,10 +148,14 @@ fn snapshots_bound_what_is_kept_and_the_past_within_can_be_had() {
     let disk = MemoryDisk::new();
     let mut alone = Alone::open(&disk, 1).unwrap();
     alone.register(1).unwrap();
-    let mut images = vec![alone.controller.image()];
+    let mut images = Vec::new();
     for i in 0..60 {
-        alone.create(&format!("topic-{i}")).unwrap();
-        images.push(alone.controller.image());
+        let time_ms = 2_000 + 10 * i;
+        alone
+            .controller
+            .submit(create(&format!("topic-{i}")), time_ms);
+        alone.controller.poll(base_time()).unwrap();
+        images.push((time_ms, alone.controller.image()));
     }
     let snapshots = state::list_snapshots(&disk).unwrap();
     assert_eq!(snapshots.len(), state::SNAPSHOTS_KEPT);
@@ -160,41 +164,18 @@ fn snapshots_bound_what_is_kept_and_the_past_within_can_be_had() {
         "old entries are released"
     );
 
-    let mut reachable = 0;
-    for image in &images {
-        match alone.controller.image_at(image.applied).unwrap() {
-            Some(again) => {
-                assert_eq!(again, **image);
-                reachable += 1;
-            }
-            None => assert!(image.applied.0.unsigned_abs() < snapshots[0]),
+    images.retain(|(_, image)| image.applied.0.unsigned_abs() > snapshots[0]);
+    assert!(images.len() >= 6 * 3, "{}", images.len());
+    let history = alone.controller.history().unwrap();
+    for (time_ms, image) in &images {
+        for time_ms in [*time_ms, time_ms + 9] {
+            let then = Past::Image(Box::new((**image).clone()));
+            assert_eq!(history.at(time_ms).unwrap(), then);
         }
     }
-    assert!(reachable > 6 * 3, "{reachable}");
-    assert_eq!(
-        alone.controller.image_at(images[60].applied + 1).unwrap(),
-        None
-    );
-
-    drop(alone);
-    let history = History::open(Arc::new(disk)).unwrap();
-    let positions = history.positions();
-    assert_eq!(positions.start().0.unsigned_abs(), snapshots[0]);
-    assert_eq!(*positions.end(), images[60].applied);
-    assert!(positions.contains(&history.committed()));
-    for image in &images {
-        let again = history.image_at(image.applied).unwrap();
-        assert!(again.is_none_or(|again| again == **image));
-    }
-    let last = history
-        .entries(*positions.end()..=*positions.end())
-        .unwrap();
-    assert_eq!((last.len(), last[0].proposed_at_ms), (1, Some(1_000)));
-    assert_eq!(
-        history.position_at(1_000).unwrap(),
-        Some(images[60].applied)
-    );
-    assert_eq!(history.position_at(999).unwrap(), None);
+    let oldest_ms = Some(images[0].0);
+    let earlier = history.at(images[0].0 - 1).unwrap();
+    assert_eq!(earlier, Past::Forgotten { oldest_ms });
 }
 
 #[test]
@@ -345,7 +326,7 @@ fn a_snapshot_waits_for_room_and_holds_nothing_up() {
     assert_eq!(image.topics.len(), 20);
     drop(alone);
     let alone = Alone::open(&disk, 1).unwrap();
-    assert_eq!(diff(&image, &alone.controller.image()), []);
+    assert_eq!(image.snapshot(), alone.controller.image().snapshot());
 }
 
 #[test]
@@ -411,7 +392,7 @@ fn a_damaged_snapshot_is_put_aside_and_the_one_before_is_used() {
     let path = format!("ottla-metadata/{newest:020}.snapshot");
     disk.corrupt(&path, 30, &[0xff, 0xff]).unwrap();
     let alone = Alone::open(&disk, 1).unwrap();
-    assert_eq!(diff(&image, &alone.controller.image()), []);
+    assert_eq!(image.snapshot(), alone.controller.image().snapshot());
     assert!(disk.exists(&format!("{path}.damaged")).unwrap());
 }
 

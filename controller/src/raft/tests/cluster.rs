@@ -8,7 +8,6 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::*;
-use crate::reconstruct::diff;
 
 const STEP_MS: u64 = 20;
 
@@ -463,7 +462,7 @@ fn what_was_acknowledged_survives_storms_and_restarts() {
 fn the_same_seed_gives_the_same_events() {
     for seed in [7, 8] {
         let ((one, events), (two, same)) = (ordeal(seed), ordeal(seed));
-        assert_eq!(diff(&one, &two), []);
+        assert_eq!(one.snapshot(), two.snapshot());
         let differ = events.iter().zip(&same).position(|(one, two)| one != two);
         assert_eq!(differ.map(|at| (&events[at], &same[at])), None);
         assert_eq!(events.len(), same.len());

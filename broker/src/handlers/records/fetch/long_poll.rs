@@ -67,6 +67,9 @@ impl LongPoll {
     }
 
     fn watch(&mut self, pass: &Pass) {
+        for awaited in &pass.awaited {
+            awaited.watch(self.wait.waiter());
+        }
         if self.watches.is_empty() {
             self.is_follower = pass.follower().is_some();
             let watch = |(partition, seen): (&Arc<Partition>, u64)| {

@@ -16,8 +16,13 @@ use crate::broker::Logs;
 use crate::errors::ToErrorCode;
 use crate::fetch_session::{Plan, Said};
 use crate::handlers::records::hosted;
+use crate::views::{Page, View};
 
-use super::warming::{ColdTarget, Offer, Outcome};
+use super::of_view::{self, Awaited, Look};
+use super::warming::{ColdTarget, Offer, Outcome, Part};
+
+/// The records of views are copied into memory, so an answer takes no more of them from here on.
+const VIEWED_BYTES_MAX: u32 = 8 << 20;
 
 /// What was found at one target.
 pub(super) enum Found {
@@ -35,10 +40,13 @@ pub(super) struct Pass {
     max_bytes: u32,
     isolation: Isolation,
     size_bytes: u64,
+    /// Of views, what only takes a reader to their end: it ends no wait and takes nobody's turn.
+    ending_bytes: u64,
     /// It is of no use to wait, whatever the number of bytes.
     urgent: bool,
     /// What the read that had to wait has found.
     offer: Option<Offer>,
+    pub(super) awaited: Vec<Awaited>,
 }
 
 impl Pass {
@@ -53,8 +61,10 @@ impl Pass {
             max_bytes,
             isolation,
             size_bytes,
+            ending_bytes: 0,
             urgent,
             offer: None,
+            awaited: Vec::new(),
         }
     }
 
@@ -103,6 +113,10 @@ impl Pass {
     /// Forgets what was read of targets whose partitions changed; false when none did.
     pub(super) fn take_back_changed(&mut self) -> bool {
         let mut any = false;
+        for awaited in self.awaited.extract_if(.., |awaited| awaited.has_changed()) {
+            self.found[awaited.index] = Found::NotRead;
+            any = true;
+        }
         for index in 0..self.plan.targets.len() {
             let changed = match &self.plan.targets[index].hosted {
                 Some(partition) => self.changes(partition) != self.seen[index],
@@ -141,8 +155,16 @@ impl Pass {
                     }
                 }
             }
-            Err((error, leader)) => Found::Failed(error, leader),
+            Err((error, leader)) => match hosted::view(logs, &self.plan.targets[index].topic) {
+                Some(view) => return self.read_view(index, view, logs),
+                None => Found::Failed(error, leader),
+            },
         };
+        self.keep(index, found);
+        Ok(())
+    }
+
+    fn keep(&mut self, index: usize, found: Found) {
         match &found {
             Found::Read(read) => {
                 self.size_bytes += read.size_bytes;
@@ -152,7 +174,69 @@ impl Pass {
             Found::NotRead => {}
         }
         self.found[index] = found;
+    }
+
+    fn read_view(
+        &mut self,
+        index: usize,
+        view: Arc<View>,
+        logs: &Logs<'_>,
+    ) -> Result<(), Box<ColdTarget>> {
+        let (from, seen) = (self.read_from(index), view.changes());
+        let size_bytes = u32::try_from(self.size_bytes).unwrap_or(u32::MAX);
+        let room_bytes = self
+            .max_bytes
+            .min(VIEWED_BYTES_MAX)
+            .saturating_sub(size_bytes);
+        let partition = self.plan.targets[index].partition;
+        let offer = self.offer.take_if(|offer| offer.index == index);
+        let look = match offer.map(|offer| offer.outcome) {
+            None => of_view::look(logs, &view, partition, &from, room_bytes),
+            Some(Outcome::Viewed(Ok(read))) => Look::Found(Found::Read(read)),
+            Some(Outcome::Viewed(Err(error))) => Look::Found(Found::Failed(error, None)),
+            Some(_) => Look::Found(Found::Failed(ReadRefused::Lost.error_code(), None)),
+        };
+        match look {
+            Look::Found(Found::Read(mut read)) if !read.is_partial => {
+                let is_first = self.ending_bytes == 0;
+                self.ending_bytes += read.size_bytes;
+                if !is_first && self.ending_bytes > u64::from(room_bytes) {
+                    read = Page::nothing(read.marks, from.offset);
+                }
+                self.found[index] = Found::Read(read);
+            }
+            Look::Found(found) => self.keep(index, found),
+            Look::Meanwhile(found) => {
+                self.found[index] = found;
+                self.awaited.push(Awaited { index, view, seen });
+            }
+            Look::ToRead(partition, page) => {
+                return Err(Box::new(ColdTarget {
+                    index,
+                    attempts: 0,
+                    seen,
+                    partition,
+                    from,
+                    part: Part::OfView(page),
+                }));
+            }
+        }
         Ok(())
+    }
+
+    fn read_from(&self, index: usize) -> ReadFrom {
+        let target = &self.plan.targets[index];
+        let left = u64::from(self.max_bytes).saturating_sub(self.size_bytes);
+        ReadFrom {
+            offset: target.offset,
+            max_bytes: target
+                .max_bytes
+                .min(u32::try_from(left).unwrap_or(u32::MAX)),
+            at_least_one: self.size_bytes == 0,
+            isolation: self.isolation,
+            current_leader_epoch: target.current_leader_epoch,
+            last_fetched_epoch: target.last_fetched_epoch,
+        }
     }
 
     /// What was found by waiting for the disk says nothing of what changed since that began.
@@ -199,18 +283,7 @@ impl Pass {
         partition: &Arc<Partition>,
         logs: &Logs<'_>,
     ) -> Result<PartitionRead, ReadRefused> {
-        let target = &self.plan.targets[index];
-        let left = u64::from(self.max_bytes).saturating_sub(self.size_bytes);
-        let from = ReadFrom {
-            offset: target.offset,
-            max_bytes: target
-                .max_bytes
-                .min(u32::try_from(left).unwrap_or(u32::MAX)),
-            at_least_one: self.size_bytes == 0,
-            isolation: self.isolation,
-            current_leader_epoch: target.current_leader_epoch,
-            last_fetched_epoch: target.last_fetched_epoch,
-        };
+        let from = self.read_from(index);
         if !logs.cold_reads.is_served() {
             return Ok(partition.read(&from)?);
         }
@@ -219,7 +292,7 @@ impl Pass {
             Some(offer) => match offer.outcome {
                 Outcome::Warmed(warmed) => (offer.attempts, Some(warmed)),
                 Outcome::Read(read) => return Ok(read?),
-                Outcome::Lost => return Err(ReadRefused::Lost),
+                Outcome::Lost | Outcome::Viewed(_) => return Err(ReadRefused::Lost),
             },
         };
         match partition.read_resident(&from, warmed)? {
@@ -230,7 +303,7 @@ impl Pass {
                 seen: self.seen[index],
                 partition: Arc::clone(partition),
                 from,
-                part,
+                part: Part::OfLog(part),
             }))),
         }
     }

@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, Weak};
 
+use ottla_protocol::error::ErrorCode;
 use ottla_replica::partition::{
     ColdPart, Partition, PartitionError, PartitionRead, ReadFrom, Warmed,
 };
@@ -10,6 +11,7 @@ use ottla_replica::purgatory::Waiter;
 use ottla_replica::sync::Mutex;
 
 use crate::broker::Broker;
+use crate::views::Page;
 
 /// The log may change under a read without its lock; after so many attempts it takes the lock.
 const ATTEMPTS_MAX: u32 = 8;
@@ -23,7 +25,13 @@ pub(super) struct ColdTarget {
     pub(super) seen: u64,
     pub(super) partition: Arc<Partition>,
     pub(super) from: ReadFrom,
-    pub(super) part: ColdPart,
+    pub(super) part: Part,
+}
+
+#[derive(Debug)]
+pub(super) enum Part {
+    OfLog(ColdPart),
+    OfView(Page),
 }
 
 /// What became of it.
@@ -31,6 +39,7 @@ pub(super) enum Outcome {
     Warmed(Warmed),
     /// It was read to the end.
     Read(Result<PartitionRead, PartitionError>),
+    Viewed(Result<PartitionRead, ErrorCode>),
     /// The work ended by a defect.
     Lost,
 }
@@ -53,35 +62,43 @@ impl Outcome {
     fn size_bytes(&self) -> u64 {
         match self {
             Outcome::Warmed(warmed) => warmed.size_bytes(),
-            Outcome::Read(Ok(read)) => read.size_bytes,
-            Outcome::Read(Err(_)) | Outcome::Lost => 0,
+            Outcome::Read(Ok(read)) | Outcome::Viewed(Ok(read)) => read.size_bytes,
+            Outcome::Read(Err(_)) | Outcome::Viewed(Err(_)) | Outcome::Lost => 0,
         }
     }
 }
 
 impl ColdTarget {
-    fn read(self) -> Outcome {
-        match self.attempts < ATTEMPTS_MAX {
-            true => Outcome::Warmed(self.partition.warm(self.part)),
-            false => Outcome::Read(self.partition.read(&self.from)),
+    fn read(self, broker: &Broker) -> Outcome {
+        match self.part {
+            Part::OfLog(part) if self.attempts < ATTEMPTS_MAX => {
+                Outcome::Warmed(self.partition.warm(part))
+            }
+            Part::OfLog(_) => Outcome::Read(self.partition.read(&self.from)),
+            Part::OfView(page) => Outcome::Viewed(page.read(broker, &self.from)),
         }
     }
 }
 
 impl Warming {
-    pub(super) fn begin(broker: &Broker, waiter: &Arc<Waiter>, cold: ColdTarget) -> Arc<Warming> {
+    pub(super) fn begin(
+        broker: &Arc<Broker>,
+        waiter: &Arc<Waiter>,
+        cold: ColdTarget,
+    ) -> Arc<Warming> {
         let warming = Arc::new(Warming {
             waiter: Arc::clone(waiter),
             offer: Mutex::new(None),
         });
         let wanted = Arc::downgrade(&warming);
-        let (clock, metrics) = (Arc::clone(&broker.clock), Arc::clone(&broker.metrics));
-        let began = clock.now();
+        let (reader, began) = (Arc::downgrade(broker), broker.clock.now());
         let line = broker.replicas.flush.line_of(&cold.partition.log_dir());
         broker.replicas.cold_reads.push(line, move || {
-            if let Some(found_bytes) = carry_out(&wanted, cold) {
-                let waited = clock.now().saturating_duration_since(began);
-                metrics.cold_read(waited, found_bytes);
+            if let Some(broker) = reader.upgrade()
+                && let Some(found_bytes) = carry_out(&broker, &wanted, cold)
+            {
+                let waited = broker.clock.now().saturating_duration_since(began);
+                broker.metrics.cold_read(waited, found_bytes);
             }
         });
         warming
@@ -94,7 +111,7 @@ impl Warming {
 }
 
 /// Answers how many bytes were found; `None`: the connection went away.
-fn carry_out(wanted: &Weak<Warming>, cold: ColdTarget) -> Option<u64> {
+fn carry_out(broker: &Broker, wanted: &Weak<Warming>, cold: ColdTarget) -> Option<u64> {
     let warming = wanted.upgrade()?;
     let mut tell = Tell {
         warming,
@@ -105,7 +122,7 @@ fn carry_out(wanted: &Weak<Warming>, cold: ColdTarget) -> Option<u64> {
             outcome: Outcome::Lost,
         }),
     };
-    let outcome = cold.read();
+    let outcome = cold.read(broker);
     let found_bytes = outcome.size_bytes();
     if let Some(offer) = &mut tell.offer {
         offer.outcome = outcome;

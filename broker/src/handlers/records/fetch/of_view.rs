@@ -1,0 +1,108 @@
+//! The targets of a fetch that are partitions of views. A target gets here only after no topic was
+//! found for it. Its records are always read by a thread that may wait for the disk.
+
+use std::sync::Arc;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::types::Offset;
+use ottla_replica::partition::{Marks, Partition, ReadFrom};
+use ottla_replica::purgatory::Waiter;
+
+use super::pass::Found;
+use crate::broker::Logs;
+use crate::errors::ToErrorCode;
+use crate::handlers::records::hosted;
+use crate::views::{NOT_YET, Page, View};
+
+/// For less, each further partition of a nearly full answer would be read in vain.
+const PAGE_BYTES_MIN: u32 = 64 << 10;
+
+/// What a look at a view finds without waiting.
+pub(super) enum Look {
+    Found(Found),
+    /// The answer if the view does not change in time.
+    Meanwhile(Found),
+    ToRead(Arc<Partition>, Page),
+}
+
+/// `room_bytes`: what the whole answer may still take.
+pub(super) fn look(
+    logs: &Logs<'_>,
+    view: &Arc<View>,
+    index: i32,
+    from: &ReadFrom,
+    room_bytes: u32,
+) -> Look {
+    let (partition, marks) = match led_here(logs, view, index, from) {
+        Ok(led) => led,
+        Err(failed) => return Look::Found(*failed),
+    };
+    let (views, now) = (&logs.broker.views, logs.clock.now());
+    if view.end(index).is_err() {
+        views.check(view, now);
+    }
+    let end = match view.end(index) {
+        Ok(end) if (Offset::ZERO..=end).contains(&from.offset) => end,
+        Ok(_) => return Look::Found(Found::Failed(ErrorCode::OFFSET_OUT_OF_RANGE, None)),
+        Err(NOT_YET) => return Look::Meanwhile(Found::Failed(NOT_YET, None)),
+        Err(error) => return Look::Found(Found::Failed(error, None)),
+    };
+    let marks = Marks {
+        log_start_offset: Offset::ZERO,
+        high_watermark: end,
+        last_stable_offset: end,
+        ..marks
+    };
+    let nothing = Found::Read(Page::nothing(marks, from.offset));
+    if from.offset == end || (room_bytes < PAGE_BYTES_MIN && !from.at_least_one) {
+        return Look::Found(nothing);
+    }
+    let Some(state) = views.state(view, now) else {
+        return Look::Meanwhile(nothing);
+    };
+    let page = Page {
+        view: Arc::clone(view),
+        state,
+        partition: index,
+        marks,
+        room_bytes,
+    };
+    Look::ToRead(partition, page)
+}
+
+fn led_here(
+    logs: &Logs<'_>,
+    view: &View,
+    index: i32,
+    from: &ReadFrom,
+) -> Result<(Arc<Partition>, Marks), Box<Found>> {
+    let partition = hosted::behind(logs, view, index);
+    let partition = partition.map_err(|(error, leader)| Found::Failed(error, leader))?;
+    let marks = partition.marks_at(from.current_leader_epoch);
+    let marks = marks.map_err(|error| {
+        let code = error.error_code();
+        Found::Failed(code, hosted::leader_of(logs.broker, &partition, code))
+    })?;
+    Ok((partition, marks))
+}
+
+/// A target that waits for the cut or the state of its view.
+pub(super) struct Awaited {
+    pub(super) index: usize,
+    pub(super) view: Arc<View>,
+    /// The view's change counter from before the look.
+    pub(super) seen: u64,
+}
+
+impl Awaited {
+    pub(super) fn has_changed(&self) -> bool {
+        self.view.changes() != self.seen
+    }
+
+    pub(super) fn watch(&self, waiter: &Arc<Waiter>) {
+        self.view.watch(waiter);
+        if self.has_changed() {
+            waiter.fire();
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The cluster's topics and configurations at an earlier time, from this node's metadata log.
+//! Values that DescribeConfigs keeps secret are not told here either.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_config::describe::describe_broker_defaults;
+use ottla_controller::raft::History;
+use ottla_controller::reconstruct::Past;
+use ottla_controller::record::ConfigResource;
+use ottla_controller::{ControllerError, MetadataImage};
+use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_replica::purgatory::Waiter;
+use ottla_state::cluster::{self, ClusterThen, Resource, Told, Untold, When};
+use parking_lot::Mutex;
+
+use crate::context::RequestContext;
+use crate::reply::Reply;
+use crate::telemetry::subscription_name;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// `None`: the request has no such question.
+pub(crate) fn handle(
+    ctx: &RequestContext<'_>,
+    request: &ListOffsetsRequest,
+) -> Option<Reply<ListOffsetsResponse>> {
+    let when = cluster::asked(request)?;
+    let now_ms = ctx.broker.clock.wall_ms();
+    let time_ms = match when {
+        When::TimeMs(time_ms) => time_ms,
+        When::AgeMs(age_ms) => now_ms.saturating_sub(age_ms),
+    };
+    let told = if time_ms > now_ms {
+        Reply::Now(Err(Untold::Future { time_ms, now_ms }))
+    } else if ctx.broker.controller.quorum().leader.is_none() {
+        let why = "the broker knows no leader of the controllers, so it may have missed changes";
+        Reply::Now(Err(Untold::Failed(why.to_owned())))
+    } else if time_ms == now_ms {
+        Reply::Now(Ok(describe(&ctx.broker.metadata.image(), time_ms)))
+    } else {
+        look_back(ctx, time_ms)
+    };
+    Some(told.map(|told| cluster::answer(&told)))
+}
+
+/// The controller says where its log lies, and a thread that may wait for the disk replays it.
+fn look_back(ctx: &RequestContext<'_>, time_ms: i64) -> Reply<Told> {
+    let (slot, waiter) = (Arc::new(Mutex::new(None)), Waiter::new(ctx.signal));
+    let (wanted, bell) = (Arc::downgrade(&slot), Arc::clone(&waiter));
+    let replicas = Arc::clone(&ctx.broker.replicas);
+    ctx.broker.controller.history(Box::new(move |history| {
+        let of_no_directory = replicas.flush.lines() - 1;
+        replicas.cold_reads.push(of_no_directory, move || {
+            if let Some(slot) = wanted.upgrade() {
+                let told = replay(history, time_ms);
+                *slot.lock() = Some(told);
+                bell.fire();
+            }
+        });
+    }));
+    Reply::when(waiter, ctx.now + PATIENCE, move |is_late| {
+        let late = || Untold::Failed("the metadata log was not read in time".to_owned());
+        slot.lock().take().or_else(|| is_late.then(|| Err(late())))
+    })
+}
+
+fn replay(history: Result<History, ControllerError>, time_ms: i64) -> Told {
+    match history.and_then(|history| history.at(time_ms)) {
+        Ok(Past::Image(image)) => Ok(describe(&image, time_ms)),
+        Ok(Past::Forgotten { oldest_ms }) => Err(Untold::Forgotten { oldest_ms }),
+        Err(error) => Err(Untold::Failed(error.to_string())),
+    }
+}
+
+fn describe(image: &MetadataImage, time_ms: i64) -> ClusterThen {
+    let topics = image.topics.iter().map(|topic| Resource {
+        partitions: Some(topic.partitions.len()),
+        replicas: topic.partitions.first().map(|first| first.replicas.len()),
+        ..resource(image, &ConfigResource::Topic(Arc::clone(&topic.name)))
+    });
+    let others = image.configs.resources();
+    let others = others.filter(|other| !matches!(other, ConfigResource::Topic(_)));
+    let others = others.map(|other| resource(image, other));
+    let resources = topics.chain(others).collect();
+    ClusterThen { time_ms, resources }
+}
+
+fn resource(image: &MetadataImage, resource: &ConfigResource) -> Resource {
+    let (kind, name) = match (resource, subscription_name(resource)) {
+        (_, Some(name)) => ("client-metrics", name.to_owned()),
+        (ConfigResource::Topic(name), _) => ("topic", name.to_string()),
+        (ConfigResource::Group(name), _) => ("group", name.to_string()),
+        (ConfigResource::Broker(id), _) => ("broker", id.to_string()),
+        (ConfigResource::BrokerDefault, _) => ("broker", "all".to_owned()),
+    };
+    let set = image.configs.of(resource);
+    let configs = match resource {
+        // Only brokers have keys that are secret, and keep keys that they do not know.
+        ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
+            let entries = describe_broker_defaults(set).into_iter();
+            entries.map(|entry| (entry.name, entry.value)).collect()
+        }
+        _ => set
+            .iter()
+            .map(|(key, value)| (key.to_string(), Some(value.to_string())))
+            .collect(),
+    };
+    Resource {
+        kind: kind.to_owned(),
+        name,
+        partitions: None,
+        replicas: None,
+        configs,
+    }
+}

@@ -1,0 +1,113 @@
+//! The records of a view for one partition of one Fetch.
+//!
+//! An empty batch behind the last record takes a reader to the cut. kafkajs and kafka-go do not
+//! follow it and ask again behind that record, and after an empty batch alone kafka-go starts over
+//! at offset 1. So whoever asks there gets the last record once more, which clients skip as they
+//! skip all before their offset, and gets it only when his fetch has waited its time.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_protocol::batch::BatchBuilder;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::types::Offset;
+use ottla_replica::partition::{Marks, PartitionRead, ReadFrom};
+use ottla_state::question::Answer;
+use ottla_state::topic::State;
+use ottla_state::{Refusal, StateError};
+use ottla_storage::disk::RecordData;
+
+use super::View;
+use crate::broker::Broker;
+
+pub(crate) struct Page {
+    pub(crate) view: Arc<View>,
+    pub(crate) state: Arc<State>,
+    pub(crate) partition: i32,
+    /// The high watermark is the cut.
+    pub(crate) marks: Marks,
+    /// What the whole answer may still take.
+    pub(crate) room_bytes: u32,
+}
+
+impl fmt::Debug for Page {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a page of {}-{}", self.view.name, self.partition)
+    }
+}
+
+impl Page {
+    pub(crate) fn nothing(marks: Marks, next_offset: Offset) -> PartitionRead {
+        PartitionRead {
+            marks,
+            data: Vec::new(),
+            size_bytes: 0,
+            next_offset,
+            is_partial: false,
+            aborted: Vec::new(),
+            diverging: None,
+            heritage: None,
+        }
+    }
+
+    /// Waits for the disk.
+    pub(crate) fn read(
+        &self,
+        broker: &Broker,
+        from: &ReadFrom,
+    ) -> Result<PartitionRead, ErrorCode> {
+        let (batches, next_offset) = self.batches(broker, from).map_err(|refusal| {
+            let error = StateError::Refused {
+                topic: self.view.topic.to_string(),
+                partition: self.partition,
+                refusal,
+            };
+            self.view.fail(&error, broker.clock.now())
+        })?;
+        let size_bytes = batches.iter().map(|bytes| bytes.len() as u64).sum();
+        if size_bytes > u64::from(self.room_bytes) && !from.at_least_one {
+            return Ok(Page::nothing(self.marks, from.offset));
+        }
+        Ok(PartitionRead {
+            data: batches.into_iter().map(RecordData::Bytes).collect(),
+            size_bytes,
+            // A view does not grow: who has a new record need not wait for more.
+            is_partial: from.offset.0 <= self.last_offset(),
+            ..Page::nothing(self.marks, next_offset)
+        })
+    }
+
+    /// -1 without records.
+    fn last_offset(&self) -> i64 {
+        self.state.offsets(self.partition).last().unwrap_or(-1)
+    }
+
+    /// With the offset at which their reader goes on.
+    fn batches(&self, broker: &Broker, from: &ReadFrom) -> Result<(Vec<Bytes>, Offset), Refusal> {
+        let last = self.last_offset();
+        let mut batches = Vec::new();
+        if last >= 0 {
+            let max_bytes = from.max_bytes.min(self.room_bytes);
+            let question = self
+                .state
+                .question(self.partition, from.offset.0.min(last), max_bytes);
+            let Answer::Batches(found) = crate::state::answer(broker, &question)? else {
+                unreachable!("records are answered with batches");
+            };
+            batches.push(Bytes::from(found.bytes));
+            if found.next_offset <= last {
+                return Ok((batches, Offset(found.next_offset)));
+            }
+        }
+        let end = self.marks.high_watermark;
+        if last + 1 < end.0 {
+            let empty = BatchBuilder::new()
+                .base_offset(Offset(end.0 - 1))
+                .last_offset_delta(0)
+                .build();
+            batches.push(empty.expect("a header alone is a batch").freeze());
+        }
+        Ok((batches, end))
+    }
+}

@@ -1,0 +1,187 @@
+//! What this broker knows of one view: its cut or that it is refused, its state while somebody
+//! reads it, and the requests that wait for either.
+
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use ottla_controller::image::TopicImage;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::types::{Offset, TopicId};
+use ottla_replica::purgatory::Waiter;
+use ottla_state::topic::State;
+use ottla_state::{At, Cut, Refusal, StateError};
+use parking_lot::Mutex;
+
+/// Clients hand this error to their application. After OFFSET_OUT_OF_RANGE they would go on
+/// somewhere else, and a part of the state would look like all of it.
+pub(crate) const REFUSED: ErrorCode = ErrorCode::INVALID_TOPIC_EXCEPTION;
+/// While the cut is not known: the one error after which every client asks again.
+pub(crate) const NOT_YET: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+/// A cut in the future becomes a good one, and a good one leaves the window.
+const CHECK_AGAIN: Duration = Duration::from_secs(1);
+
+pub(crate) struct View {
+    pub(crate) name: Arc<str>,
+    pub(crate) id: TopicId,
+    pub(crate) topic: Arc<str>,
+    pub(crate) topic_id: TopicId,
+    pub(crate) at: At,
+    /// About what it takes without its state.
+    pub(super) size_bytes: usize,
+    standing: Mutex<Standing>,
+}
+
+#[derive(Default, PartialEq)]
+enum Verdict {
+    #[default]
+    Unknown,
+    Cut(Cut),
+    Refused,
+}
+
+#[derive(Default)]
+struct Standing {
+    verdict: Verdict,
+    is_checking: bool,
+    checked_at: Option<Instant>,
+    state: Option<Arc<State>>,
+    is_kept: bool,
+    asked_at: Option<Instant>,
+    changes: u64,
+    waiters: Vec<Weak<Waiter>>,
+}
+
+impl View {
+    pub(super) fn new(name: &str, id: TopicId, topic: &TopicImage, at: At) -> Arc<View> {
+        Arc::new(View {
+            name: Arc::from(name),
+            id,
+            topic: Arc::clone(&topic.name),
+            topic_id: topic.id,
+            at,
+            size_bytes: size_of::<View>() + 3 * name.len() + 8 * topic.partitions.len(),
+            standing: Mutex::default(),
+        })
+    }
+
+    /// Where a partition ends, or [`NOT_YET`] or [`REFUSED`]. One that came later is empty.
+    pub(crate) fn end(&self, partition: i32) -> Result<Offset, ErrorCode> {
+        match &self.standing.lock().verdict {
+            Verdict::Unknown => Err(NOT_YET),
+            Verdict::Refused => Err(REFUSED),
+            Verdict::Cut(cut) => {
+                let end = usize::try_from(partition).ok().and_then(|at| cut.0.get(at));
+                Ok(Offset(end.copied().unwrap_or(0)))
+            }
+        }
+    }
+
+    pub(crate) fn is_refused(&self) -> bool {
+        self.standing.lock().verdict == Verdict::Refused
+    }
+
+    pub(super) fn is_undecided(&self) -> bool {
+        let standing = self.standing.lock();
+        standing.is_checking && standing.verdict == Verdict::Unknown
+    }
+
+    /// Counts what a waiting request could care about.
+    pub(crate) fn changes(&self) -> u64 {
+        self.standing.lock().changes
+    }
+
+    /// `waiter` is fired at every change as long as it lives.
+    pub(crate) fn watch(&self, waiter: &Arc<Waiter>) {
+        let waiter = Arc::downgrade(waiter);
+        let waiters = &mut self.standing.lock().waiters;
+        waiters.retain(|other| other.strong_count() > 0 && !other.ptr_eq(&waiter));
+        waiters.push(waiter);
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Standing)) {
+        let mut standing = self.standing.lock();
+        change(&mut standing);
+        standing.changes += 1;
+        let waiters: Vec<_> = standing.waiters.iter().filter_map(Weak::upgrade).collect();
+        drop(standing);
+        for waiter in waiters {
+            waiter.fire();
+        }
+    }
+
+    /// False when no check is due.
+    pub(super) fn begin_check(&self, now: Instant) -> bool {
+        let mut standing = self.standing.lock();
+        if standing.is_checking || standing.checked_at.is_some_and(|at| now < at + CHECK_AGAIN) {
+            return false;
+        }
+        if standing.verdict == Verdict::Refused {
+            standing.verdict = Verdict::Unknown;
+        }
+        standing.is_checking = true;
+        true
+    }
+
+    pub(crate) fn end_check(&self, found: Result<Cut, StateError>, now: Instant) {
+        let cut = found.map_err(|error| self.fail(&error, now));
+        self.change(|standing| {
+            (standing.is_checking, standing.checked_at) = (false, Some(now));
+            if let Ok(cut) = cut {
+                standing.verdict = Verdict::Cut(cut);
+            }
+        });
+    }
+
+    /// Kafka's answers have no room for the cause, so the log tells it. Gives what clients hear.
+    pub(crate) fn fail(&self, error: &StateError, now: Instant) -> ErrorCode {
+        if let StateError::GivenUp
+        | StateError::Unreachable(_)
+        | StateError::Refused {
+            refusal: Refusal::NotNow(_),
+            ..
+        } = error
+        {
+            tracing::debug!(view = %self.name, %error, "a view cannot be read for the moment");
+            return NOT_YET;
+        }
+        tracing::warn!(view = %self.name, %error, "a view is refused");
+        self.change(|standing| {
+            (standing.verdict, standing.checked_at) = (Verdict::Refused, Some(now));
+            standing.state = None;
+        });
+        REFUSED
+    }
+
+    pub(super) fn ask_for_state(&self, now: Instant) -> Option<Arc<State>> {
+        let mut standing = self.standing.lock();
+        standing.asked_at = Some(now);
+        standing.state.clone()
+    }
+
+    /// Whether a request waits, or one has asked for the state within that time.
+    pub(crate) fn is_wanted(&self, within: Duration, now: Instant) -> bool {
+        let standing = self.standing.lock();
+        let mut waiters = standing.waiters.iter();
+        standing.asked_at.is_some_and(|at| now < at + within)
+            || waiters.any(|waiter| waiter.strong_count() > 0)
+    }
+
+    /// False when somebody keeps it already.
+    pub(super) fn begin_keeping(&self) -> bool {
+        !std::mem::replace(&mut self.standing.lock().is_kept, true)
+    }
+
+    pub(crate) fn built(&self, state: State) {
+        self.change(|standing| standing.state = Some(Arc::new(state)));
+    }
+
+    pub(crate) fn has_state(&self) -> bool {
+        self.standing.lock().state.is_some()
+    }
+
+    /// Nobody is woken: a build that failed is tried again with the next request, not at once.
+    pub(super) fn end_keeping(&self) {
+        let mut standing = self.standing.lock();
+        (standing.is_kept, standing.state) = (false, None);
+    }
+}

@@ -1,0 +1,156 @@
+//! What a group had committed at an earlier time: the state of `__consumer_offsets` then, of the
+//! keys that begin with the group's name. For `describe --at` and `seek --to-state`.
+
+use std::collections::BTreeMap;
+
+use ottla_cluster_client::cluster::offsets::At as Place;
+use ottla_cluster_client::cluster::{Cluster, name_of};
+use ottla_cluster_client::cut;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::state::Remote;
+use ottla_cluster_client::values::show_time;
+use ottla_coordinator::OFFSETS_TOPIC;
+use ottla_coordinator::records::{Decoded, GroupRecord, OffsetValue};
+use ottla_protocol::types::TopicId;
+use ottla_state::topic::Moment;
+use ottla_state::{StateError, time_text};
+use serde_json::json;
+
+use crate::commands::first_of;
+use crate::output::{OutputFormat, Table, say};
+
+type Committed = BTreeMap<Place, OffsetValue>;
+
+pub(super) fn describe(
+    cluster: &mut Cluster,
+    groups: &[String],
+    at: &str,
+    output: OutputFormat,
+) -> Outcome {
+    let moment = moment(cluster, at)?;
+    let mut table = Table::new(&[
+        "group",
+        "topic",
+        "partition",
+        "committed",
+        "committed_at",
+        "committed_now",
+    ]);
+    let mut failures = Vec::new();
+    for group in groups {
+        let then = committed(cluster, &moment, group)?;
+        if then.is_empty() {
+            failures.push(nothing(group, &moment));
+            continue;
+        }
+        let now = cluster.committed(group)?;
+        for (place, value) in &then {
+            table.row(vec![
+                json!(group),
+                json!(place.0),
+                json!(place.1),
+                json!(value.offset.0),
+                json!(show_time(value.commit_timestamp_ms)),
+                json!(now.get(place)),
+            ]);
+        }
+    }
+    if !table.is_empty() {
+        table.print(output);
+    }
+    first_of(failures, groups.len())
+}
+
+/// Where a seek goes. What it has to leave as it is, is said.
+pub(super) fn offsets(
+    cluster: &mut Cluster,
+    group: &str,
+    at: &str,
+) -> Outcome<BTreeMap<Place, i64>> {
+    let moment = moment(cluster, at)?;
+    let mut then = committed(cluster, &moment, group)?;
+    if then.is_empty() {
+        return Err(nothing(group, &moment));
+    }
+    let now = cluster.committed(group)?;
+    for (topic, partition) in now.keys().filter(|place| !then.contains_key(place)) {
+        say(&format!(
+            "{topic} partition {partition} is not moved: nothing was committed for it then"
+        ));
+    }
+    let mut names: Vec<String> = then.keys().map(|place| place.0.clone()).collect();
+    names.dedup();
+    for topic in cluster.metadata(Some(&names), false)?.topics {
+        let (name, before) = (name_of(&topic), then.len());
+        // An offset in an earlier topic of the name means nothing in this one.
+        let counts =
+            |value: &OffsetValue| topic.error_code == 0 && value.is_of(TopicId(topic.topic_id));
+        then.retain(|place, value| place.0 != name || counts(value));
+        if then.len() < before {
+            say(&format!(
+                "{name} is not moved: the topic of that time is gone"
+            ));
+        }
+    }
+    Ok(then
+        .into_iter()
+        .map(|(place, value)| (place, value.offset.0))
+        .collect())
+}
+
+fn moment(cluster: &mut Cluster, at: &str) -> Outcome<Moment> {
+    let at = cut::parse(at)?;
+    let moment = Moment::at(&mut Remote::new(cluster), OFFSETS_TOPIC, &at).map_err(fault)?;
+    if moment.by_timestamps {
+        say("append times are not known that far back: the timestamps of the commits served");
+    }
+    Ok(moment)
+}
+
+fn committed(cluster: &mut Cluster, moment: &Moment, group: &str) -> Outcome<Committed> {
+    let brokers = &mut Remote::new(cluster);
+    let state = moment.state(brokers, &GroupRecord::offsets_prefix(group));
+    let mut entries = state.map_err(fault)?.records().entries();
+    let mut committed = Committed::new();
+    while let Some(entry) = entries.next(brokers).map_err(fault)? {
+        let key = entry.record.key.unwrap_or_default();
+        let decoded = GroupRecord::decode(&key, entry.record.value.as_deref());
+        let decoded = decoded.map_err(|why| StateError::Garbled(why.to_string()))?;
+        if let Decoded::Record(GroupRecord::Offset {
+            topic,
+            partition,
+            value: Some(value),
+            ..
+        }) = decoded
+        {
+            committed.insert((topic, partition), value);
+        }
+    }
+    Ok(committed)
+}
+
+fn nothing(group: &str, moment: &Moment) -> Fault {
+    let when = moment
+        .time_ms
+        .map_or_else(|| "that cut".to_owned(), time_text);
+    let what = format!("group \"{group}\" had no committed offsets at {when}");
+    Fault::new("E1209", Exit::NotFound, what).hint("`ottla group list` shows the groups of now")
+}
+
+fn fault(error: StateError) -> Fault {
+    let fault = Fault::from(error);
+    match fault.id {
+        "E1204" => Fault::new(
+            "E1209",
+            Exit::NotFound,
+            "no group has committed an offset yet",
+        ),
+        "E1701" => fault
+            .why("there were no groups yet, or compaction has removed the commits of that time")
+            .hint(format!(
+                "`ottla topic config {OFFSETS_TOPIC} --set ottla.state.window.ms=7d` keeps those \
+                 to come for a week"
+            )),
+        _ => fault,
+    }
+}

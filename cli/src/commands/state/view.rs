@@ -1,0 +1,52 @@
+//! `ottla state view`: the name under which any Kafka client reads a state. Nothing is created.
+
+use ottla_cluster_client::fault::Outcome;
+use ottla_protocol::topic_name::MAX_NAME_LEN;
+use ottla_state::topic::Moment;
+use ottla_state::{At, view_name};
+use serde_json::json;
+
+use super::StateArgs;
+use super::session::Session;
+use crate::arguments::ClientArgs;
+use crate::output::{OutputFormat, Table, put, say};
+
+pub(super) fn run(args: &StateArgs, client: &ClientArgs) -> Outcome {
+    let (mut session, mut moment) = Session::at(args, client)?;
+    if args.at.parse()? == At::Latest && name_of(&moment).len() > MAX_NAME_LEN {
+        // Clients limit the length of names, and a time is short for any number of partitions.
+        moment = session.moment(&args.topic, &At::Age(1))?;
+    }
+    let (name, cut) = (name_of(&moment), moment.cut());
+    let resume = match moment.may_have_open_transactions {
+        true => session.state(&moment, &[])?.resume(),
+        false => cut.clone(),
+    };
+    drop(session);
+    if client.output == OutputFormat::Table {
+        put(&format!("{name}\n"));
+    } else {
+        let mut table = Table::new(&["view", "cut", "resume"]);
+        table.row(vec![
+            json!(name),
+            json!(cut.to_string()),
+            json!(resume.to_string()),
+        ]);
+        table.print(client.output);
+    }
+    if resume != cut {
+        say(&format!(
+            "warning: transactions are open at this cut. A reader that goes on in \"{}\" from \
+             {cut} misses their earlier records: go on from {resume}, with read_committed",
+            args.topic
+        ));
+    }
+    Ok(())
+}
+
+fn name_of(moment: &Moment) -> String {
+    match moment.time_ms {
+        Some(time_ms) => view_name::at_time(&moment.topic, time_ms),
+        None => view_name::at_offsets(&moment.topic, &moment.cut()),
+    }
+}

@@ -1,0 +1,26 @@
+//! Why a view is refused. Kafka's answers carry only a code, so the cut is looked at once more.
+
+use ottla_protocol::error::ErrorCode;
+use ottla_state::topic::Moment;
+use ottla_state::view_name;
+
+use crate::cluster::Cluster;
+use crate::fault::Fault;
+use crate::state::Remote;
+
+impl Cluster {
+    /// `fault` of the topic `name`, or its cause if that is a view that was refused.
+    pub(crate) fn explained(&mut self, name: &str, fault: Fault) -> Fault {
+        let is_refused = fault.code == Some(ErrorCode::INVALID_TOPIC_EXCEPTION);
+        let Some(topic) = view_name::topic_of(name).filter(|_| is_refused) else {
+            return fault;
+        };
+        match view_name::cut_of(name).map(|at| Moment::at(&mut Remote::new(self), topic, &at)) {
+            Err(bad) => fault.why(bad.to_string()).hint(format!(
+                "`ottla state view {topic} --at 1h` prints such a name"
+            )),
+            Ok(Err(cause)) => cause.into(),
+            Ok(Ok(_)) => fault.hint("try again; the broker's log tells why it refused the view"),
+        }
+    }
+}

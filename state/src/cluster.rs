@@ -1,0 +1,69 @@
+//! The question for the cluster's own state at a time, and its answer. They travel as those of
+//! [`crate::question`] do, under a tag of their own.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use serde::{Deserialize, Serialize};
+
+use crate::StateError;
+use crate::question::{decode, encode};
+
+const TAG: i32 = 10_002;
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub enum When {
+    TimeMs(i64),
+    /// By the broker's clock.
+    AgeMs(i64),
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct ClusterThen {
+    pub time_ms: i64,
+    pub resources: Vec<Resource>,
+}
+
+/// A topic, or something else on which keys were set.
+#[derive(Serialize, Deserialize)]
+pub struct Resource {
+    pub kind: String,
+    pub name: String,
+    pub partitions: Option<usize>,
+    pub replicas: Option<usize>,
+    /// `None` stands for a secret.
+    pub configs: BTreeMap<String, Option<String>>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Untold {
+    Forgotten {
+        oldest_ms: Option<i64>,
+    },
+    Future {
+        time_ms: i64,
+        now_ms: i64,
+    },
+    /// Asking again, or another broker, may help.
+    Failed(String),
+}
+
+pub type Told = Result<ClusterThen, Untold>;
+
+pub fn question(when: When) -> ListOffsetsRequest {
+    ListOffsetsRequest::default().with_unknown_tagged_field(TAG, encode(&when, 0))
+}
+
+/// `None`: the request has no such question.
+pub fn asked(request: &ListOffsetsRequest) -> Option<When> {
+    decode(request.unknown_tagged_fields.get(&TAG)?).ok()
+}
+
+pub fn answer(told: &Told) -> ListOffsetsResponse {
+    ListOffsetsResponse::default().with_unknown_tagged_field(TAG, encode(told, 0))
+}
+
+pub fn answered(response: &ListOffsetsResponse) -> Result<Told, StateError> {
+    let bytes = response.unknown_tagged_fields.get(&TAG);
+    decode(bytes.ok_or(StateError::NotServed)?).map_err(StateError::Garbled)
+}
