@@ -111,3 +111,7 @@ impl Inner {
         Ok(self.log()?.last_stable_offset(end))
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

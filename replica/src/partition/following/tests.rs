@@ -13,7 +13,7 @@ use ottla_storage::log::{Log, LogConfig};
 
 use super::*;
 use crate::log_dirs::LogDir;
-use crate::partition::{Assignment, Follower, Isolation, ReadFrom, flush_policy};
+use crate::partition::{Assignment, Follower, Isolation, ReadFrom, Reading, flush_policy};
 use crate::purgatory::{ConnectionSignal, LazyWait};
 
 fn role(me: i32, leader: i32, epoch: i32) -> Assignment {
@@ -36,7 +36,11 @@ fn replica(me: i32) -> Partition {
 fn replica_on(disk: Arc<MemoryDisk>, me: i32) -> Partition {
     let config = Config::from_pairs([("node.id", "1"), ("ottla.durability", "memory")]).unwrap();
     let topic = Arc::new(TopicConfig::clone(&config.topic_defaults));
-    let log = Log::create(disk.clone(), "t-0", TopicId::ZERO, LogConfig::default()).unwrap();
+    let kept = LogConfig {
+        keeps_history: true,
+        ..LogConfig::default()
+    };
+    let log = Log::create(disk.clone(), "t-0", TopicId::ZERO, kept).unwrap();
     let id = DirectoryId(TopicId::ZERO.0);
     let seat = Arc::new(LogDir::new(Arc::from("/data"), id, disk)).seat();
     let name = (Arc::from("t"), TopicId::ZERO, 0);
@@ -99,9 +103,7 @@ fn follow(leader: &Partition, follower: &Partition) -> bool {
     let marks = LeaderMarks {
         high_watermark: read.marks.high_watermark,
         log_start_offset: read.marks.log_start_offset,
-        heritage: read
-            .heritage
-            .and_then(|bytes| ottla_storage::log::Heritage::decode(&bytes)),
+        heritage: read.heritage.and_then(|bytes| Heritage::decode(&bytes)),
     };
     let times = (now, 1);
     follower
@@ -212,4 +214,88 @@ fn a_follower_writes_nothing_of_what_it_refuses() {
     let refused = follower.append_run(run, (Instant::now(), 1), &mut waits);
     assert!(refused.iter().all(Result::is_err));
     assert_eq!(disk.operations(), before);
+}
+
+fn record(offset: i64, timestamp: i64) -> RecordBatch {
+    let mut batch = BatchBuilder::new();
+    batch.append(timestamp, None, None, &[]);
+    let mut batch = batch.build().unwrap();
+    batch.stamp(Offset(offset), LeaderEpoch(1));
+    batch
+}
+
+/// As a leader of an earlier release sends them.
+fn without_heritage(follower: &Partition, batches: Vec<RecordBatch>) {
+    let marks = LeaderMarks {
+        high_watermark: Offset(9),
+        log_start_offset: Offset::ZERO,
+        heritage: None,
+    };
+    follower
+        .replicate(LeaderEpoch(1), batches, marks, (Instant::now(), 700))
+        .unwrap();
+}
+
+#[test]
+fn a_new_replica_gets_old_times_and_no_thread_of_the_network_reads_them() {
+    let (leader, follower, now) = (replica(1), replica(2), Instant::now());
+    for n in 0..3_000 {
+        leader.append(record(0, 1), (now, 100 + n), None).unwrap();
+    }
+    leader.write_history();
+    let from = ReadFrom {
+        offset: Offset(2_700),
+        max_bytes: 1,
+        at_least_one: true,
+        isolation: Isolation::Follower(Follower {
+            id: BrokerId(2),
+            epoch: BrokerEpoch(1),
+            asked_at: now,
+        }),
+        current_leader_epoch: LeaderEpoch(1),
+        last_fetched_epoch: LeaderEpoch::NONE,
+    };
+    let wanted = leader.read(&from).unwrap().heritage;
+    let Reading::Cold(cold) = leader.read_resident(&from, None).unwrap() else {
+        panic!("the times are in their file only");
+    };
+    let again = leader
+        .read_resident(&from, Some(leader.warm(cold)))
+        .unwrap();
+    assert!(matches!(again, Reading::Found(read) if read.heritage == wanted));
+    while follow(&leader, &follower) {}
+    // Its own clock is behind.
+    follower.assign(role(2, 2, 2), now);
+    append(&follower, b"next");
+    let times = follower.append_times(&[0, 1_500, 2_999, 3_000].map(Offset));
+    assert_eq!(times.unwrap(), [100, 1_600, 3_099, 3_099].map(Some));
+}
+
+#[test]
+fn timestamps_serve_only_between_the_times_that_are_known() {
+    let (leader, follower, now) = (replica(1), replica(2), Instant::now());
+    leader.append(record(0, 9_000), (now, 100), None).unwrap();
+    follow(&leader, &follower);
+    without_heritage(
+        &follower,
+        vec![record(1, 5), record(2, 150), record(3, 9_000)],
+    );
+    follower.assign(role(2, 2, 2), now);
+    follower.append(record(0, 5), (now, 200), None).unwrap();
+    let cuts = [99, 100, 150, 199, 200].map(|time_ms| follower.offset_at(time_ms).unwrap());
+    let wanted = [(0, false), (2, true), (3, true), (3, true), (5, false)];
+    assert_eq!(cuts.map(|(offset, served)| (offset.0, served)), wanted);
+}
+
+#[test]
+fn offsets_that_a_leader_of_an_earlier_release_leaves_out_move_the_window() {
+    let follower = replica(2);
+    without_heritage(&follower, vec![record(0, 1), record(1, 1)]);
+    assert_eq!(follower.history(0).unwrap().window_ms, None);
+    without_heritage(&follower, vec![record(3, 1)]);
+    let history = follower.history(0).unwrap();
+    assert_eq!(
+        (history.window_offset, history.window_ms),
+        (Offset(9), Some(700))
+    );
 }

@@ -300,3 +300,23 @@ fn a_crash_at_any_point_of_a_repair_can_be_repaired_again() {
         }
     }
 }
+
+#[test]
+fn no_state_from_before_a_repair_of_records_counts_as_exact() {
+    let (disk, end) = written();
+    damage(&disk);
+    mend(&disk, end, OnDamage::Skip, false).unwrap();
+    let open = OpenLog {
+        recovery_point: end,
+        log_start_offset: Offset::ZERO,
+        clean: false,
+        synced: false,
+    };
+    let config = LogConfig {
+        keeps_history: true,
+        ..config()
+    };
+    let (log, _) = Log::open(Arc::new(disk), "t-0", config, open, 77).unwrap();
+    let history = log.history(end, 99);
+    assert_eq!((history.window_offset, history.window_ms), (end, Some(77)));
+}

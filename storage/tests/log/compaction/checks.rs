@@ -21,13 +21,31 @@ impl World {
         let (after, to) = self.with(|log| (log.producers().clone(), log.compacted_to().0));
         assert!(before == after, "{context}");
         assert!(to <= cleanable.first_uncleanable.0, "{context}");
+        let is_held = to < cleanable.first_uncleanable.0 && !stats.map_full;
         match stats.map_full {
+            false if is_held => assert!(
+                self.marker_of(to) >= Some(cleanable.decided_to.0),
+                "{context}: held at {to}"
+            ),
             false => assert_eq!(to, cleanable.first_uncleanable.0, "{context}"),
             true => assert!(to > cleanable.first_dirty.0, "{context}: no progress"),
         }
-        self.check_compacted(to, context);
-        self.check_empty(stats.map_full, context);
+        if !is_held || to > cleanable.first_dirty.0 {
+            self.check_compacted(to, context);
+            self.check_empty(stats.map_full, context);
+        }
         self.verify(context);
+    }
+
+    /// Where the transaction ends that wrote the batch at `offset`.
+    fn marker_of(&self, offset: i64) -> Option<i64> {
+        let mut headers = self.batches().into_iter().map(|(header, _)| header);
+        let producer = headers
+            .find(|header| header.last_offset().0 >= offset)?
+            .producer_id;
+        let marker =
+            headers.find(|header| header.is_control() && header.producer_id == producer)?;
+        Some(marker.base_offset.0)
     }
 
     /// Below `to` of each key the last record is the only one left.
