@@ -28,6 +28,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::Heritage;
 
 use crate::following::Key;
+use crate::log_starts;
 use crate::manager::ReplicaManager;
 use crate::partition::{FollowFrom, LeaderMarks, Partition, PartitionError};
 
@@ -45,6 +46,8 @@ struct Followed {
     /// What the session has of it.
     told: Option<FollowFrom>,
     paused_until: Option<Instant>,
+    /// It has begun anew, and the file of log starts does not say so yet.
+    is_start_unsaved: bool,
 }
 
 /// See the module documentation.
@@ -100,6 +103,7 @@ impl Fetcher {
     /// The next request; `None` while nothing is followed there.
     pub fn request(&mut self, replicas: &ReplicaManager, now: Instant) -> Option<FetchRequest> {
         self.look_again(replicas, now);
+        self.save_log_starts(replicas, now);
         if self.followed.is_empty() {
             return None;
         }
@@ -125,6 +129,21 @@ impl Fetcher {
                 .with_topics(topics)
                 .with_forgotten_topics_data(forgotten),
         )
+    }
+
+    /// Before a replica that has begun anew takes records: recovery cuts off a log that begins above
+    /// all that the checkpoint files know. Blocks on the disk.
+    fn save_log_starts(&mut self, replicas: &ReplicaManager, now: Instant) {
+        let mut saved = BTreeMap::new();
+        let is_due = |one: &&mut Followed| one.is_start_unsaved && one.paused_until.is_none();
+        for followed in self.followed.values_mut().filter(is_due) {
+            let dir = followed.partition.log_dir();
+            let write = || log_starts::write(replicas, &dir).is_ok();
+            match *saved.entry(Arc::clone(&dir.path)).or_insert_with(write) {
+                true => followed.is_start_unsaved = false,
+                false => followed.paused_until = Some(now + BACKOFF),
+            }
+        }
     }
 
     /// What the session does not know yet.
@@ -219,6 +238,7 @@ impl Fetcher {
                 partition,
                 told: None,
                 paused_until: None,
+                is_start_unsaved: false,
             });
         }
     }
@@ -293,11 +313,12 @@ impl Fetcher {
     pub fn it_begins(&mut self, key: Key, response: ListOffsetsResponse) {
         let mut answers = response.topics.into_iter().flat_map(|one| one.partitions);
         let answer = answers.next().filter(|answer| answer.error_code == 0);
-        let (Some(followed), Some(answer)) = (self.followed.get(&key), answer) else {
+        let (Some(followed), Some(answer)) = (self.followed.get_mut(&key), answer) else {
             return;
         };
         let told = followed.told.map(|from| from.leader_epoch);
         let (partition, offset) = (&followed.partition, Offset(answer.offset));
+        followed.is_start_unsaved = true;
         match partition.restart_at(told.unwrap_or(LeaderEpoch::NONE), offset) {
             Ok(()) => {
                 tracing::info!(?partition, %offset, "begins anew where its leader's log does")
@@ -390,4 +411,76 @@ fn batches(records: Bytes) -> Result<Vec<RecordBatch>, Refused> {
 
 fn batch(bytes: BytesMut) -> Result<RecordBatch, Refused> {
     RecordBatch::from_bytes(bytes).map_err(|_| Refused::Damaged)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use ottla_protocol::batch::BatchBuilder;
+    use ottla_protocol::messages::list_offsets_response::{
+        ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+    };
+    use ottla_storage::checkpoint::{LOG_START_OFFSETS, read_offsets};
+    use ottla_storage::disk::memory::Crash;
+    use ottla_storage::log::{Log, LogConfig, OpenLog};
+
+    use super::*;
+    use crate::assignments::assignment;
+    use crate::testing::TestReplicas;
+
+    #[test]
+    fn a_replica_that_began_anew_keeps_what_it_has_synced_since() {
+        let test = TestReplicas::with_config(&[]);
+        test.create_topic("t", 1);
+        let (replicas, partition) = (&test.replicas, test.partition("t", 0));
+        let (leader, epoch, now) = (BrokerId(9), LeaderEpoch(5), replicas.clock.now());
+        let mut role = assignment(
+            replicas,
+            &test.image().topics.by_name("t").unwrap().partitions[0],
+        );
+        (role.leader, role.leader_epoch) = (leader, epoch);
+        role.partition_epoch.0 += 1;
+        role.replicas.push(leader);
+        partition.assign(role, now);
+        replicas.following.set(&partition, Some(leader));
+        let mut fetcher = Fetcher::new(leader);
+        fetcher.request(replicas, now).unwrap();
+        let start = ListOffsetsPartitionResponse::default().with_offset(400);
+        let topic = ListOffsetsTopicResponse::default().with_partitions(vec![start]);
+        fetcher.it_begins(
+            (partition.topic_id, 0),
+            ListOffsetsResponse::default().with_topics(vec![topic]),
+        );
+        fetcher.request(replicas, now).unwrap();
+        let mut batch = BatchBuilder::new();
+        batch.append(1, None, None, &[]);
+        let mut batch = batch.build().unwrap();
+        batch.stamp(Offset(400), epoch);
+        let marks = LeaderMarks {
+            high_watermark: Offset(400),
+            log_start_offset: Offset(400),
+            heritage: None,
+        };
+        partition
+            .replicate(epoch, vec![batch], marks, (now, 1))
+            .unwrap();
+        test.sync("t", 0);
+
+        let disk = Arc::clone(&test.disks[0]);
+        disk.crash(Crash::PowerLossOfAllUnsynced);
+        let saved = read_offsets(&*disk, LOG_START_OFFSETS)
+            .unwrap()
+            .unwrap_or_default();
+        let open = OpenLog {
+            recovery_point: Offset::ZERO,
+            log_start_offset: saved.into_values().next().unwrap_or_default(),
+            clean: false,
+            synced: false,
+        };
+        let (log, _) = Log::open(disk, "t-0", LogConfig::default(), open, 0).unwrap();
+        assert_eq!(
+            (log.log_start_offset().0, log.log_end_offset().0),
+            (400, 401)
+        );
+    }
 }

@@ -73,6 +73,8 @@ pub enum PartitionError {
          could shrink the ISR: start the missing nodes, or mend the network"
     )]
     InMinority,
+    #[error("not all replicas in sync have fetched since that time: another broker may lead")]
+    Unconfirmed,
     #[error("the transaction that the batch belongs to has ended")]
     TransactionEnded,
     #[error("the partition is changing its log directory; try again")]

@@ -13,9 +13,10 @@ impl ToErrorCode for PartitionError {
         match self {
             PartitionError::Offline | PartitionError::Hangs => ErrorCode::KAFKA_STORAGE_ERROR,
             PartitionError::NoRoom(error) => error.error_code(),
-            PartitionError::NotHosted | PartitionError::NotLeader | PartitionError::Moving => {
-                ErrorCode::NOT_LEADER_OR_FOLLOWER
-            }
+            PartitionError::NotHosted
+            | PartitionError::NotLeader
+            | PartitionError::Moving
+            | PartitionError::Unconfirmed => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             PartitionError::TransactionEnded => ErrorCode::INVALID_TXN_STATE,
             PartitionError::TooFewInSync { .. } | PartitionError::InMinority => {
                 ErrorCode::NOT_ENOUGH_REPLICAS

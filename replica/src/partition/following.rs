@@ -134,6 +134,7 @@ impl Partition {
             if batch.header().last_offset() < inner.log()?.log_end_offset() {
                 continue;
             }
+            inner.begin_with(batch.header().base_offset)?;
             let appended = inner.log_mut()?.append(batch, &at);
             let appended = appended.map_err(|error| self.not_written(inner, error, effects))?;
             let size_bytes = u64::from(appended.size_bytes);
@@ -238,6 +239,17 @@ impl Partition {
 }
 
 impl Inner {
+    /// DeleteRecords may have put the leader's log start inside a batch. An empty replica takes that
+    /// batch whole, and learns the start again afterwards. Blocks on the disk then.
+    fn begin_with(&mut self, base_offset: Offset) -> Result<(), PartitionError> {
+        let log = self.log_mut()?;
+        if base_offset < log.log_end_offset() && log.log_start_offset() == log.log_end_offset() {
+            log.truncate_fully_and_start_at(base_offset)?;
+            self.state.restarted(base_offset);
+        }
+        Ok(())
+    }
+
     fn check_follows(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
         match !self.state.is_led_here() && self.state.leader_epoch() == epoch {
             true => Ok(()),

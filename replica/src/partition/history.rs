@@ -5,6 +5,7 @@
 //! was ahead moves the window when it begins to lead: that is when its readers lose the records.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_protocol::types::Offset;
 use ottla_storage::log::{Edge, History, Reached, Timeline};
@@ -14,8 +15,29 @@ use crate::clock::Clock;
 
 impl Partition {
     /// The end of what the leader had appended by then, which may lie above the high watermark.
-    /// True when the timestamps of records had to serve.
+    /// True when the timestamps of records had to serve. A time after the last committed record is
+    /// refused until the followers have fetched once more.
     pub fn offset_at(&self, time_ms: i64) -> Result<(Offset, bool), PartitionError> {
+        let found = self.find_offset_at(time_ms)?;
+        self.with_soon(|inner, _| {
+            let is_last = inner.state.is_led_here() && found.0 >= inner.state.high_watermark();
+            match is_last && self.may_have_been_replaced(inner, time_ms) {
+                true => Err(PartitionError::Unconfirmed),
+                false => Ok(found),
+            }
+        })
+    }
+
+    /// A leader that is cut off does not know what its successor had appended by then.
+    fn may_have_been_replaced(&self, inner: &Inner, time_ms: i64) -> bool {
+        self.clock.get().is_some_and(|clock| {
+            let age_ms = clock.wall_ms().saturating_sub(time_ms);
+            let age = Duration::from_millis(age_ms.unsigned_abs());
+            age_ms > 0 && !inner.state.insync.is_followed_within(age, clock.now())
+        })
+    }
+
+    fn find_offset_at(&self, time_ms: i64) -> Result<(Offset, bool), PartitionError> {
         let unknown = match self.reached(time_ms)? {
             Reached::Exactly(offset) => return Ok((offset, false)),
             Reached::Within(unknown) => unknown,

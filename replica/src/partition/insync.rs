@@ -310,6 +310,18 @@ impl InSync {
         }
     }
 
+    /// Whether all followers in sync have fetched within `span`. A successor would be one of them,
+    /// and stops fetching before it leads.
+    pub(super) fn is_followed_within(&self, span: Duration, now: Instant) -> bool {
+        let has_fetched = |known: &Known| now.saturating_duration_since(known.fetched_at) < span;
+        let mut others = self
+            .assignment
+            .isr
+            .iter()
+            .filter(|id| **id != self.assignment.me);
+        others.all(|id| self.followers.get(id).is_some_and(has_fetched))
+    }
+
     /// For how long each follower has not had everything.
     pub(super) fn lags(&self, log_end: Offset, now: Instant) -> Vec<(BrokerId, Duration)> {
         let others = self.assignment.replicas.iter().copied();

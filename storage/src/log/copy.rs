@@ -29,6 +29,8 @@ impl Log {
         dir: &str,
         from: Offset,
     ) -> Result<Log, LogError> {
+        // Where compaction took the first batches the log start stays, and with it the window.
+        let from = from.min(original.log_start_offset);
         let mut copy = Log::empty(disk, dir, original.config.clone(), from);
         copy.topic_id = original.topic_id;
         // What is copied from now on has been compacted that far at least.

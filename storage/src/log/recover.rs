@@ -498,6 +498,8 @@ impl Log {
         self.damaged = !report.damage.is_empty();
         self.size_bytes = self.segments.iter().map(|s| u64::from(s.size_bytes)).sum();
         self.log_end_offset = self.log_end_offset.max(self.segments_start());
+        // A compacted log keeps its segments also when their start was not saved.
+        self.log_start_offset = self.log_start_offset.max(self.segments_start());
         if self.log_end_offset < self.log_start_offset {
             self.restart_at_log_start()?;
         }

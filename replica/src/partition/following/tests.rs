@@ -299,3 +299,35 @@ fn offsets_that_a_leader_of_an_earlier_release_leaves_out_move_the_window() {
         (Offset(9), Some(700))
     );
 }
+
+#[test]
+fn a_leader_vouches_for_a_time_only_when_its_followers_have_fetched_since() {
+    let (leader, follower) = (replica(1), replica(2));
+    leader.date_by(Arc::new(crate::clock::RealClock));
+    assert!(matches!(
+        leader.offset_at(5),
+        Err(PartitionError::Unconfirmed)
+    ));
+    follow(&leader, &follower);
+    assert_eq!(leader.offset_at(5).unwrap(), (Offset::ZERO, false));
+}
+
+#[test]
+fn a_new_replica_follows_a_log_that_starts_inside_a_batch() {
+    let (leader, follower, new) = (replica(1), replica(2), replica(2));
+    let mut batch = BatchBuilder::new();
+    for _ in 0..3 {
+        batch.append(1, None, None, &[]);
+    }
+    leader
+        .append(batch.build().unwrap(), (Instant::now(), 1), None)
+        .unwrap();
+    while follow(&leader, &follower) {}
+    leader.delete_records(Some(Offset(2))).unwrap();
+    new.restart_at(LeaderEpoch(1), Offset(2)).unwrap();
+    follow(&leader, &new);
+    assert_eq!(
+        (new.marks().unwrap().log_start_offset.0, marks(&new)),
+        (2, (3, 3))
+    );
+}

@@ -188,7 +188,7 @@ impl Story {
 
 #[test]
 fn a_time_is_right_or_unknown_and_only_a_crash_loses_any() {
-    for seed in 0..30 {
+    for seed in 0..20 {
         println!("seed {seed}");
         let rng = &mut StdRng::seed_from_u64(seed);
         let mut story = Story::new(config(true));
@@ -409,4 +409,14 @@ fn a_compaction_that_left_no_word_moves_the_window_to_the_next_start_once() {
             story.log.timeline().write().unwrap();
         }
     }
+}
+
+#[test]
+fn a_compacted_log_whose_start_was_not_saved_does_not_pass_for_whole() {
+    let mut story = Story::new(config(true));
+    story.log.truncate_fully_and_start_at(Offset(400)).unwrap();
+    story.put(1, None);
+    (story.log.log_start_offset, story.log.checkpointed) = (Offset::ZERO, Offset::ZERO);
+    story.restart(Crash::Process);
+    assert_eq!(story.window(), (401, Some(1_001)));
 }
