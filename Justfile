@@ -44,6 +44,10 @@ docs:
 sim *ARGS:
     cargo run --locked --release -p ottla-sim -- {{ARGS}}
 
+# States at random cuts against a plain replay, five million steps
+sim-state:
+    cargo run --locked --release -p ottla-sim -- state 0 1000
+
 # Three clients against brokers that are killed, frozen and cut off: just storm 200 (as root)
 storm *ARGS:
     scripts/storm {{ARGS}}

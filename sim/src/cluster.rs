@@ -15,6 +15,7 @@ mod faults;
 mod judge;
 mod puller;
 mod seat;
+pub mod states;
 mod wires;
 
 use std::collections::BTreeMap;
@@ -81,6 +82,18 @@ pub enum Defect {
     UncleanStartsAreTrusted,
     /// When nobody is left, all replicas report the same end.
     LogsAreNotCompared,
+    /// Markers on other brokers carry the time of their append.
+    MarkersHaveNoStamp,
+    /// Followers note when records reached them, not when their leader appended them.
+    FollowersKeepTheirOwnTimes,
+    /// A follower is not told that what it copies was compacted.
+    CopiesForgetCompaction,
+    /// `ottla.state.window.ms` does not reach the topic.
+    CompactionIgnoresTheWindow,
+    /// Leaders do not say since when their logs begin where they do.
+    WindowsAreNotTold,
+    /// Nobody looks for the other markers of a transaction.
+    TornTransactionsCount,
 }
 
 impl Defect {
@@ -95,6 +108,15 @@ impl Defect {
         Defect::OffsetsAreCommittedBeside,
         Defect::UncleanStartsAreTrusted,
         Defect::LogsAreNotCompared,
+    ];
+    /// Those that show in the worlds of [`states`].
+    pub const OF_STATES: [Defect; 6] = [
+        Defect::MarkersHaveNoStamp,
+        Defect::FollowersKeepTheirOwnTimes,
+        Defect::CopiesForgetCompaction,
+        Defect::CompactionIgnoresTheWindow,
+        Defect::WindowsAreNotTold,
+        Defect::TornTransactionsCount,
     ];
 }
 
@@ -195,7 +217,7 @@ impl World {
             _ => "2",
         };
         let seat = |n: i32| {
-            let config = config(n, plan.brokers, min_isr);
+            let config = config(n, plan.brokers, min_isr, &[]);
             Seat::new(BrokerId(n), config, &clock, seed ^ n.unsigned_abs() as u64)
         };
         let mut model = Model::default();
@@ -282,17 +304,19 @@ impl World {
         Ok(())
     }
 
-    /// All start, become a cluster, and have topics and clients.
-    fn begin(&mut self) -> Result<(), Violation> {
+    /// All start and become a cluster.
+    fn found(&mut self) -> Result<(), Violation> {
         (0..self.seats.len()).for_each(|at| self.start(at));
         self.run_until("a cluster", |world| {
             world.seats.iter().all(|seat| seat.up().is_some())
-        })?;
+        })
+    }
+
+    /// A cluster with topics and clients.
+    fn begin(&mut self) -> Result<(), Violation> {
+        self.found()?;
         let topics = (0..self.plan.topics).map(|n| format!("t{n}"));
         self.topics = topics.collect();
-        let created = Arc::new(Mutex::new(None));
-        let answered = Arc::clone(&created);
-        let done = move |reply| *answered.lock() = Some(reply);
         let ledger = transactor::TOPICS.map(str::to_owned);
         let mut wanted = create(&[&self.topics[..], &ledger].concat());
         if self.plan.is_class_memory {
@@ -300,6 +324,15 @@ impl World {
                 .configs
                 .insert("ottla.durability".into(), "memory".into());
         }
+        self.create_topics(wanted)?;
+        self.invite_clients();
+        Ok(())
+    }
+
+    fn create_topics(&mut self, wanted: CreateTopics) -> Result<(), Violation> {
+        let created = Arc::new(Mutex::new(None));
+        let answered = Arc::clone(&created);
+        let done = move |reply| *answered.lock() = Some(reply);
         let command = Command::CreateTopics(wanted);
         if let Some(mailbox) = self.seats[0].mailbox() {
             mailbox.submit(command, Box::new(done));
@@ -314,7 +347,6 @@ impl World {
             let what = format!("topics were not created: {reply:?}");
             return Err(Violation::Answer { what });
         }
-        self.invite_clients();
         Ok(())
     }
 
@@ -603,7 +635,7 @@ fn create(topics: &[String]) -> CreateTopics {
     }
 }
 
-fn config(node: i32, brokers: i32, min_isr: &str) -> Config {
+fn config(node: i32, brokers: i32, min_isr: &str, more: &[(&str, &str)]) -> Config {
     let voters = (1..=brokers).map(|n| format!("{n}@broker-{n}:9093"));
     let voters = voters.collect::<Vec<_>>().join(",");
     let node = node.to_string();
@@ -625,7 +657,8 @@ fn config(node: i32, brokers: i32, min_isr: &str) -> Config {
         ("transaction.state.log.num.partitions", "1"),
         ("transaction.state.log.min.isr", min_isr),
     ];
-    Config::from_pairs(pairs).expect("the simulated configuration is valid")
+    Config::from_pairs(pairs.iter().chain(more).copied())
+        .expect("the simulated configuration is valid")
 }
 
 fn mix(hash: u64, value: u64) -> u64 {

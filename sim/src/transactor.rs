@@ -459,7 +459,7 @@ fn first(mut codes: impl Iterator<Item = i16>) -> i16 {
     codes.find(|code| *code != 0).unwrap_or(0)
 }
 
-fn topic_name(name: &'static str) -> api::TopicName {
+pub(crate) fn topic_name(name: &'static str) -> api::TopicName {
     api::TopicName(StrBytes::from_static_str(name))
 }
 

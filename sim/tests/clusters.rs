@@ -5,9 +5,11 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ottla_sim::cluster::states::{self, Counts};
 use ottla_sim::cluster::{self, Defect, Summary};
 
 const SEEDS: u64 = 120;
+const STATE_SEEDS: u64 = 12;
 /// A defect must show within so many worlds.
 const FOUND_WITHIN: u64 = 400;
 
@@ -103,4 +105,40 @@ fn a_seed_repeats_exactly() {
         let run = || cluster::run(seed, None).unwrap();
         assert_eq!(run(), run(), "seed {seed}");
     }
+}
+
+#[test]
+fn a_state_at_any_cut_equals_a_plain_replay_or_is_refused_rightly() {
+    let met = Mutex::new(Counts::new());
+    in_parallel(STATE_SEEDS, |seed| {
+        let ran =
+            states::run(seed, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
+        for (what, count) in ran {
+            *met.lock().unwrap().entry(what).or_default() += count;
+        }
+    });
+    let met = met.into_inner().unwrap();
+    let wanted = [
+        ("states", 800),
+        ("keys compared", 10_000),
+        ("refusals", 100),
+        ("cuts that tear a transaction", 50),
+        ("rounds of compaction", 300),
+        ("snapshots", 200),
+        ("changes of leaders", 50),
+    ];
+    assert!(
+        wanted.iter().all(|(what, least)| met[what] >= *least),
+        "too seldom: {met:#?}"
+    );
+}
+
+#[test]
+fn a_rule_of_states_that_is_broken_on_purpose_shows() {
+    in_parallel(Defect::OF_STATES.len() as u64, |number| {
+        let defect = Defect::OF_STATES[number as usize];
+        let found = (0..FOUND_WITHIN).find(|seed| states::run(*seed, Some(defect)).is_err());
+        println!("{defect:?}: world {found:?}");
+        assert!(found.is_some(), "not noticed: {defect:?}");
+    });
 }

@@ -1,19 +1,24 @@
 //! `sim SEED [COUNT]`: runs COUNT seeds from SEED on, prints a line for each failing one and a
 //! summary. `sim cluster SEED [COUNT] [DEFECT]` does so with several brokers, and with a rule that
-//! is broken on purpose.
+//! is broken on purpose; `sim state` the same with questions for the state of topics.
 
 use std::process::ExitCode;
 use std::time::Instant;
 
+use ottla_sim::cluster::states::{self, Counts};
 use ottla_sim::cluster::{self, Defect};
 
-const USAGE: &str = "usage: sim [SEED] [COUNT]\n       sim cluster [SEED] [COUNT] [DEFECT]";
+const USAGE: &str = "usage: sim [SEED] [COUNT]\n       sim cluster|state [SEED] [COUNT] [DEFECT]";
 
 #[allow(clippy::disallowed_methods)] // how long the simulation itself took
 fn main() -> ExitCode {
     let mut arguments: Vec<String> = std::env::args().skip(1).collect();
-    let of_cluster = arguments.first().is_some_and(|first| first == "cluster");
-    if of_cluster {
+    let (run, defects): (Run, &[Defect]) = match arguments.first().map(String::as_str) {
+        Some("cluster") => (of_several, &Defect::ALL),
+        Some("state") => (of_states, &Defect::OF_STATES),
+        _ => (of_one, &[]),
+    };
+    if !defects.is_empty() {
         arguments.remove(0);
     }
     let number = |at: usize, default: u64| match arguments.get(at) {
@@ -21,35 +26,21 @@ fn main() -> ExitCode {
         None => Some(default),
     };
     let named = arguments.get(2);
-    let defect = named.map(|name| {
-        Defect::ALL
-            .into_iter()
-            .find(|one| format!("{one:?}") == **name)
-    });
+    let defect = named.map(|name| defects.iter().find(|one| format!("{one:?}") == **name));
     let (Some(first), Some(count), None | Some(Some(_))) = (number(0, 0), number(1, 1), defect)
     else {
-        eprintln!("{USAGE}\ndefects: {:?}", Defect::ALL);
+        eprintln!("{USAGE}\ndefects: {defects:?}");
         return ExitCode::from(2);
     };
-    // What the brokers say, if somebody asks for it: RUST_LOG=info sim cluster 7
-    if std::env::var_os("RUST_LOG").is_some() {
-        tracing_subscriber::fmt()
-            .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
-            .without_time()
-            .with_writer(std::io::stderr)
-            .init();
-    }
+    listen();
     let began = Instant::now();
-    let (mut failed, mut acked, mut simulated_ms) = (0, 0, 0);
+    let (mut failed, mut all) = (0, Counts::new());
     for seed in first..first.saturating_add(count) {
-        let ran = match of_cluster {
-            true => of_several(seed, defect.flatten()),
-            false => of_one(seed),
-        };
-        match ran {
-            Ok((records, ms, summary)) => {
-                acked += records;
-                simulated_ms += ms;
+        match run(seed, defect.flatten().copied()) {
+            Ok((counts, summary)) => {
+                for (what, count) in counts {
+                    *all.entry(what).or_default() += count;
+                }
                 if count == 1 {
                     println!("{summary}");
                 }
@@ -60,23 +51,44 @@ fn main() -> ExitCode {
             }
         }
     }
-    println!(
-        "{count} seeds, {failed} failed, {acked} records acknowledged, {} simulated s in {:.1} s",
-        simulated_ms / 1000,
-        began.elapsed().as_secs_f64()
-    );
+    let seconds = began.elapsed().as_secs_f64();
+    println!("{count} seeds, {failed} failed, in {seconds:.1} s: {all:?}");
     ExitCode::from(u8::from(failed > 0))
 }
 
-/// Records acknowledged, simulated milliseconds, and everything else.
-type Ran = Result<(u64, u64, String), String>;
+/// What the brokers say, if somebody asks for it: RUST_LOG=info sim cluster 7
+fn listen() {
+    if std::env::var_os("RUST_LOG").is_some() {
+        tracing_subscriber::fmt()
+            .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
+            .without_time()
+            .with_writer(std::io::stderr)
+            .init();
+    }
+}
 
-fn of_one(seed: u64) -> Ran {
+/// What is added up over all seeds, and all that there is to say of one.
+type Ran = Result<(Counts, String), String>;
+type Run = fn(u64, Option<Defect>) -> Ran;
+
+fn counts(acked: u64, simulated_ms: u64) -> Counts {
+    Counts::from([
+        ("records acknowledged", acked),
+        ("simulated ms", simulated_ms),
+    ])
+}
+
+fn of_one(seed: u64, _: Option<Defect>) -> Ran {
     let ran = ottla_sim::run(seed).map_err(|violation| violation.to_string())?;
-    Ok((ran.acked, ran.simulated_ms, format!("{ran:#?}")))
+    Ok((counts(ran.acked, ran.simulated_ms), format!("{ran:#?}")))
 }
 
 fn of_several(seed: u64, defect: Option<Defect>) -> Ran {
     let ran = cluster::run(seed, defect).map_err(|failure| failure.to_string())?;
-    Ok((ran.acked, ran.simulated_ms, format!("{ran:#?}")))
+    Ok((counts(ran.acked, ran.simulated_ms), format!("{ran:#?}")))
+}
+
+fn of_states(seed: u64, defect: Option<Defect>) -> Ran {
+    let ran = states::run(seed, defect).map_err(|failure| failure.to_string())?;
+    Ok((ran.clone(), format!("{ran:#?}")))
 }

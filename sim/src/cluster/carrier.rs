@@ -120,6 +120,11 @@ fn send(
             marker.unknown_tagged_fields.clear();
         }
     }
+    if let (Batch::Mark(request, _), Some(Defect::MarkersHaveNoStamp)) = (&mut batch, defect) {
+        for marker in &mut request.markers {
+            marker.unknown_tagged_fields.pop_last();
+        }
+    }
     let frame = match &batch {
         Batch::Join(request, _) => encode(1, JOIN_VERSION, request),
         Batch::Mark(request, _) => encode(1, MARK_VERSION, request),

@@ -55,6 +55,15 @@ impl Plan {
         }
     }
 
+    /// A time means nothing where clocks jump by an hour.
+    pub(super) fn for_states(self) -> Plan {
+        Plan {
+            is_class_memory: false,
+            clock_jumps: 0,
+            ..self
+        }
+    }
+
     /// That class loses nothing as long as one replica keeps its page cache, so what is not synced
     /// is lost in blackouts only, which spare one machine.
     pub(super) fn in_class_memory(self) -> Plan {

@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_broker::broker::Broker;
 use ottla_config::ListenerName;
+use ottla_protocol::fetch_writer::HERITAGE_TAG;
 use ottla_protocol::messages::{FetchResponse, ListOffsetsResponse};
 use ottla_protocol::types::BrokerId;
 use ottla_replica::fetcher::{FETCH_VERSION, Fetcher, LIST_OFFSETS_VERSION};
 use ottla_replica::following::Key;
+use ottla_storage::log::{Edge, Heritage};
 
 use super::Defect;
 use crate::link::Link;
@@ -109,7 +111,7 @@ impl Puller {
             }
         }
         if let Some(frame) = line.link.receive().filter(|_| leader.is_heard) {
-            self.take(me, frame)?;
+            self.take(me, frame, defect)?;
         }
         Ok(())
     }
@@ -145,7 +147,12 @@ impl Puller {
         line.awaited = Some((Awaited::Records, now));
     }
 
-    fn take(&mut self, me: &Arc<Broker>, frame: Bytes) -> Result<(), Violation> {
+    fn take(
+        &mut self,
+        me: &Arc<Broker>,
+        frame: Bytes,
+        defect: Option<Defect>,
+    ) -> Result<(), Violation> {
         let Some(line) = &mut self.line else {
             return Ok(());
         };
@@ -156,8 +163,11 @@ impl Puller {
                 });
             }
             Some((Awaited::Records, _)) => {
-                let (_, response) = decode::<FetchResponse>(frame, FETCH_VERSION)?;
+                let (_, mut response) = decode::<FetchResponse>(frame, FETCH_VERSION)?;
                 let times = (me.clock.now(), me.clock.wall_ms());
+                if let Some(defect) = defect {
+                    spoil(&mut response, defect, times.1);
+                }
                 line.lost = self.fetcher.received(&me.replicas, response, times);
             }
             Some((Awaited::Beginning(key), _)) => {
@@ -166,5 +176,25 @@ impl Puller {
             }
         }
         Ok(())
+    }
+}
+
+/// What the defect does to the times and the window that come with the records.
+fn spoil(response: &mut FetchResponse, defect: Defect, now_ms: i64) {
+    let partitions = response
+        .responses
+        .iter_mut()
+        .flat_map(|topic| &mut topic.partitions);
+    for bytes in partitions.filter_map(|one| one.unknown_tagged_fields.get_mut(&HERITAGE_TAG)) {
+        let mut heritage = Heritage::decode(bytes).unwrap_or_default();
+        match defect {
+            Defect::CopiesForgetCompaction => heritage.compaction = Edge::default(),
+            Defect::FollowersKeepTheirOwnTimes => heritage
+                .spans
+                .iter_mut()
+                .for_each(|span| span.time_ms = now_ms),
+            _ => return,
+        }
+        *bytes = heritage.encode();
     }
 }

@@ -1,0 +1,349 @@
+//! The state of topics in a cluster that suffers every fault: keyed histories with tombstones and
+//! transactions, retention, DeleteRecords, compaction and snapshots, and questions at random cuts.
+//! Each answer equals a plain replay into a map, or is refused for a reason that the model shares.
+//!
+//! Left out, because Kafka's compaction itself loses the state there: tombstones that expire before
+//! a replica has copied them, or while their key has an older value in another partition.
+
+mod questions;
+mod truth;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_protocol::types::{BrokerId, Offset};
+use ottla_replica::clock::Clock as _;
+use ottla_replica::housekeeper::Scope;
+use ottla_replica::partition::Partition;
+use ottla_state::question::{Answer, Reply, Request, Work};
+use ottla_state::{Brokers, StateError, TopicLayout};
+use rand::Rng;
+
+use super::seat::Seat;
+use super::{Defect, Failure, World, config, create, seat_of};
+use crate::model::Violation;
+use truth::Truth;
+use writer::Writer;
+
+const STORM: Duration = Duration::from_secs(25);
+const PATIENCE_MS: i64 = 1_000;
+const HEAL_MAX: Duration = Duration::from_secs(120);
+const TOPICS: [&str; 2] = ["accounts", "orders"];
+/// Of each topic.
+const PARTITIONS: usize = 2;
+const KEYS: u8 = 24;
+/// Producers' clocks are wrong: only append times give the right cut.
+const TIMESTAMP_ERROR_MS: i64 = 200;
+
+/// A topic by its number, and a partition.
+type Home = (usize, usize);
+
+fn homes() -> impl Iterator<Item = Home> {
+    (0..TOPICS.len()).flat_map(|topic| (0..PARTITIONS).map(move |index| (topic, index)))
+}
+
+/// How often each thing happened in a run.
+pub type Counts = BTreeMap<&'static str, u64>;
+
+struct States {
+    world: World,
+    truth: Truth,
+    writers: Vec<Writer>,
+    /// A key may be in any partition; otherwise tombstones expire.
+    scatters: bool,
+    /// `ottla.state.window.ms` of each topic.
+    windows_ms: [i64; 2],
+    /// When the cleaner ran last, anywhere.
+    compacted_ms: i64,
+    created_ms: i64,
+    /// When the question at hand began.
+    asked_ms: i64,
+    /// A broker was asked that takes itself for a leader and is none any more.
+    has_asked_deposed: bool,
+    /// Two brokers that do not hear each other until then: long enough for one to be deposed.
+    feud: Option<([BrokerId; 2], Duration)>,
+    is_stormy: bool,
+    /// What went wrong while a question waited.
+    broken: Option<Violation>,
+    counts: Counts,
+}
+
+/// Runs the world of one seed to its end.
+pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
+    let mut states = States::new(seed, defect);
+    match states.live() {
+        Ok(()) => Ok(states.counts),
+        Err(violation) => Err(Failure {
+            violation,
+            history: states.world.history,
+        }),
+    }
+}
+
+fn wrong<T>(what: String) -> Result<T, Violation> {
+    Err(Violation::Answer { what })
+}
+
+impl World {
+    /// As the newest metadata has it.
+    fn leader_seat(&self, topic: &str, index: usize) -> Option<&Seat> {
+        seat_of(&self.seats, self.known.get(topic)?.get(index)?.leader)
+    }
+
+    fn leader_replica(&self, home: Home) -> Option<Arc<Partition>> {
+        replica(self.leader_seat(TOPICS[home.0], home.1)?, home)
+    }
+}
+
+fn replica(seat: &Seat, (topic, index): Home) -> Option<Arc<Partition>> {
+    seat.broker()?
+        .replicas
+        .partitions
+        .get(TOPICS[topic], index as i32)
+}
+
+impl States {
+    fn new(seed: u64, defect: Option<Defect>) -> States {
+        let mut world = World::new(seed, defect);
+        world.plan = world.plan.clone().for_states();
+        world.has_leases = true;
+        let rng = &mut world.rng;
+        let skew_ms = [0, 0, 40][rng.random_range(0..3)];
+        let more = [
+            ("log.retention.check.interval.ms", "4000"),
+            ("log.flush.offset.checkpoint.interval.ms", "3000"),
+            (
+                "log.cleaner.dedupe.buffer.size",
+                ["240", "100000"][rng.random_range(0..2)],
+            ),
+        ];
+        for seat in &mut world.seats {
+            let config = config(seat.id.0, world.plan.brokers, "2", &more);
+            *seat = Seat::new(seat.id, config, &world.clock, rng.random());
+            seat.clock.set_wall_error_ms(rng.random_range(0..=skew_ms));
+        }
+        States {
+            truth: Truth::new(skew_ms),
+            writers: (0..5).map(Writer::new).collect(),
+            scatters: rng.random_ratio(1, 3),
+            windows_ms: [(); 2].map(|()| [0, 1_500, 6_000][rng.random_range(0..3)]),
+            compacted_ms: 0,
+            created_ms: 0,
+            asked_ms: 0,
+            has_asked_deposed: false,
+            feud: None,
+            is_stormy: true,
+            broken: None,
+            counts: Counts::new(),
+            world,
+        }
+    }
+
+    fn count(&mut self, what: &'static str, times: impl Into<u64>) {
+        *self.counts.entry(what).or_default() += times.into();
+    }
+
+    fn live(&mut self) -> Result<(), Violation> {
+        self.begin()?;
+        let storm_ends = self.world.clock.elapsed() + STORM;
+        while self.world.clock.elapsed() < storm_ends {
+            self.step()?;
+            if self.world.rng.random_ratio(1, 15) {
+                self.question()?;
+            }
+        }
+        self.is_stormy = false;
+        self.world.calm_down();
+        while self.world.seats.iter().any(|seat| seat.up().is_none())
+            && self.world.clock.elapsed() < storm_ends + HEAL_MAX
+        {
+            self.step()?;
+        }
+        let mut in_a_row = 0;
+        while in_a_row < 30 {
+            self.step()?;
+            match self.question()? {
+                None => in_a_row += 1,
+                Some(why) if self.world.clock.elapsed() > storm_ends + HEAL_MAX => {
+                    let what = format!("{why}: {}", self.world.state());
+                    return Err(Violation::Stuck { what });
+                }
+                Some(_) => in_a_row = 0,
+            }
+        }
+        let leaderships = TOPICS.iter().flat_map(|topic| &self.world.known[*topic]);
+        let leaderships = leaderships.map(|one| one.leader_epoch.0.unsigned_abs());
+        self.count("changes of leaders", leaderships.sum::<u32>());
+        self.count(
+            "records",
+            homes().map(|home| self.truth.end(home) as u64).sum::<u64>(),
+        );
+        self.count(
+            "simulated ms",
+            self.world.clock.elapsed().as_millis() as u64,
+        );
+        Ok(())
+    }
+
+    /// The first topic is compacted; the second loses its beginning, and is compacted or not.
+    fn begin(&mut self) -> Result<(), Violation> {
+        self.world.found()?;
+        let rng = &mut self.world.rng;
+        let mut wanted = create(&TOPICS.map(str::to_owned));
+        let policies = [
+            "compact",
+            ["delete", "compact,delete"][rng.random_range(0..2)],
+        ];
+        for (at, topic) in wanted.topics.iter_mut().enumerate() {
+            let window_ms = match self.world.defect {
+                Some(Defect::CompactionIgnoresTheWindow) => 0,
+                _ => self.windows_ms[at],
+            };
+            let configs = [
+                ("cleanup.policy", policies[at]),
+                ("segment.ms", "700"),
+                ("retention.bytes", ["-1", "20000"][rng.random_range(0..2)]),
+                ("min.cleanable.dirty.ratio", "0.01"),
+                (
+                    "delete.retention.ms",
+                    if self.scatters { "3600000" } else { "500" },
+                ),
+                ("ottla.state.window.ms", &window_ms.to_string()),
+            ];
+            topic.partitions = PARTITIONS as i32;
+            topic
+                .configs
+                .extend(configs.map(|(key, value)| (key.into(), value.into())));
+        }
+        self.truth.began_ms = self.world.clock.wall_ms();
+        self.world.create_topics(wanted)?;
+        self.created_ms = self.world.clock.wall_ms();
+        Ok(())
+    }
+
+    fn step(&mut self) -> Result<(), Violation> {
+        self.count("steps", true);
+        if self.is_stormy {
+            self.world.strike();
+            self.keep_feud();
+        }
+        self.world.turn()?;
+        for writer in &mut self.writers {
+            writer.act(&mut self.world, &mut self.truth, self.scatters)?;
+        }
+        self.truth.observe(&self.world)?;
+        if self.world.rng.random_ratio(1, 100) {
+            self.compact();
+        }
+        Ok(())
+    }
+
+    fn keep_feud(&mut self) {
+        let world = &mut self.world;
+        let now = world.clock.elapsed();
+        if world.rng.random_ratio(1, 4_000) {
+            let pair = [(); 2].map(|()| BrokerId(world.rng.random_range(1..=world.plan.brokers)));
+            self.feud = Some((pair, now + Duration::from_secs(4)));
+            world.note(format!("{pair:?} do not hear each other for 4 s"));
+        }
+        if let Some(([one, other], _)) = self.feud.filter(|(_, until)| now < *until) {
+            world.wires.cut(one, other);
+            world.wires.cut(other, one);
+        }
+    }
+
+    fn compact(&mut self) {
+        let is_copied = |home: Home| {
+            let assigned = &self.world.known.get(TOPICS[home.0])?[home.1].replicas;
+            let (mut compacted, mut copied) = (Offset::ZERO, Offset(i64::MAX));
+            for id in assigned {
+                let replica = replica(seat_of(&self.world.seats, *id)?, home)?;
+                compacted = compacted.max(replica.checkpoint_marks()?.compacted_to);
+                copied = copied.min(replica.marks().ok()?.high_watermark);
+            }
+            Some(compacted <= copied)
+        };
+        if !self.scatters && !homes().all(|home| is_copied(home) == Some(true)) {
+            return;
+        }
+        let rng = &mut self.world.rng;
+        let seat = &self.world.seats[rng.random_range(0..self.world.seats.len())];
+        let Some(broker) = seat.broker().filter(|_| !seat.is_frozen()).cloned() else {
+            return;
+        };
+        let (replicas, cleaner) = (&broker.replicas, &broker.replicas.cleaner);
+        if rng.random_ratio(1, 3) {
+            let _ = cleaner.compact_topic(replicas, TOPICS[rng.random_range(0..2)]);
+        }
+        let before = cleaner.sample().rounds;
+        cleaner.run(replicas, &Scope::All, &mut |_| true);
+        self.compacted_ms = self.world.clock.wall_ms();
+        self.world
+            .note(format!("broker {} compacts", broker.node_id));
+        self.count("rounds of compaction", cleaner.sample().rounds - before);
+    }
+}
+
+impl Brokers for States {
+    /// Of any broker: it may be behind.
+    fn layout(&mut self, name: Option<&str>) -> Result<Vec<TopicLayout>, StateError> {
+        let World {
+            seats, rng, known, ..
+        } = &mut self.world;
+        let from_any = seats.iter().cycle().skip(rng.random_range(0..seats.len()));
+        let awake = from_any.take(seats.len()).filter(|seat| !seat.is_frozen());
+        let mut brokers = awake.filter_map(Seat::broker);
+        let broker = brokers.find(|one| one.metadata.image().topics.iter().count() == known.len());
+        let broker = broker.ok_or_else(|| StateError::Unreachable("all are down".to_owned()))?;
+        Ok(ottla_broker::state::layout(broker, name))
+    }
+
+    fn call(&mut self, id: BrokerId, request: Request) -> Result<Reply, StateError> {
+        if self.world.rng.random_ratio(1, 8) {
+            self.pause(Duration::from_millis(1));
+        }
+        let seat = seat_of(&self.world.seats, id).filter(|seat| !seat.is_frozen());
+        let (Some(broker), Work::New(questions)) = (seat.and_then(Seat::broker), request.work)
+        else {
+            return Err(StateError::Unreachable(format!("broker {id} is away")));
+        };
+        self.has_asked_deposed |= homes().any(|home| {
+            let leader = self.world.leader_seat(TOPICS[home.0], home.1);
+            let own = seat.and_then(|seat| replica(seat, home));
+            leader.is_none_or(|leader| leader.id != id) && own.is_some_and(|own| own.is_led_here())
+        });
+        let answers = questions
+            .iter()
+            .map(|one| ottla_broker::state::answer(broker, one));
+        let mut answers: Vec<_> = answers.collect();
+        for answer in answers.iter_mut().flatten() {
+            match (answer, self.world.defect) {
+                (Answer::Commits(all), Some(Defect::TornTransactionsCount)) => all.clear(),
+                (Answer::Stand(stand), Some(Defect::WindowsAreNotTold)) => {
+                    stand.bounds.window_ms = None;
+                }
+                _ => {}
+            }
+        }
+        Ok(Reply::Done(answers))
+    }
+
+    fn now(&self) -> Instant {
+        self.world.clock.now()
+    }
+
+    fn pause(&mut self, pause: Duration) {
+        let until = self.now() + pause;
+        while self.now() < until {
+            let broken = self.step().err();
+            self.broken = self.broken.take().or(broken);
+        }
+    }
+
+    /// A storm is too short to wait for every answer.
+    fn progress(&mut self, _: u64, _: u64) -> bool {
+        !self.is_stormy || self.world.clock.wall_ms() < self.asked_ms + PATIENCE_MS
+    }
+}

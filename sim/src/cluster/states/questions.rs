@@ -1,0 +1,357 @@
+//! One question at a random cut, and what the truth says of its answer or its refusal.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_replica::clock::Clock as _;
+use ottla_state::question::Ask;
+use ottla_state::topic::{self, Check, Entry, Moment, State, Verdict};
+use ottla_state::{At, Cut, Digest, Refusal, StateError};
+use rand::Rng;
+
+use super::{Home, KEYS, PARTITIONS, States, TIMESTAMP_ERROR_MS, TOPICS, homes, wrong};
+use crate::model::Violation;
+
+/// Of each partition that is cut: the least and the largest offset at which it may be.
+type Cuts = BTreeMap<Home, (i64, i64)>;
+
+struct Answers {
+    state: State,
+    entries: Vec<Entry>,
+    digests: Vec<Digest>,
+    key: u8,
+    found: Option<Entry>,
+    checks: Vec<Check>,
+    /// Those who lead now have given them.
+    is_steady: bool,
+}
+
+fn key_of(entry: &Entry) -> u8 {
+    entry.record.key.as_ref().map_or(u8::MAX, |key| key[0])
+}
+
+fn places<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Vec<(u8, i32, i64)> {
+    let place = |one: &Entry| (key_of(one), one.partition, one.record.offset.0);
+    entries.into_iter().map(place).collect()
+}
+
+impl States {
+    /// Answers why nobody could say anything, if so.
+    pub(super) fn question(&mut self) -> Result<Option<StateError>, Violation> {
+        let topic = self.world.rng.random_range(0..TOPICS.len());
+        self.asked_ms = self.world.clock.wall_ms();
+        self.tend_snapshots(TOPICS[topic]);
+        let at = self.any_cut(topic);
+        self.asked_ms = self.world.clock.wall_ms();
+        self.has_asked_deposed = false;
+        let answers = self.ask(TOPICS[topic], &at);
+        self.broken.take().map_or(Ok(()), Err)?;
+        let judged = match answers {
+            Ok(answers) => self.judge(topic, &at, &answers),
+            Err(refusal @ StateError::OutsideWindow { .. }) => {
+                self.count("refusals", true);
+                self.may_refuse(topic, &at)
+                    .then_some(())
+                    .ok_or(format!("{refusal:?}"))
+            }
+            Err(error) if self.is_passing(&error) => {
+                self.count("without an answer", true);
+                return Ok(Some(error));
+            }
+            Err(error) => Err(error.to_string()),
+        };
+        let (name, now_ms) = (TOPICS[topic], self.world.clock.wall_ms());
+        judged
+            .map(|()| None)
+            .or_else(|why| wrong(format!("{name} at {at:?}, asked at {now_ms}: {why}")))
+    }
+
+    fn is_passing(&self, error: &StateError) -> bool {
+        match error {
+            StateError::Refused { refusal, .. } => match refusal {
+                Refusal::Failed(_) => self.world.summary.disk_faults > 0,
+                other => matches!(other, Refusal::NotNow(_)),
+            },
+            StateError::BeyondEnd { .. } => self.has_asked_deposed,
+            other => matches!(other, StateError::Unreachable(_) | StateError::GivenUp),
+        }
+    }
+
+    fn tend_snapshots(&mut self, topic: &str) {
+        match self.world.rng.random_range(0..60) {
+            0 => drop(topic::delete_snapshots(self, topic)),
+            1..6 => {
+                let taken = topic::take_snapshots(self, topic).unwrap_or_default();
+                self.count("snapshots", taken.len() as u64);
+            }
+            _ => {}
+        }
+    }
+
+    fn any_cut(&mut self, topic: usize) -> At {
+        let rng = &mut self.world.rng;
+        let age_max_ms = [50, 500, 2_000, 8_000][rng.random_range(0..4)];
+        let time_ms = self.world.clock.wall_ms() - rng.random_range(1..age_max_ms);
+        match rng.random_range(0..6) {
+            0 => At::Latest,
+            1..4 => At::Time(time_ms),
+            _ => {
+                let near =
+                    (0..PARTITIONS).map(|index| self.truth.cuts_at((topic, index), time_ms).0);
+                At::Offsets(Cut(near
+                    .map(|end| (end - rng.random_range(0..12)).max(0))
+                    .collect()))
+            }
+        }
+    }
+
+    fn ask(&mut self, topic: &str, at: &At) -> Result<Answers, StateError> {
+        let before = self.world.noted;
+        let moment = Moment::at(self, topic, at)?;
+        let state = moment.state(self, &[])?;
+        let (mut pages, mut entries) = (state.records().entries(), Vec::new());
+        while let Some(entry) = pages.next(self)? {
+            entries.push(entry);
+        }
+        let key = self.world.rng.random_range(0..KEYS);
+        Ok(Answers {
+            digests: moment.digest(self)?,
+            found: moment.get(self, &[key])?.entry,
+            checks: match self.world.rng.random_ratio(1, 4) {
+                true => moment.verify(self)?,
+                false => Vec::new(),
+            },
+            is_steady: before == self.world.noted,
+            state,
+            entries,
+            key,
+        })
+    }
+
+    /// What was appended by then may have made compaction remove something, or lay before a
+    /// deletion.
+    fn horizon_ms(&self, home: Home) -> i64 {
+        let compacted_ms = self.compacted_ms - self.windows_ms[home.0];
+        compacted_ms.max(self.truth.of(home).deleted_ms) + self.truth.skew_ms
+    }
+
+    /// A time cuts both topics. Where a crash has lost times, or the window has passed, the other
+    /// topic cannot tell on which side its markers lie.
+    fn cuts(&self, topic: usize, own: Option<&Cut>, time_ms: Option<i64>, is_steady: bool) -> Cuts {
+        let cut = |home: Home| {
+            if let Some(own) = own.filter(|_| home.0 == topic) {
+                return Some((own.0[home.1], own.0[home.1]));
+            }
+            let time_ms = time_ms?;
+            let knows = self.world.leader_replica(home).is_some_and(|leader| {
+                matches!(leader.offset_at(time_ms), Ok((_, false)))
+                    && leader
+                        .history(0)
+                        .is_ok_and(|past| past.window_ms <= Some(time_ms))
+            });
+            Some(match knows && is_steady {
+                true => self.truth.cuts_at(home, time_ms),
+                false => (
+                    self.truth.cuts_at(home, time_ms - TIMESTAMP_ERROR_MS).0,
+                    i64::MAX,
+                ),
+            })
+        };
+        homes()
+            .filter_map(|home| Some((home, cut(home)?)))
+            .collect()
+    }
+
+    /// Whether a transaction counts surely, and whether it may.
+    fn counts(&self, transaction: Option<usize>, cuts: &Cuts) -> (bool, bool) {
+        let commits = transaction
+            .iter()
+            .flat_map(|number| &self.truth.transactions[*number].commits);
+        let cut = commits
+            .filter_map(|(home, marker)| Some((marker.unwrap_or(i64::MAX), cuts.get(home)?)));
+        cut.fold((true, true), |(surely, maybe), (marker, (least, most))| {
+            (surely && marker < *least, maybe && marker < *most)
+        })
+    }
+
+    fn may_refuse(&self, topic: usize, at: &At) -> bool {
+        let mut own = homes().filter(|home| home.0 == topic);
+        let cuts = match at {
+            At::Time(time_ms) => {
+                let horizons = (0..PARTITIONS).map(|index| self.horizon_ms((topic, index)));
+                if *time_ms <= horizons.fold(self.created_ms + self.truth.skew_ms, i64::max) {
+                    return true;
+                }
+                self.cuts(topic, None, Some(*time_ms), true)
+            }
+            At::Offsets(cut) => self.cuts(topic, Some(cut), None, true),
+            // Only what is removed while the answers come can overtake the latest cut.
+            At::Latest | At::Age(_) => {
+                return own.any(|home| self.horizon_ms(home) > self.asked_ms);
+            }
+        };
+        own.any(|home| {
+            let old_end = self.truth.cuts_at(home, self.horizon_ms(home)).1;
+            // A commit has superseded records here, and the cut leaves it out.
+            let mut old = self.truth.of(home).log[..old_end as usize].iter();
+            self.truth.of(home).deleted_ms > self.asked_ms
+                || cuts[&home].0 < old_end
+                || old.any(|one| one.record.is_none() && !self.counts(one.transaction, &cuts).0)
+        })
+    }
+
+    /// Checks the cut, and answers where the logs began for it.
+    fn judge_cut(&self, topic: usize, at: &At, state: &State) -> Result<Vec<i64>, String> {
+        let (moment, cut) = (&state.moment, state.moment.cut());
+        if matches!(at, At::Offsets(asked) if *asked != cut) {
+            return Err(format!("the cut is {cut}"));
+        }
+        if moment.by_timestamps && self.world.seats.iter().all(|seat| seat.number == 1) {
+            return Err("append times are lost, and no broker has started again".to_owned());
+        }
+        let start_of = |index: usize| {
+            let Ask::State(basis, ..) = state.question(index as i32, 0, 1).ask else {
+                return Err("a page has no basis".to_owned());
+            };
+            let since_ms = match basis.start {
+                0 => Some(&self.truth.began_ms),
+                start => self.truth.of((topic, index)).starts.get(&start),
+            };
+            let since_ms = since_ms.ok_or(format!("no leader began at {}", basis.start))?;
+            if let At::Time(time_ms) = at {
+                let (least, most) = self.truth.cuts_at((topic, index), *time_ms);
+                if time_ms + self.truth.skew_ms < *since_ms {
+                    return Err(format!(
+                        "answered, but partition {index} begins at {since_ms}"
+                    ));
+                }
+                if !moment.by_timestamps && !(least..=most).contains(&basis.end) {
+                    return Err(format!("the cut is {cut}, not {index}:{least}"));
+                }
+            }
+            Ok(basis.start)
+        };
+        (0..PARTITIONS).map(start_of).collect()
+    }
+
+    /// The plain replay: of each key and partition the last record that counts. And the keys of
+    /// which the model cannot say that.
+    fn replay(&mut self, topic: usize, starts: &[i64], cuts: &Cuts) -> (Vec<Entry>, BTreeSet<u8>) {
+        let (mut lasts, mut is_torn) = (BTreeMap::new(), false);
+        for (index, start) in starts.iter().enumerate() {
+            let log = &self.truth.of((topic, index)).log;
+            for written in &log[*start as usize..cuts[&(topic, index)].0 as usize] {
+                let (surely, maybe) = self.counts(written.transaction, cuts);
+                match &written.record {
+                    Some(record) if maybe => {
+                        lasts.insert((record.key.as_deref(), index), (record, surely));
+                    }
+                    Some(_) => {}
+                    None => is_torn |= !maybe,
+                }
+            }
+        }
+        let (mut entries, mut unsure) = (Vec::new(), BTreeSet::new());
+        for ((_, index), (record, surely)) in lasts {
+            let entry = Entry {
+                partition: index as i32,
+                record: record.clone(),
+            };
+            unsure.extend((!surely).then(|| key_of(&entry)));
+            entries.push(entry);
+        }
+        self.count("cuts that tear a transaction", is_torn);
+        (entries, unsure)
+    }
+
+    /// Of a key's last records in its partitions, where the times say it beyond doubt.
+    fn latest<'a>(&self, topic: usize, rivals: &'a [Entry], is_steady: bool) -> Option<&'a Entry> {
+        let [one, other] = rivals else {
+            return rivals.first();
+        };
+        let time_of = |entry: &Entry| {
+            let (home, offset) = ((topic, entry.partition as usize), entry.record.offset);
+            self.world
+                .leader_replica(home)?
+                .append_times(&[offset])
+                .ok()?[0]?;
+            self.truth.of(home).log[offset.0 as usize].time_ms
+        };
+        let lead_ms = time_of(one)? - time_of(other)?;
+        let latest = if lead_ms > 0 { one } else { other };
+        (is_steady && lead_ms.abs() > self.truth.skew_ms).then_some(latest)
+    }
+
+    fn judge(&mut self, topic: usize, at: &At, got: &Answers) -> Result<(), String> {
+        let (moment, starts) = (&got.state.moment, self.judge_cut(topic, at, &got.state)?);
+        // A known gap: it lacks the markers that its successor has, so a tear may go unseen.
+        if self.has_asked_deposed {
+            self.count("cuts of deposed leaders", true);
+            return Ok(());
+        }
+        let cuts = self.cuts(topic, Some(&moment.cut()), moment.time_ms, got.is_steady);
+        let (lasts, mut unsure) = self.replay(topic, &starts, &cuts);
+        let mut wanted = Vec::new();
+        for rivals in lasts.chunk_by(|one, next| key_of(one) == key_of(next)) {
+            match self.latest(topic, rivals, got.is_steady) {
+                Some(entry) => wanted.extend(entry.record.value.is_some().then_some(entry)),
+                None => drop(unsure.insert(key_of(&rivals[0]))),
+            }
+        }
+        let is_sure = |entry: &&Entry| !unsure.contains(&key_of(entry));
+        wanted.retain(is_sure);
+        wanted.sort_by_key(|entry| (entry.partition, entry.record.offset));
+        let entries = Vec::from_iter(got.entries.iter().filter(is_sure));
+        if entries != wanted {
+            let extra = places(entries.iter().copied().filter(|one| !wanted.contains(one)));
+            let missing = places(wanted.iter().copied().filter(|one| !entries.contains(one)));
+            return Err(format!(
+                "from {starts:?} to {cuts:?}: has {extra:?}, lacks {missing:?}"
+            ));
+        }
+        if got.is_steady || unsure.is_empty() {
+            got.agree()?;
+        }
+        self.count("states", true);
+        self.count("states by timestamps", moment.by_timestamps);
+        self.count("keys compared", wanted.len() as u64);
+        self.count("keys left open", unsure.len() as u64);
+        Ok(())
+    }
+}
+
+impl Answers {
+    /// The single key, the digests and all replicas say what the whole state says.
+    fn agree(&self) -> Result<(), String> {
+        let wanted = self.entries.iter().find(|entry| key_of(entry) == self.key);
+        if self.found.as_ref() != wanted {
+            return Err(format!(
+                "one key is {:?}, not {:?}",
+                places(&self.found),
+                places(wanted)
+            ));
+        }
+        let mut digests = vec![Digest::default(); PARTITIONS];
+        for entry @ Entry { partition, record } in &self.entries {
+            let headers = record
+                .headers
+                .iter()
+                .map(|(name, value)| (&name[..], value.as_deref()));
+            let value = record.value.as_deref().unwrap_or_default();
+            digests[*partition as usize].add(&[key_of(entry)], value, headers);
+        }
+        if digests != self.digests {
+            return Err(format!(
+                "the digests are {:?}, not {digests:?}",
+                self.digests
+            ));
+        }
+        match self
+            .checks
+            .iter()
+            .find(|check| matches!(check.verdict, Verdict::Differs(_)))
+        {
+            Some(check) => Err(format!("{check:?}")),
+            None => Ok(()),
+        }
+    }
+}

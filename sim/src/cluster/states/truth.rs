@@ -1,0 +1,201 @@
+//! All that was ever committed, noted after every step and before anything can remove it. Records
+//! name their transactions themselves, and times are the world's: nothing here relies on stamps, on
+//! windows, or on what a replica remembers later.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_protocol::batch::RecordBatchView;
+use ottla_protocol::record::{Record, RecordLimits, Records};
+use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_replica::clock::Clock as _;
+use ottla_replica::partition::{Isolation, Marks, Partition, ReadFrom};
+use ottla_storage::disk::RecordData;
+use ottla_storage::log::ended_transaction;
+
+use super::{Home, PARTITIONS, World, homes, replica, wrong};
+use crate::model::Violation;
+
+/// What lies at one offset.
+pub(super) struct Written {
+    /// `None`: its leader ended in the same step.
+    pub(super) time_ms: Option<i64>,
+    /// `None`: a marker.
+    pub(super) record: Option<Record>,
+    pub(super) transaction: Option<usize>,
+}
+
+#[derive(Default)]
+pub(super) struct Story {
+    pub(super) log: Vec<Written>,
+    /// Of each leadership: how long its log was at which time.
+    ends: BTreeMap<LeaderEpoch, Vec<(Offset, i64)>>,
+    /// Transactions without a marker, by producer.
+    open: BTreeMap<i64, usize>,
+    /// When a leader first began at each log start.
+    pub(super) starts: BTreeMap<i64, i64>,
+    led_from: BTreeSet<(LeaderEpoch, Offset)>,
+    /// When a leader last deleted records, or took over after a deletion.
+    pub(super) deleted_ms: i64,
+}
+
+#[derive(Debug)]
+pub(super) struct Transaction {
+    /// Its partitions, each with its commit marker once that is there.
+    pub(super) commits: BTreeMap<Home, Option<i64>>,
+    name: Option<Name>,
+}
+
+/// Producer id, epoch and stamp.
+type Name = (i64, i16, i64);
+
+#[derive(Default)]
+pub(super) struct Truth {
+    /// The clocks of brokers are ahead of the world's by so much at most.
+    pub(super) skew_ms: i64,
+    /// Before, there were no topics.
+    pub(super) began_ms: i64,
+    stories: [[Story; PARTITIONS]; 2],
+    pub(super) transactions: Vec<Transaction>,
+    names: BTreeMap<Name, usize>,
+}
+
+impl Story {
+    fn note_leader(&mut self, marks: &Marks, now_ms: i64) {
+        let ends = self.ends.entry(marks.leader_epoch).or_default();
+        if ends.last().is_none_or(|last| last.0 < marks.log_end_offset) {
+            ends.push((marks.log_end_offset, now_ms));
+        }
+        let start = marks.log_start_offset;
+        if start > Offset::ZERO {
+            self.starts.entry(start.0).or_insert(now_ms);
+        }
+        if self.led_from.insert((marks.leader_epoch, start)) && !self.starts.is_empty() {
+            self.deleted_ms = now_ms;
+        }
+    }
+}
+
+impl Truth {
+    pub(super) fn new(skew_ms: i64) -> Truth {
+        Truth {
+            skew_ms,
+            ..Truth::default()
+        }
+    }
+
+    pub(super) fn of(&self, (topic, index): Home) -> &Story {
+        &self.stories[topic][index]
+    }
+
+    pub(super) fn end(&self, home: Home) -> i64 {
+        self.of(home).log.len() as i64
+    }
+
+    /// The least and the largest cut that a time may mean; one and the same where clocks agree.
+    pub(super) fn cuts_at(&self, home: Home, time_ms: i64) -> (i64, i64) {
+        let times = || self.of(home).log.iter().map(|one| one.time_ms);
+        let last = times().rposition(|at| at.is_some_and(|at| at + self.skew_ms <= time_ms));
+        let next = times().position(|at| at > Some(time_ms));
+        (
+            last.map_or(0, |last| last as i64 + 1),
+            next.map_or(self.end(home), |next| next as i64),
+        )
+    }
+
+    pub(super) fn begin_transaction(&mut self, homes: BTreeSet<Home>) -> usize {
+        let commits = homes.into_iter().map(|home| (home, None)).collect();
+        self.transactions.push(Transaction {
+            commits,
+            name: None,
+        });
+        self.transactions.len() - 1
+    }
+
+    pub(super) fn observe(&mut self, world: &World) -> Result<(), Violation> {
+        for home in homes() {
+            let replicas = world.seats.iter().filter_map(|seat| replica(seat, home));
+            let replicas =
+                Vec::from_iter(replicas.filter_map(|one| Some((one.marks().ok()?, one))));
+            for (marks, _) in replicas.iter().filter(|(_, one)| one.is_led_here()) {
+                self.stories[home.0][home.1].note_leader(marks, world.clock.wall_ms());
+            }
+            for (marks, replica) in &replicas {
+                while self.end(home) < marks.high_watermark.0 {
+                    self.read(home, replica)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, home: Home, replica: &Partition) -> Result<(), Violation> {
+        let read = replica.read(&ReadFrom {
+            offset: Offset(self.end(home)),
+            max_bytes: 1,
+            at_least_one: true,
+            isolation: Isolation::Copy,
+            current_leader_epoch: LeaderEpoch::NONE,
+            last_fetched_epoch: LeaderEpoch::NONE,
+        });
+        let bytes = match read.map(|read| read.data.into_iter().next()) {
+            Ok(Some(RecordData::Bytes(bytes))) => bytes,
+            Ok(Some(RecordData::File(range))) => range.read().unwrap_or_default(),
+            other => return wrong(format!("{home:?} cannot be read: {other:?}")),
+        };
+        match RecordBatchView::parse(&bytes) {
+            Ok(batch) if batch.header().base_offset.0 == self.end(home) => self.take(home, batch),
+            _ => wrong(format!("{home:?} lacks offset {}", self.end(home))),
+        }
+    }
+
+    fn take(&mut self, home: Home, batch: RecordBatchView<'_>) -> Result<(), Violation> {
+        let (story, header) = (&mut self.stories[home.0][home.1], batch.header());
+        let ends = story.ends.entry(header.leader_epoch).or_default();
+        let seen = ends.get(ends.partition_point(|(end, _)| *end <= header.base_offset));
+        let (time_ms, producer) = (seen.map(|(_, time_ms)| *time_ms), header.producer_id.0);
+        let Some(commits) = ended_transaction(batch) else {
+            let records = Records::open(batch, RecordLimits::default());
+            for record in records.into_iter().flatten().flatten() {
+                let number = record.headers[0]
+                    .1
+                    .as_deref()
+                    .filter(|_| header.is_transactional());
+                let transaction = number
+                    .and_then(|n| n.try_into().ok())
+                    .map(usize::from_be_bytes);
+                story
+                    .open
+                    .extend(transaction.map(|number| (producer, number)));
+                story.log.push(Written {
+                    time_ms,
+                    record: Some(record),
+                    transaction,
+                });
+            }
+            return Ok(());
+        };
+        let transaction = story.open.remove(&producer).filter(|_| commits);
+        story.log.push(Written {
+            time_ms,
+            record: None,
+            transaction,
+        });
+        let name = (producer, header.producer_epoch, header.max_timestamp);
+        transaction.map_or(Ok(()), |number| self.commit(number, name, home))
+    }
+
+    /// The last record of `home` is the marker of a transaction.
+    fn commit(&mut self, number: usize, name: Name, home: Home) -> Result<(), Violation> {
+        let marker = self.end(home) - 1;
+        let transaction = &mut self.transactions[number];
+        transaction.commits.insert(home, Some(marker));
+        if *transaction.name.get_or_insert(name) != name
+            || *self.names.entry(name).or_insert(number) != number
+        {
+            return wrong(format!(
+                "the marker {name:?} does not name {transaction:?} alone"
+            ));
+        }
+        Ok(())
+    }
+}

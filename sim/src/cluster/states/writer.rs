@@ -1,0 +1,287 @@
+//! A client that writes keyed records and tombstones, plainly or in transactions of either
+//! generation. After any trouble it begins anew: what counts is read from the logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_config::ListenerName;
+use ottla_coordinator::TRANSACTIONS_TOPIC;
+use ottla_protocol::batch::BatchBuilder;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use ottla_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::messages::{self as api, StrBytes};
+use ottla_protocol::types::ProducerId;
+use ottla_replica::clock::Clock as _;
+use rand::Rng;
+use rand::rngs::StdRng;
+
+use super::truth::Truth;
+use super::{Home, KEYS, PARTITIONS, TIMESTAMP_ERROR_MS, TOPICS, World};
+use crate::link::Link;
+use crate::model::Violation;
+use crate::producer::{decode, encode};
+use crate::transactor::topic_name;
+
+const PATIENCE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy)]
+enum Step {
+    Find,
+    Init,
+    Add(Home),
+    Write(Home),
+    End,
+    DeleteRecords(Home),
+}
+
+struct Awaited {
+    link: Link,
+    seat: usize,
+    process: u64,
+    until: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Writer {
+    id: Option<api::TransactionalId>,
+    /// Partitions join by themselves, and each transaction has an epoch of its own.
+    is_new: bool,
+    /// What it writes with `acks=1` may vanish with its leader.
+    acks: i16,
+    producer: Option<(api::ProducerId, i16)>,
+    sequences: BTreeMap<Home, i32>,
+    /// Of its transaction; every record carries it in a header.
+    number: usize,
+    /// The next one is the last.
+    steps: Vec<Step>,
+    record_count: i32,
+    awaited: Option<Awaited>,
+}
+
+impl Writer {
+    /// The first two write without transactions.
+    pub(super) fn new(number: u32) -> Writer {
+        let id = api::TransactionalId(StrBytes::from_string(format!("writer-{number}")));
+        Writer {
+            id: (number >= 2).then_some(id),
+            is_new: number % 2 == 1,
+            acks: if number == 0 { 1 } else { -1 },
+            ..Writer::default()
+        }
+    }
+
+    pub(super) fn act(
+        &mut self,
+        world: &mut World,
+        truth: &mut Truth,
+        scatters: bool,
+    ) -> Result<(), Violation> {
+        if self.awaited.is_none()
+            && world
+                .rng
+                .random_ratio(1, if self.id.is_some() { 2 } else { 8 })
+        {
+            if self.steps.is_empty() {
+                self.plan(&mut world.rng, truth);
+            }
+            self.awaited = self.send(world, truth, scatters);
+        }
+        let Some(mut awaited) = self.awaited.take() else {
+            return Ok(());
+        };
+        let seat = &world.seats[awaited.seat];
+        let is_there = seat.broker().is_some() && seat.number == awaited.process;
+        if is_there && !seat.is_frozen() {
+            awaited.link.deliver(usize::MAX, seat.clock.now());
+        }
+        match awaited
+            .link
+            .receive()
+            .map(|frame| self.read(frame))
+            .transpose()?
+        {
+            Some(ErrorCode::NONE) => drop(self.steps.pop()),
+            Some(ErrorCode::CONCURRENT_TRANSACTIONS) => {}
+            None if is_there && world.clock.elapsed() < awaited.until => {
+                self.awaited = Some(awaited)
+            }
+            _ => (self.producer, self.steps) = (None, Vec::new()),
+        }
+        Ok(())
+    }
+
+    fn plan(&mut self, rng: &mut StdRng, truth: &mut Truth) {
+        let any = |rng: &mut StdRng| (rng.random_range(0..2), rng.random_range(0..PARTITIONS));
+        self.steps = match (&self.id, self.producer) {
+            (None, _) if rng.random_ratio(1, 300) => vec![Step::DeleteRecords((1, any(rng).1))],
+            (None, _) => vec![Step::Write(any(rng))],
+            (Some(_), None) => vec![Step::Init, Step::Find],
+            (Some(_), Some(_)) => {
+                let (mut steps, mut homes) = (vec![Step::End], BTreeSet::new());
+                for _ in 0..rng.random_range(1..=5) {
+                    let home = any(rng);
+                    homes.insert(home);
+                    steps.push(Step::Write(home));
+                    steps.extend((!self.is_new).then_some(Step::Add(home)));
+                }
+                self.number = truth.begin_transaction(homes);
+                steps
+            }
+        };
+    }
+
+    /// Of Produce and of EndTxn.
+    fn versions(&self) -> (i16, i16) {
+        if self.is_new { (12, 5) } else { (9, 3) }
+    }
+
+    fn send(&mut self, world: &mut World, truth: &Truth, scatters: bool) -> Option<Awaited> {
+        let step = *self.steps.last()?;
+        let frame = self.request(step, world, truth, scatters);
+        let seat = match step {
+            Step::Find => world.leader_seat(TOPICS[0], 0),
+            Step::Write(home) | Step::DeleteRecords(home) => {
+                world.leader_seat(TOPICS[home.0], home.1)
+            }
+            _ => world.leader_seat(TRANSACTIONS_TOPIC, 0),
+        }?;
+        let mut link = Link::open(seat.broker()?, 0, ListenerName::new("PLAINTEXT"));
+        link.send(&frame);
+        Some(Awaited {
+            link,
+            seat: world.seats.iter().position(|one| one.id == seat.id)?,
+            process: seat.number,
+            until: world.clock.elapsed() + PATIENCE,
+        })
+    }
+
+    fn request(&mut self, step: Step, world: &mut World, truth: &Truth, scatters: bool) -> Bytes {
+        let (id, rng) = (self.id.clone().unwrap_or_default(), &mut world.rng);
+        let (producer, epoch) = self.producer.unwrap_or_default();
+        match step {
+            Step::Write(home) => self.produce(home, world, scatters),
+            Step::Find => {
+                let request = api::FindCoordinatorRequest::default().with_key(id.0);
+                encode(1, 3, &request.with_key_type(1))
+            }
+            Step::Init => {
+                let request = api::InitProducerIdRequest::default().with_transactional_id(Some(id));
+                encode(1, 4, &request.with_transaction_timeout_ms(5_000))
+            }
+            Step::Add(home) => {
+                let topic = AddPartitionsToTxnTopic::default()
+                    .with_name(topic_name(TOPICS[home.0]))
+                    .with_partitions(vec![home.1 as i32]);
+                let request = api::AddPartitionsToTxnRequest::default()
+                    .with_v3_and_below_transactional_id(id)
+                    .with_v3_and_below_producer_id(producer)
+                    .with_v3_and_below_producer_epoch(epoch);
+                encode(1, 3, &request.with_v3_and_below_topics(vec![topic]))
+            }
+            Step::DeleteRecords(home) => {
+                let partition = DeleteRecordsPartition::default()
+                    .with_partition_index(home.1 as i32)
+                    .with_offset((truth.end(home) - rng.random_range(0..40)).max(0));
+                let topic = DeleteRecordsTopic::default()
+                    .with_name(topic_name(TOPICS[home.0]))
+                    .with_partitions(vec![partition]);
+                let request = api::DeleteRecordsRequest::default();
+                encode(1, 2, &request.with_topics(vec![topic]))
+            }
+            Step::End => {
+                let request = api::EndTxnRequest::default()
+                    .with_transactional_id(id)
+                    .with_producer_id(producer)
+                    .with_producer_epoch(epoch)
+                    .with_committed(rng.random_bool(0.8));
+                encode(1, self.versions().1, &request)
+            }
+        }
+    }
+
+    fn produce(&mut self, home: Home, world: &mut World, scatters: bool) -> Bytes {
+        let (mut batch, rng) = (BatchBuilder::new(), &mut world.rng);
+        if let Some((id, epoch)) = self.producer {
+            let sequence = self.sequences.get(&home).copied().unwrap_or(0);
+            batch = batch
+                .producer(ProducerId(id.0), epoch, sequence)
+                .transactional(true);
+        }
+        self.record_count = rng.random_range(1..=3);
+        for _ in 0..self.record_count {
+            // Some keys are seldom written: their records outlive many compactions.
+            let mut key = (0..3).map(|_| rng.random_range(0..KEYS)).min().unwrap_or(0);
+            if !scatters {
+                key = key - key % PARTITIONS as u8 + home.1 as u8;
+            }
+            let value: [u8; 4] = rng.random();
+            let value = rng
+                .random_bool(0.8)
+                .then(|| &value[..rng.random_range(0..=4)]);
+            let timestamp =
+                world.clock.wall_ms() + rng.random_range(-TIMESTAMP_ERROR_MS..TIMESTAMP_ERROR_MS);
+            let number = self.number.to_be_bytes();
+            batch.append(timestamp, Some(&[key]), value, &[(b"in", Some(&number))]);
+        }
+        let records = batch
+            .build()
+            .map(|batch| Bytes::copy_from_slice(batch.bytes()));
+        let partition = PartitionProduceData::default()
+            .with_index(home.1 as i32)
+            .with_records(records.ok());
+        let topic = TopicProduceData::default()
+            .with_name(topic_name(TOPICS[home.0]))
+            .with_partition_data(vec![partition]);
+        let request = api::ProduceRequest::default()
+            .with_transactional_id(self.id.clone())
+            .with_acks(self.acks)
+            .with_timeout_ms(1_000)
+            .with_topic_data(vec![topic]);
+        encode(1, self.versions().0, &request)
+    }
+
+    fn read(&mut self, frame: Bytes) -> Result<ErrorCode, Violation> {
+        let mut next = None;
+        let code = match self.steps.last() {
+            None | Some(Step::DeleteRecords(_)) => 0,
+            Some(Step::Find) => {
+                decode::<api::FindCoordinatorResponse>(frame, 3)?
+                    .1
+                    .error_code
+            }
+            Some(Step::Init) => {
+                let (_, answer) = decode::<api::InitProducerIdResponse>(frame, 4)?;
+                next = Some((answer.producer_id, answer.producer_epoch));
+                answer.error_code
+            }
+            Some(Step::Add(_)) => {
+                let (_, answer) = decode::<api::AddPartitionsToTxnResponse>(frame, 3)?;
+                answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+            }
+            Some(Step::Write(home)) => {
+                let (_, answer) = decode::<api::ProduceResponse>(frame, self.versions().0)?;
+                let code = answer.responses[0].partition_responses[0].error_code;
+                if code == 0 {
+                    *self.sequences.entry(*home).or_default() += self.record_count;
+                }
+                code
+            }
+            Some(Step::End) => {
+                let (_, answer) = decode::<api::EndTxnResponse>(frame, self.versions().1)?;
+                next = self
+                    .is_new
+                    .then_some((answer.producer_id, answer.producer_epoch));
+                answer.error_code
+            }
+        };
+        if code == 0 && next.is_some() {
+            (self.producer, self.sequences) = (next, BTreeMap::new());
+        }
+        Ok(ErrorCode(code))
+    }
+}
