@@ -131,8 +131,8 @@ impl Fetcher {
         )
     }
 
-    /// Before a replica that has begun anew takes records: recovery cuts off a log that begins above
-    /// all that the checkpoint files know. Blocks on the disk.
+    /// Before a replica that has begun anew takes records: recovery cuts off a log that begins
+    /// above all that the checkpoint files know. Blocks on the disk.
     fn save_log_starts(&mut self, replicas: &ReplicaManager, now: Instant) {
         let mut saved = BTreeMap::new();
         let is_due = |one: &&mut Followed| one.is_start_unsaved && one.paused_until.is_none();

@@ -239,8 +239,8 @@ impl Partition {
 }
 
 impl Inner {
-    /// DeleteRecords may have put the leader's log start inside a batch. An empty replica takes that
-    /// batch whole, and learns the start again afterwards. Blocks on the disk then.
+    /// DeleteRecords may have put the leader's log start inside a batch. An empty replica takes
+    /// that batch whole, and learns the start again afterwards. Blocks on the disk then.
     fn begin_with(&mut self, base_offset: Offset) -> Result<(), PartitionError> {
         let log = self.log_mut()?;
         if base_offset < log.log_end_offset() && log.log_start_offset() == log.log_end_offset() {
