@@ -73,10 +73,10 @@ fn any_state(world: &mut World, chance: &mut StdRng) -> Option<State> {
             .map(|(from, to)| chance.random_range(*from..=*to))
             .collect())),
     };
-    match Moment::at(world, TOPIC, &at).unwrap().state(world, b"") {
+    match Moment::at(world, TOPIC, &at) {
         // It tears a transaction whose records have superseded others for good.
         Err(StateError::OutsideWindow { .. }) if matches!(at, At::Offsets(_)) => None,
-        state => Some(state.unwrap()),
+        moment => Some(moment.unwrap().state(world, b"").unwrap()),
     }
 }
 

@@ -97,6 +97,16 @@ impl PartialEq for Moment {
 
 impl Moment {
     pub fn at(brokers: &mut dyn Brokers, topic: &str, at: &At) -> Result<Moment, StateError> {
+        match Moment::attempt(brokers, topic, at) {
+            // It tore a transaction below the window. By now that has all its markers.
+            Err(StateError::OutsideWindow { .. }) if *at == At::Latest => {
+                Moment::attempt(brokers, topic, at)
+            }
+            moment => moment,
+        }
+    }
+
+    fn attempt(brokers: &mut dyn Brokers, topic: &str, at: &At) -> Result<Moment, StateError> {
         let (leaders, layout) = find(brokers, topic)?;
         let count = layout.partitions.len();
         let time_ms = match at {
@@ -128,6 +138,7 @@ impl Moment {
             .any(|stand| stand.bounds.marker_skew_ms.is_some());
         if has_markers {
             torn::find(brokers, &layout, time_ms, &mut bases)?;
+            check(topic, Window::of(&stands), time_ms, &bases)?;
         }
         Ok(Moment {
             topic: layout.name,
@@ -195,8 +206,8 @@ fn check(
     if let Some(time_ms) = time_ms.filter(|time_ms| *time_ms >= now_ms) {
         return Err(StateError::Future { time_ms, now_ms });
     }
-    let ends = || bases.iter().map(|basis| basis.end);
-    for (partition, (offset, &end)) in (0..).zip(ends().zip(&window.to.0)) {
+    let ends = bases.iter().map(|basis| basis.end);
+    for (partition, (offset, &end)) in (0..).zip(ends.zip(&window.to.0)) {
         if offset > end {
             return Err(StateError::BeyondEnd {
                 partition,
@@ -206,7 +217,10 @@ fn check(
         }
     }
     let is_too_old = time_ms.is_some_and(|time_ms| time_ms < window.from_ms)
-        || ends().zip(&window.from.0).any(|(end, least)| end < *least);
+        || bases
+            .iter()
+            .zip(&window.from.0)
+            .any(|(basis, least)| basis.whole_to() < *least);
     match is_too_old {
         true => Err(StateError::OutsideWindow {
             topic: topic.to_owned(),
