@@ -46,6 +46,7 @@ pub fn observe(broker: &Broker) -> Observation {
         software: broker.clients.by_software(),
         recent_requests: broker.metrics.recent_requests(broker.clock.now()),
         fetch_sessions: broker.sessions.len(),
+        state_jobs: broker.states.jobs.count(),
         // Asked for apart: not everybody who looks wants them.
         groups: GroupsSample::default(),
         tail_bytes: broker.replicas.tail_budget.used_bytes() as u64,

@@ -160,6 +160,7 @@ pub struct Observation {
     pub software: BTreeMap<(String, String), usize>,
     pub recent_requests: Latencies,
     pub fetch_sessions: usize,
+    pub state_jobs: usize,
     pub groups: GroupsSample,
     /// Bytes of recent batches held in memory.
     pub tail_bytes: u64,

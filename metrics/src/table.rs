@@ -1175,6 +1175,14 @@ pub const METRICS: &[Metric] = &[
     ),
     row(
         Gauge,
+        "ottla_state_requests",
+        "requests",
+        NONE,
+        "Requests for states that wait or are worked on.",
+        |gathered, samples| samples.add(&[], gathered.observation.state_jobs as f64),
+    ),
+    row(
+        Gauge,
         "ottla_consumer_lag_seconds",
         "seconds",
         GROUP_OFFSET,
