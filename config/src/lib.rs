@@ -128,6 +128,18 @@ pub struct Replication {
     pub lag_time_max_ms: u64,
 }
 
+/// The keys `log.cleaner.*`.
+#[derive(Clone, Debug, Default)]
+pub struct CleanerConfig {
+    pub enable: bool,
+    pub threads: i32,
+    pub backoff_ms: u64,
+    pub dedupe_buffer_size: usize,
+    pub io_buffer_load_factor: f64,
+    pub io_buffer_size: usize,
+    pub io_max_bytes_per_second: f64,
+}
+
 /// Everything the broker reads from its configuration, typed. Fields carry the names of their keys;
 /// where Kafka says -1 for "no limit", the field is an `Option`.
 #[derive(Clone, Debug)]
@@ -196,13 +208,7 @@ pub struct Config {
     pub num_recovery_threads_per_data_dir: usize,
     pub log_flush_offset_checkpoint_interval_ms: u64,
     pub log_retention_check_interval_ms: u64,
-    pub log_cleaner_enable: bool,
-    pub log_cleaner_threads: i32,
-    pub log_cleaner_backoff_ms: u64,
-    pub log_cleaner_dedupe_buffer_size: usize,
-    pub log_cleaner_io_buffer_load_factor: f64,
-    pub log_cleaner_io_buffer_size: usize,
-    pub log_cleaner_io_max_bytes_per_second: f64,
+    pub log_cleaner: CleanerConfig,
     pub log_flush_start_offset_checkpoint_interval_ms: u64,
     pub high_watermark_checkpoint_interval_ms: u64,
 
@@ -348,13 +354,7 @@ impl Config {
             num_recovery_threads_per_data_dir: 0,
             log_flush_offset_checkpoint_interval_ms: 0,
             log_retention_check_interval_ms: 0,
-            log_cleaner_enable: false,
-            log_cleaner_threads: 0,
-            log_cleaner_backoff_ms: 0,
-            log_cleaner_dedupe_buffer_size: 0,
-            log_cleaner_io_buffer_load_factor: 0.0,
-            log_cleaner_io_buffer_size: 0,
-            log_cleaner_io_max_bytes_per_second: 0.0,
+            log_cleaner: CleanerConfig::default(),
             log_flush_start_offset_checkpoint_interval_ms: 0,
             high_watermark_checkpoint_interval_ms: 0,
             worker_threads: 0,

@@ -93,7 +93,7 @@ impl Cleaner {
         replicas: &ReplicaManager,
         topic: &str,
     ) -> Result<usize, CompactRefused> {
-        if !replicas.live_config().log_cleaner_enable {
+        if !replicas.live_config().log_cleaner.enable {
             return Err(CompactRefused::Disabled);
         }
         let hosted = replicas.partitions.topic(topic);
@@ -115,7 +115,7 @@ impl Cleaner {
     /// Looks at every log there and compacts what is due; returns when to look again.
     pub fn run(&self, replicas: &Arc<ReplicaManager>, scope: &Scope, pause: Pause<'_>) -> Instant {
         let config = replicas.live_config();
-        if config.log_cleaner_enable && config.log_cleaner_threads > 0 {
+        if config.log_cleaner.enable && config.log_cleaner.threads > 0 {
             self.compact_asked(replicas, scope, pause);
             for candidate in self.candidates(replicas, scope) {
                 if self.is_stopping() {
@@ -127,7 +127,7 @@ impl Cleaner {
         for partition in scope.partitions(replicas) {
             partition.shrink_history(&|| !self.is_stopping());
         }
-        replicas.clock.now() + Duration::from_millis(config.log_cleaner_backoff_ms)
+        replicas.clock.now() + Duration::from_millis(config.log_cleaner.backoff_ms)
     }
 
     fn compact_asked(&self, replicas: &Arc<ReplicaManager>, scope: &Scope, pause: Pause<'_>) {
@@ -247,16 +247,16 @@ impl Cleaner {
         let config = replicas.live_config();
         let topic = partition.config();
         let limits = CompactionLimits {
-            map_memory_bytes: config.log_cleaner_dedupe_buffer_size / threads(replicas),
-            map_load_factor: config.log_cleaner_io_buffer_load_factor,
+            map_memory_bytes: config.log_cleaner.dedupe_buffer_size / threads(replicas),
+            map_load_factor: config.log_cleaner.io_buffer_load_factor,
             // One for reading and one for writing.
-            io_buffer_bytes: config.log_cleaner_io_buffer_size / 2,
+            io_buffer_bytes: config.log_cleaner.io_buffer_size / 2,
             delete_retention_ms: topic.delete_retention_ms,
             now_ms: replicas.clock.wall_ms(),
             hash_key: replicas.rng.lock().random(),
         };
         let began = replicas.clock.now();
-        let share = config.log_cleaner_io_max_bytes_per_second / threads(replicas) as f64;
+        let share = config.log_cleaner.io_max_bytes_per_second / threads(replicas) as f64;
         let mut throttle = Throttle::new(share, began);
         let mut pace = |bytes| {
             let wait = throttle.passed(bytes, replicas.clock.now());

@@ -35,7 +35,11 @@ pub enum StateError {
         window.from
     )]
     OutsideWindow { topic: String, window: Window },
-    #[error("{} lies in the future: the broker's time is {}", time_text(*time_ms), time_text(*now_ms))]
+    #[error(
+        "{} lies in the future: the broker's time is {}",
+        time_text(*time_ms),
+        time_text(*now_ms)
+    )]
     Future { time_ms: i64, now_ms: i64 },
     #[error("offset {offset} lies beyond the end of partition {partition}, which is {end}")]
     BeyondEnd {

@@ -51,7 +51,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide()
-    .sets(|c, v| c.log_cleaner_backoff_ms = v.integer().unsigned_abs()),
+    .sets(|c, v| c.log_cleaner.backoff_ms = v.integer().unsigned_abs()),
     long(
         "log.cleaner.dedupe.buffer.size",
         "134217728",
@@ -59,7 +59,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .cluster_wide()
     .sets(|c, v| {
-        c.log_cleaner_dedupe_buffer_size = usize::try_from(v.integer()).unwrap_or(0);
+        c.log_cleaner.dedupe_buffer_size = usize::try_from(v.integer()).unwrap_or(0);
     }),
     long(
         "log.cleaner.delete.retention.ms",
@@ -74,14 +74,14 @@ pub(super) const KEYS: &[Key] = &[
         "true",
         "Whether compacted topics are compacted.",
     )
-    .sets(|c, v| c.log_cleaner_enable = v.boolean()),
+    .sets(|c, v| c.log_cleaner.enable = v.boolean()),
     double(
         "log.cleaner.io.buffer.load.factor",
         "0.9",
         "How full a cleaner's key buffer may get.",
     )
     .cluster_wide()
-    .sets(|c, v| c.log_cleaner_io_buffer_load_factor = v.double()),
+    .sets(|c, v| c.log_cleaner.io_buffer_load_factor = v.double()),
     int(
         "log.cleaner.io.buffer.size",
         "524288",
@@ -89,14 +89,14 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide()
-    .sets(|c, v| c.log_cleaner_io_buffer_size = v.usize()),
+    .sets(|c, v| c.log_cleaner.io_buffer_size = v.usize()),
     double(
         "log.cleaner.io.max.bytes.per.second",
         "1.7976931348623157E308",
         "Most bytes per second that cleaners read and write.",
     )
     .cluster_wide()
-    .sets(|c, v| c.log_cleaner_io_max_bytes_per_second = v.double()),
+    .sets(|c, v| c.log_cleaner.io_max_bytes_per_second = v.double()),
     long(
         "log.cleaner.max.compaction.lag.ms",
         "9223372036854775807",
@@ -128,7 +128,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide()
-    .sets(|c, v| c.log_cleaner_threads = v.i32()),
+    .sets(|c, v| c.log_cleaner.threads = v.i32()),
     list(
         "log.cleanup.policy",
         "delete",
