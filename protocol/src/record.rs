@@ -273,6 +273,7 @@ impl Iterator for Records<'_> {
     }
 }
 
+#[inline(always)]
 fn record_len(reader: &mut Reader<'_>) -> Result<usize, DecodeError> {
     usize::try_from(reader.varint()?).map_err(|_| DecodeError::NegativeLength)
 }
@@ -335,6 +336,7 @@ fn field(reader: &mut Reader<'_>, len: usize) -> Result<Range<usize>, DecodeErro
     Ok(start..start + len)
 }
 
+#[inline(always)]
 fn nullable_field(reader: &mut Reader<'_>) -> Result<Option<Range<usize>>, DecodeError> {
     match reader.varint()? {
         -1 => Ok(None),

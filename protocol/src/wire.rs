@@ -90,7 +90,7 @@ impl<'a> Reader<'a> {
     }
 
     /// An unsigned varint of at most 32 bits.
-    #[inline]
+    #[inline(always)]
     pub fn unsigned_varint(&mut self) -> Result<u32, DecodeError> {
         let mut value = 0u32;
         for shift in [0, 7, 14, 21] {
@@ -107,7 +107,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A zigzag varint of at most 32 bits.
-    #[inline]
+    #[inline(always)]
     pub fn varint(&mut self) -> Result<i32, DecodeError> {
         let zigzag = self.unsigned_varint()?;
         Ok((zigzag >> 1) as i32 ^ -((zigzag & 1) as i32))

@@ -11,6 +11,7 @@ mod snapshot;
 mod source;
 mod stand;
 mod survey;
+mod table;
 
 use std::sync::Arc;
 

@@ -51,13 +51,16 @@ impl Source for Hosted<'_> {
         let bytes = |data| match data {
             RecordData::Bytes(bytes) => Ok(bytes),
             RecordData::File(range) => range
-                .read()
+                .file
+                .view(range.range())
                 .map_err(|error| self.damaged(error.to_string())),
         };
         read.data.into_iter().map(bytes).collect()
     }
 
     fn reached(&self, offset: i64) -> Result<(), Refusal> {
+        // Niceness alone lets a thread of the network wait for the end of this one's time slice.
+        std::thread::yield_now();
         match !self.broker.states.is_stopping() && (self.watch)(offset) {
             true => Ok(()),
             false => Err(not_now("the broker has ended the work")),

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::footing::Footing;
 use super::replay::Replay;
 use super::source::{Missing, records_at};
-use super::survey::{HashKey, KeyHash};
+use super::table::{HashKey, KeyHash};
 use super::{Desk, Replica};
 use crate::placement::Placements;
 use crate::question::{Basis, decode, encode};

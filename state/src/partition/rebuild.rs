@@ -6,7 +6,8 @@ use super::page::Packer;
 use super::replay::Replay;
 use super::snapshot::Snapshot;
 use super::source::{Missing, records_at};
-use super::survey::{KeyHash, Surveyor};
+use super::survey::Surveyor;
+use super::table::KeyHash;
 use super::{Desk, Replica, check_reached};
 use crate::placement::Placements;
 use crate::question::{

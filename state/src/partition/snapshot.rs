@@ -16,7 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::footing::Footing;
-use super::survey::HashKey;
+use super::table::HashKey;
 use super::{Desk, Replica};
 use crate::Refusal;
 use crate::question::{Basis, SnapshotInfo};

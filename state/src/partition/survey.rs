@@ -1,23 +1,15 @@
-//! Finds the last record of each key, in bounded memory: a key is 16 bytes of a keyed hash and its
-//! offset. When the table is full, the upper half of the hashes is left to a later pass.
+//! Finds the last record of each key, in as many passes over the log as the table of keys needs.
 
-use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, Hash, Hasher};
-
-use siphasher::sip128::SipHasher13;
+use std::ops::Range;
 
 use super::replay::Replay;
+use super::table::{HashKey, KeyHash, Slot, Table};
 use crate::placement::Placements;
 use crate::question::Survey;
 use crate::{Offsets, Refusal};
 
-/// What a key may cost: its slot in a table that is half empty, and again while that grows.
-const KEY_BYTES: usize = 80;
-/// So many keys are hashed before the first of them is looked up: the waits for memory overlap.
-const GROUP: usize = 64;
-
-/// Random, so that nobody can make two keys meet.
-pub(super) type HashKey = (u64, u64);
+const GROUP_KEYS: usize = 128;
+const GROUP_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -25,86 +17,32 @@ pub struct Limits {
     pub hash_key: HashKey,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct KeyHash(pub(super) u64, pub(super) u64);
-
-impl KeyHash {
-    pub(super) fn of(hash_key: HashKey, key: &[u8]) -> KeyHash {
-        let hash = SipHasher13::new_with_keys(hash_key.0, hash_key.1).hash(key);
-        KeyHash(hash.h1, hash.h2)
-    }
-
-    pub(super) fn bytes(self) -> [u8; 16] {
-        (u128::from(self.0) << 64 | u128::from(self.1)).to_be_bytes()
-    }
-}
-
-impl Hash for KeyHash {
-    /// The first half chooses the pass, and so is not spread evenly within one.
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(self.1);
-    }
-}
-
-/// For numbers that are hashes already.
+/// Keys on their way into the table.
 #[derive(Default)]
-pub(super) struct AsItIs(u64);
-
-impl Hasher for AsItIs {
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = bytes
-            .first_chunk()
-            .map_or(0, |bytes| u64::from_ne_bytes(*bytes));
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
+struct Group {
+    slots: Vec<Slot>,
+    keys: Vec<u8>,
+    /// Where each lies in `keys`.
+    places: Vec<Range<usize>>,
 }
 
-/// The keys of one pass.
-#[derive(Default)]
-pub(super) struct Table {
-    /// Of a tombstone the complement of its offset, which is negative.
-    lasts: HashMap<KeyHash, i64, BuildHasherDefault<AsItIs>>,
-    /// Which first halves of hashes belong to it, both included.
-    low: u64,
-    high: u64,
-    keys_max: usize,
-}
-
-impl Table {
-    /// With the offsets of their last records.
-    pub(super) fn sorted(&self) -> Vec<(KeyHash, i64)> {
-        let mut all: Vec<_> = self
-            .lasts
-            .iter()
-            .map(|(hash, &last)| (*hash, last.max(!last)))
-            .collect();
-        all.sort_unstable();
-        all
+impl Group {
+    /// True when it is full.
+    fn push(&mut self, key: &[u8], slot: Slot) -> bool {
+        self.places
+            .push(self.keys.len()..self.keys.len() + key.len());
+        self.keys.extend_from_slice(key);
+        self.slots.push(slot);
+        self.slots.len() == GROUP_KEYS || self.keys.len() >= GROUP_BYTES
     }
 
-    fn put(&mut self, group: &mut Vec<(KeyHash, i64)>) {
-        for (hash, last) in group.drain(..) {
-            if (self.low..=self.high).contains(&hash.0) {
-                self.lasts.insert(hash, last);
-            }
-            while self.lasts.len() > self.keys_max && self.low < self.high {
-                self.high = self.low.midpoint(self.high);
-                self.lasts.retain(|hash, _| hash.0 <= self.high);
-            }
-        }
-    }
-
-    /// False after the last one.
-    fn next_pass(&mut self) -> bool {
-        let Some(low) = self.high.checked_add(1) else {
-            return false;
-        };
-        (self.low, self.high) = (low, low.saturating_add(self.high - self.low));
-        self.lasts.clear();
-        true
+    fn move_to(&mut self, table: &mut Table, mut on_new: impl FnMut(&[u8])) {
+        table.put(&self.slots, |at| {
+            on_new(&self.keys[self.places[at].clone()])
+        });
+        self.slots.clear();
+        self.keys.clear();
+        self.places.clear();
     }
 }
 
@@ -131,27 +69,22 @@ impl Surveyor<'_> {
             undecided: Offsets::default(),
             placements: Placements::all(self.partition_count),
         };
-        let mut table = Table {
-            high: u64::MAX,
-            keys_max: (self.limits.memory_bytes / KEY_BYTES).max(1),
-            ..Table::default()
-        };
-        let mut group = Vec::with_capacity(GROUP);
+        let (mut table, mut group) = (Table::new(self.limits.memory_bytes), Group::default());
         loop {
+            let mut on_new = |key: &[u8]| survey.placements.note(key, self.partition);
             replay.each(|record| match (record.key(), record.offset.0) {
                 (None, offset) => survey.keyless.insert(offset),
                 (Some(key), offset) if self.prefix.is_empty() || key.starts_with(self.prefix) => {
-                    survey.placements.note(key, self.partition);
+                    let hash = KeyHash::of(self.limits.hash_key, key);
                     let last = record.value().map_or(!offset, |_| offset);
-                    group.push((KeyHash::of(self.limits.hash_key, key), last));
-                    if group.len() == GROUP {
-                        table.put(&mut group);
+                    if table.takes(hash) && group.push(key, (hash, last)) {
+                        group.move_to(&mut table, &mut on_new);
                     }
                 }
                 (Some(_), _) => {}
             })?;
-            table.put(&mut group);
-            let mut lasts: Vec<i64> = table.lasts.values().copied().collect();
+            group.move_to(&mut table, on_new);
+            let mut lasts: Vec<i64> = table.iter().map(|(_, last)| last).collect();
             lasts.sort_unstable();
             let (tombstones, values) = lasts.split_at(lasts.partition_point(|last| *last < 0));
             survey.values |= &values.iter().copied().collect();

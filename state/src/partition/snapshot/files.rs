@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::partition::Replica;
 use crate::partition::footing::Footing;
-use crate::partition::survey::HashKey;
+use crate::partition::table::HashKey;
 use crate::question::{SnapshotInfo, Survey, decode, encode};
 use crate::{Digest, Refusal};
 

@@ -11,7 +11,7 @@ use ottla_storage::disk::{DiskFile, read_exact_at};
 use super::files::{CONTENTS, Contents, Folder, KEY_BYTES, KEYS, Summary, bad};
 use crate::partition::Replica;
 use crate::partition::source::{Missing, Source, records_at};
-use crate::partition::survey::{HashKey, KeyHash};
+use crate::partition::table::{HashKey, KeyHash};
 use crate::question::Survey;
 use crate::{Digest, Offsets, Refusal};
 
