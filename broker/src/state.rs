@@ -7,6 +7,8 @@ mod indexes;
 pub mod jobs;
 pub mod keeper;
 mod replica;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ottla_protocol::types::Offset;
 use ottla_replica::partition::Partition;
@@ -15,6 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use super::at_desk;
 use crate::broker::Broker;
 
+pub(super) const AFTER_FAILURE: Duration = Duration::from_secs(60);
 /// The image whose keys are the names of the others: a topic may go while the broker is down.
 const CATALOGUE: &str = "catalogue";
 
@@ -23,6 +25,8 @@ pub(super) struct Indexes {
     /// Taken before `open`.
     store: Mutex<Option<Arc<dyn ImageStore>>>,
     open: RwLock<BTreeMap<String, Index>>,
+    /// Until when: each attempt would read the log up to its damage again.
+    resting: Mutex<BTreeMap<String, Instant>>,
 }
 
 /// With the number of partitions of its topic.
@@ -34,6 +38,7 @@ impl Indexes {
             home,
             store: Mutex::default(),
             open: RwLock::default(),
+            resting: Mutex::default(),
         }
     }
 
@@ -68,10 +73,13 @@ impl Indexes {
             Some(store) => store,
             None => store.insert(home.open_or_replace().map_err(bad)?.0),
         };
-        let wanted: BTreeMap<_, _> = wanted.iter().map(|one| (name(&one.0), one)).collect();
+        let mut wanted: BTreeMap<_, _> = wanted.iter().map(|one| (name(&one.0), one)).collect();
         if !self.open.read().keys().eq(wanted.keys()) {
             self.open_only(&**store, &wanted)?;
         }
+        let mut resting = self.resting.lock();
+        resting.retain(|_, until| *until > broker.clock.now());
+        wanted.retain(|name, _| !resting.contains_key(name));
         for (name, (partition, count)) in wanted {
             let turn = |index: &Index| {
                 at_desk(broker, partition, &|_| true, |desk| {
@@ -85,10 +93,11 @@ impl Indexes {
                     store.remove(&name).map_err(bad)?;
                 }
                 Some(Err(error @ Refusal::BadIndex(_))) => return Err(error),
-                Some(Err(error)) => {
-                    tracing::debug!(?partition, %error, "an index waits for its log")
+                Some(Err(error @ Refusal::Failed(_))) => {
+                    tracing::warn!(?partition, %error, "the index of keys falls behind");
+                    resting.insert(name, broker.clock.now() + AFTER_FAILURE);
                 }
-                Some(Ok(())) | None => {}
+                Some(_) | None => {}
             }
         }
         Ok(())

@@ -11,13 +11,12 @@ use ottla_state::Refusal;
 use ottla_state::partition::Desk;
 
 use super::at_desk;
-use super::indexes::Wanted;
+use super::indexes::{AFTER_FAILURE, Wanted};
 use crate::broker::Broker;
 
 /// How often it is looked whether anything is wanted.
 const LOOK: Duration = Duration::from_secs(1);
 const INDEX_TURN: Duration = Duration::from_millis(100);
-const AFTER_FAILURE: Duration = Duration::from_secs(60);
 /// How often every partition's directory is looked into.
 const EXPIRY_TURN: Duration = Duration::from_secs(300);
 

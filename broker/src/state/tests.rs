@@ -1,0 +1,131 @@
+//! The queue and the keepers, with the test in the place of their threads.
+
+use std::time::Duration;
+
+use ottla_state::Offsets;
+use ottla_state::question::{Basis, Edge, Reply, Request, VERSION, Work};
+
+use super::jobs::Lane;
+use super::keeper::{IndexKeeper, SnapshotKeeper};
+use super::*;
+use crate::handlers::testing::TestBroker;
+
+const TOPIC: i8 = 2;
+
+fn broker() -> TestBroker {
+    let test = TestBroker::new();
+    test.create_topic("t", 1);
+    test.append("t", 0, &[b"a", b"b", b"c"]);
+    test.sync("t", 0);
+    test.broker.states.jobs.on_work(drop);
+    test
+}
+
+fn question(test: &TestBroker, ask: Ask) -> Question {
+    let topic_id = test.image().topics.by_name("t").unwrap().id;
+    Question {
+        topic_id,
+        partition: 0,
+        ask,
+    }
+}
+
+fn digest(test: &TestBroker, via: Via) -> Question {
+    let basis = Basis {
+        start: 0,
+        end: 3,
+        epoch: 0,
+        torn: Offsets::default(),
+        partition_count: 1,
+    };
+    question(test, Ask::State(basis, via, Want::Digest))
+}
+
+fn call(test: &TestBroker, work: Work) -> Reply {
+    Reply::from_wire(&test.call(VERSION, Request { work, wait_ms: 0 }.to_wire())).unwrap()
+}
+
+fn begin(test: &TestBroker, questions: Vec<Question>) -> u64 {
+    match call(test, Work::New(questions)) {
+        Reply::Working { ticket, .. } => ticket,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// How many questions there were, up to `most`.
+fn run(test: &TestBroker, lane: Lane, most: usize) -> usize {
+    (0..most)
+        .take_while(|_| test.broker.states.jobs.run_one(&test.broker, lane))
+        .count()
+}
+
+fn is_done(test: &TestBroker, ticket: u64) -> bool {
+    matches!(call(test, Work::Ticket(ticket)), Reply::Done(all) if all.iter().all(Result::is_ok))
+}
+
+#[test]
+fn jobs_take_turns_and_short_questions_pass_long_ones() {
+    let test = &broker();
+    let large = begin(test, vec![digest(test, Via::Best); 5]);
+    let small = begin(test, vec![digest(test, Via::Best)]);
+    let short = begin(test, vec![question(test, Ask::Stand(Edge::Latest))]);
+    assert_eq!(run(test, Lane::Quick, 99), 7);
+    assert!(is_done(test, short) && !is_done(test, small));
+    run(test, Lane::Pass, 2);
+    assert!(is_done(test, small));
+    assert!(matches!(
+        call(test, Work::Ticket(large)),
+        Reply::Working { done: 1000, .. }
+    ));
+    assert_eq!(run(test, Lane::Pass, 99), 4);
+    assert!(is_done(test, large));
+    assert_eq!(test.broker.states.jobs.count(), 0);
+}
+
+#[test]
+fn the_queue_has_an_end_and_work_that_nobody_asks_after_is_not_done() {
+    let test = &broker();
+    let one = || vec![digest(test, Via::Best)];
+    let tickets: Vec<_> = (0..256).map(|_| begin(test, one())).collect();
+    assert!(matches!(
+        call(test, Work::New(one())),
+        Reply::Refused(Refusal::NotNow(_))
+    ));
+    test.broker
+        .states
+        .jobs
+        .forget_abandoned(test.broker.clock.now() + Duration::from_secs(3));
+    assert_eq!(run(test, Lane::Quick, 999), 0);
+    assert!(matches!(
+        call(test, Work::Ticket(tickets[0])),
+        Reply::Refused(Refusal::NotNow(_))
+    ));
+    assert!(matches!(
+        by_log(&test.broker, &one()[0], &|_| false),
+        Err(Refusal::NotNow(_))
+    ));
+}
+
+#[test]
+fn index_and_snapshots_come_and_go_with_the_configuration() {
+    let test = &broker();
+    let (mut indexes, mut snapshots) = (IndexKeeper::default(), SnapshotKeeper::default());
+    let mut after = |key: &str, value: &str| {
+        test.set_config(TOPIC, "t", key, value);
+        for _ in 0..2 {
+            indexes.run(&test.broker);
+            snapshots.run(&test.broker);
+        }
+        [Via::Index, Via::Snapshot].map(|via| answer(&test.broker, &digest(test, via)).is_ok())
+    };
+    assert_eq!(after("ottla.state.index", "true"), [true, false]);
+    assert_eq!(
+        after("ottla.state.snapshot.interval.ms", "3600000"),
+        [true, true]
+    );
+    test.append("t", 0, &[b"not due yet"]);
+    test.sync("t", 0);
+    assert_eq!(after("ottla.state.index", "false"), [false, true]);
+    let listed = answer(&test.broker, &question(test, Ask::Snapshots));
+    assert!(matches!(listed, Ok(Answer::Snapshots(all)) if all.len() == 1));
+}
