@@ -142,6 +142,7 @@ fn at_desk<T>(
             broker,
             partition,
             watch,
+            last_view: Default::default(),
         },
         snapshots: &broker.states.snapshots,
         index: None,

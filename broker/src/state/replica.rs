@@ -1,5 +1,6 @@
 //! A partition as [`ottla_state`] sees it. The disk is never waited for with the partition's lock.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -24,6 +25,8 @@ pub(super) struct Hosted<'a> {
     pub(super) broker: &'a Broker,
     pub(super) partition: &'a Partition,
     pub(super) watch: Watch<'a>,
+    /// Keeps its map for the next read.
+    pub(super) last_view: Cell<Bytes>,
 }
 
 impl Source for Hosted<'_> {
@@ -53,6 +56,7 @@ impl Source for Hosted<'_> {
             RecordData::File(range) => range
                 .file
                 .view(range.range())
+                .inspect(|view| self.last_view.set(view.clone()))
                 .map_err(|error| self.damaged(error.to_string())),
         };
         read.data.into_iter().map(bytes).collect()

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use super::moment::of_each;
 use crate::brokers::{Addressed, Leaders, Patience};
@@ -21,6 +22,9 @@ pub(super) fn find(
     time_ms: Option<i64>,
     bases: &mut [Basis],
 ) -> Result<(), StateError> {
+    if time_ms.is_none() && bases.len() == 1 {
+        return Ok(());
+    }
     loop {
         match attempt(brokers, topic, time_ms, bases) {
             // Some other topic was deleted meanwhile.
@@ -38,17 +42,27 @@ fn attempt(
 ) -> Result<(), StateError> {
     let leaders = Leaders::of(brokers, None)?;
     let topics = leaders.topics();
+    let latest = |topic| of_each(topic, |_| Ask::Stand(Edge::Latest));
+    let mut witnesses = Vec::new();
     if let Some(coordinators) = topics.iter().find(|one| one.name == TRANSACTIONS_TOPIC) {
         await_markers(brokers, &leaders, coordinators, &topic.name)?;
+        witnesses = latest(coordinators);
     }
     let mut questions = of_each(topic, |at| Ask::Stand(Edge::Offset(bases[at].end)));
     if let Some(time_ms) = time_ms {
         let others = topics.iter().filter(|other| other.id != topic.id);
-        let others = others.flat_map(|other| of_each(other, |_| Ask::Stand(Edge::Latest)));
-        let (others, _) = with_markers(brokers, &leaders, others.collect())?;
+        let (others, _) = with_transactions(brokers, &leaders, others.flat_map(latest).collect())?;
         questions.extend(again(&others, &Ask::Stand(Edge::Time(time_ms))));
     }
-    let (partitions, stands) = with_markers(brokers, &leaders, questions)?;
+    if topics
+        .iter()
+        .flat_map(|one| &one.partitions)
+        .any(|one| one.all.len() > 1)
+    {
+        witnesses.extend(again(&questions, &Ask::Stand(Edge::Latest)));
+        confirm(brokers, &leaders, witnesses)?;
+    }
+    let (partitions, stands) = with_transactions(brokers, &leaders, questions)?;
     let Some(stamps) = stamps_in_doubt(&stands, time_ms) else {
         return Ok(());
     };
@@ -101,7 +115,22 @@ fn await_markers(
     Ok(())
 }
 
-fn with_markers(
+/// A leader that was replaced without knowing it lacks its successor's markers. It answers for a
+/// time only when its followers have fetched since.
+fn confirm(
+    brokers: &mut dyn Brokers,
+    leaders: &Leaders,
+    mut questions: Vec<Addressed>,
+) -> Result<(), StateError> {
+    brokers.pause(Duration::from_millis(2));
+    let stands: Vec<Stand> = leaders.ask(brokers, &questions)?;
+    for ((_, question), stand) in questions.iter_mut().zip(stands) {
+        question.ask = Ask::Stand(Edge::Time(stand.bounds.now_ms.saturating_sub(1)));
+    }
+    leaders.ask::<Stand>(brokers, &questions).map(drop)
+}
+
+fn with_transactions(
     brokers: &mut dyn Brokers,
     leaders: &Leaders,
     questions: Vec<Addressed>,
@@ -109,7 +138,9 @@ fn with_markers(
     let stands: Vec<Stand> = leaders.ask(brokers, &questions)?;
     let all = questions.into_iter().zip(stands);
     Ok(all
-        .filter(|(_, stand)| stand.bounds.marker_skew_ms.is_some())
+        .filter(|(_, Stand { bounds, .. })| {
+            bounds.marker_skew_ms.is_some() || bounds.last_stable < bounds.log_end
+        })
         .unzip())
 }
 
