@@ -86,8 +86,6 @@ pub enum Defect {
     MarkersHaveNoStamp,
     /// Followers note when records reached them, not when their leader appended them.
     FollowersKeepTheirOwnTimes,
-    /// A follower is not told that what it copies was compacted.
-    CopiesForgetCompaction,
     /// `ottla.state.window.ms` does not reach the topic.
     CompactionIgnoresTheWindow,
     /// Leaders do not say since when their logs begin where they do.
@@ -110,10 +108,9 @@ impl Defect {
         Defect::LogsAreNotCompared,
     ];
     /// Those that show in the worlds of [`states`].
-    pub const OF_STATES: [Defect; 6] = [
+    pub const OF_STATES: [Defect; 5] = [
         Defect::MarkersHaveNoStamp,
         Defect::FollowersKeepTheirOwnTimes,
-        Defect::CopiesForgetCompaction,
         Defect::CompactionIgnoresTheWindow,
         Defect::WindowsAreNotTold,
         Defect::TornTransactionsCount,

@@ -69,6 +69,10 @@ pub struct Patience {
     pub behind: Duration,
 }
 
+/// Longer than a fetch is parked by default, and shorter than it takes to replace a leader.
+const SILENCE: Duration = Duration::from_millis(750);
+const DOUBT: Duration = Duration::from_millis(200);
+
 /// A follower as its fetches show it.
 #[derive(Debug, Clone, Copy)]
 struct Known {
@@ -76,6 +80,10 @@ struct Known {
     epoch: BrokerEpoch,
     end: Offset,
     fetched_at: Instant,
+    /// It still followed then. What arrives after a silence may have waited in a socket while this
+    /// broker was frozen and replaced, and proves nothing before `doubted_until`.
+    followed_at: Instant,
+    doubted_until: Instant,
     /// It had everything that was there then.
     caught_up_at: Instant,
     /// The log end at its last fetch.
@@ -216,7 +224,16 @@ impl InSync {
             Some(before) => before.caught_up_at,
             None => self.led_since.unwrap_or(now),
         };
+        let (followed_at, doubted_until) = match before {
+            Some(before) if now > before.fetched_at + SILENCE => (before.fetched_at, now + DOUBT),
+            Some(before) if now < before.doubted_until => {
+                (before.followed_at, before.doubted_until)
+            }
+            _ => (now, now),
+        };
         let follower = Known {
+            followed_at,
+            doubted_until,
             epoch,
             end,
             fetched_at: now,
@@ -313,7 +330,7 @@ impl InSync {
     /// Whether all followers in sync have fetched within `span`. A successor would be one of them,
     /// and stops fetching before it leads.
     pub(super) fn is_followed_within(&self, span: Duration, now: Instant) -> bool {
-        let has_fetched = |known: &Known| now.saturating_duration_since(known.fetched_at) < span;
+        let has_fetched = |known: &Known| now.saturating_duration_since(known.followed_at) < span;
         let mut others = self
             .assignment
             .isr

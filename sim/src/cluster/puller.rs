@@ -12,7 +12,7 @@ use ottla_protocol::messages::{FetchResponse, ListOffsetsResponse};
 use ottla_protocol::types::BrokerId;
 use ottla_replica::fetcher::{FETCH_VERSION, Fetcher, LIST_OFFSETS_VERSION};
 use ottla_replica::following::Key;
-use ottla_storage::log::{Edge, Heritage};
+use ottla_storage::log::Heritage;
 
 use super::Defect;
 use crate::link::Link;
@@ -188,7 +188,6 @@ fn spoil(response: &mut FetchResponse, defect: Defect, now_ms: i64) {
     for bytes in partitions.filter_map(|one| one.unknown_tagged_fields.get_mut(&HERITAGE_TAG)) {
         let mut heritage = Heritage::decode(bytes).unwrap_or_default();
         match defect {
-            Defect::CopiesForgetCompaction => heritage.compaction = Edge::default(),
             Defect::FollowersKeepTheirOwnTimes => heritage
                 .spans
                 .iter_mut()

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::clock::Clock as _;
+use ottla_replica::flusher::Job;
 use ottla_replica::housekeeper::Scope;
 use ottla_replica::partition::Partition;
 use ottla_state::question::{Answer, Reply, Request, Work};
@@ -235,7 +236,7 @@ impl States {
         }
         self.truth.observe(&self.world)?;
         if self.world.rng.random_ratio(1, 100) {
-            self.compact();
+            self.compact()?;
         }
         Ok(())
     }
@@ -254,7 +255,7 @@ impl States {
         }
     }
 
-    fn compact(&mut self) {
+    fn compact(&mut self) -> Result<(), Violation> {
         let is_copied = |home: Home| {
             let assigned = &self.world.known.get(TOPICS[home.0])?[home.1].replicas;
             let (mut compacted, mut copied) = (Offset::ZERO, Offset(i64::MAX));
@@ -266,16 +267,22 @@ impl States {
             Some(compacted <= copied)
         };
         if !self.scatters && !homes().all(|home| is_copied(home) == Some(true)) {
-            return;
+            return Ok(());
         }
         let rng = &mut self.world.rng;
         let seat = &self.world.seats[rng.random_range(0..self.world.seats.len())];
         let Some(broker) = seat.broker().filter(|_| !seat.is_frozen()).cloned() else {
-            return;
+            return Ok(());
         };
         let (replicas, cleaner) = (&broker.replicas, &broker.replicas.cleaner);
         if rng.random_ratio(1, 3) {
-            let _ = cleaner.compact_topic(replicas, TOPICS[rng.random_range(0..2)]);
+            let topic = rng.random_range(0..2);
+            let _ = cleaner.compact_topic(replicas, TOPICS[topic]);
+            // Such a round syncs first, and would remove unseen what that commits.
+            for own in (0..PARTITIONS).filter_map(|index| replica(seat, (topic, index))) {
+                replicas.flush.run(Job::Checkpoint(own));
+            }
+            self.truth.observe(&self.world)?;
         }
         let before = cleaner.sample().rounds;
         cleaner.run(replicas, &Scope::All, &mut |_| true);
@@ -283,6 +290,7 @@ impl States {
         self.world
             .note(format!("broker {} compacts", broker.node_id));
         self.count("rounds of compaction", cleaner.sample().rounds - before);
+        Ok(())
     }
 }
 

@@ -198,3 +198,25 @@ fn what_followers_told_an_earlier_leadership_does_not_count() {
     world.insync.assign(next, world.now);
     assert_eq!(world.high_watermark(), (0, 0));
 }
+
+#[test]
+fn fetches_that_waited_for_a_frozen_leader_do_not_confirm_it() {
+    let mut world = World::new(&[1, 2]);
+    for (after_ms, confirms) in [
+        (0, true),
+        (500, true),
+        (5000, false),
+        (1, false),
+        (500, true),
+    ] {
+        world.now += Duration::from_millis(after_ms);
+        let follower = Follower {
+            id: BrokerId(2),
+            epoch: BrokerEpoch(1),
+            asked_at: world.now,
+        };
+        world.insync.fetched(&follower, Offset(0), Offset(0));
+        let span = Duration::from_millis(100);
+        assert_eq!(world.insync.is_followed_within(span, world.now), confirms);
+    }
+}

@@ -283,11 +283,7 @@ impl States {
 
     fn judge(&mut self, topic: usize, at: &At, got: &Answers) -> Result<(), String> {
         let (moment, starts) = (&got.state.moment, self.judge_cut(topic, at, &got.state)?);
-        // A known gap: it lacks the markers that its successor has, so a tear may go unseen.
-        if self.has_asked_deposed {
-            self.count("cuts of deposed leaders", true);
-            return Ok(());
-        }
+        self.count("cuts of deposed leaders", self.has_asked_deposed);
         let cuts = self.cuts(topic, Some(&moment.cut()), moment.time_ms, got.is_steady);
         let (lasts, mut unsure) = self.replay(topic, &starts, &cuts);
         let mut wanted = Vec::new();
