@@ -26,7 +26,9 @@ pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
     let mut crews = Vec::new();
     for lane in Lane::ALL {
         let mut crew = Crew::new();
-        for _ in 0..cores().min(THREADS_MAX) {
+        // Passes last long: they leave a core to producers.
+        let free = usize::from(lane == Lane::Pass);
+        for _ in 0..(cores() - free).clamp(1, THREADS_MAX) {
             let name = format!("state-{lane:?}").to_lowercase();
             add(&mut crew, &name, broker, move |broker| {
                 while broker.states.jobs.run_one(broker, lane) {}

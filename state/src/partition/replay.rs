@@ -15,6 +15,9 @@ use super::source::{self, Source};
 use crate::question::Basis;
 use crate::{Offsets, Refusal};
 
+/// With more places that look like a key, reading the records of a batch is cheaper.
+const CANDIDATES_MAX: usize = 16;
+
 pub(super) struct Replay<'a> {
     source: &'a dyn Source,
     range: Range<i64>,
@@ -55,9 +58,19 @@ impl<'a> Replay<'a> {
 
     /// The offsets of one key. Most batches are only searched for its bytes.
     pub(super) fn of_key(mut self, key: &[u8]) -> Result<Offsets, Refusal> {
-        let (finder, mut found) = (Finder::new(key), Offsets::default());
+        // Keys begin alike more often than they end so, and a search is slow where much is alike.
+        let ending = &key[key.len().saturating_sub(4)..];
+        let (finder, mut found) = (Finder::new(ending), Offsets::default());
         let may_hold = |batch: RecordBatchView<'_>| {
-            batch.compression() != Ok(Compression::None) || finder.find(batch.records()).is_some()
+            let bytes = batch.records();
+            let next = |at: &usize| Some(at + 1 + finder.find(bytes.get(at + 1..)?)?);
+            let mut places = std::iter::successors(finder.find(bytes), next);
+            batch.compression() != Ok(Compression::None)
+                || places
+                    .by_ref()
+                    .take(CANDIDATES_MAX)
+                    .any(|at| bytes[..at + ending.len()].ends_with(key))
+                || places.next().is_some()
         };
         self.each_in(may_hold, |record| {
             if record.key() == Some(key) {
