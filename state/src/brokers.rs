@@ -2,6 +2,7 @@
 //! leaders change.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_protocol::types::{BrokerId, TopicId};
@@ -78,6 +79,7 @@ pub(crate) type Addressed = (Option<BrokerId>, Question);
 pub(crate) struct Leaders {
     topic: Option<String>,
     known: Mutex<BTreeMap<TopicId, TopicLayout>>,
+    changes: AtomicUsize,
 }
 
 impl Leaders {
@@ -88,12 +90,18 @@ impl Leaders {
         let all = brokers.layout(topic)?.into_iter();
         Ok(Leaders {
             topic: topic.map(str::to_owned),
+            changes: AtomicUsize::new(0),
             known: Mutex::new(all.map(|topic| (topic.id, topic)).collect()),
         })
     }
 
     pub(crate) fn topics(&self) -> Vec<TopicLayout> {
         self.known.lock().values().cloned().collect()
+    }
+
+    /// How often it was heard that a partition has another leader.
+    pub(crate) fn changes(&self) -> usize {
+        self.changes.load(Ordering::Relaxed)
     }
 
     /// All answers, or the first refusal.
@@ -167,9 +175,13 @@ impl Leaders {
         };
         for (id, known) in self.known.lock().iter_mut() {
             // A new topic of the same name has another history.
-            *known = fresh
+            let fresh = fresh
                 .remove(id)
                 .ok_or_else(|| StateError::UnknownTopic(known.name.clone()))?;
+            let pairs = known.partitions.iter().zip(&fresh.partitions);
+            let changed = pairs.filter(|(old, new)| old.leader != new.leader).count();
+            self.changes.fetch_add(changed, Ordering::Relaxed);
+            *known = fresh;
         }
         Ok(())
     }

@@ -145,7 +145,7 @@ pub struct Stand {
     pub offset: i64,
     pub epoch: i32,
     pub by_timestamps: bool,
-    /// For an edge by offset: when the records before and behind it were appended, if known.
+    /// No record before the edge was appended later, and none behind it earlier; if known.
     pub around_ms: (Option<i64>, Option<i64>),
 }
 

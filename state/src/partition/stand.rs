@@ -35,6 +35,7 @@ pub(super) fn at(replica: &dyn Replica, edge: Edge) -> Result<Stand, Refusal> {
     let last = offset.saturating_sub(1);
     let around_ms = match (edge, bounds.marker_skew_ms) {
         (Edge::Offset(_), Some(_)) => (time_of(last)?, time_of(offset)?),
+        (Edge::Time(time_ms), _) if !by_timestamps => (Some(time_ms), Some(time_ms)),
         _ => (None, None),
     };
     Ok(Stand {

@@ -25,33 +25,42 @@ pub(super) fn find(
     if time_ms.is_none() && bases.len() == 1 {
         return Ok(());
     }
+    let (mut leaders, mut patience) = (Leaders::of(brokers, None)?, Patience::default());
     loop {
-        match attempt(brokers, topic, time_ms, bases) {
+        let before = leaders.changes();
+        match attempt(brokers, &leaders, topic, time_ms, bases) {
             // Some other topic was deleted meanwhile.
-            Err(StateError::UnknownTopic(other)) if other != topic.name => {}
+            Err(StateError::UnknownTopic(other)) if other != topic.name => {
+                leaders = Leaders::of(brokers, None)?;
+            }
+            // Who was confirmed may not be who answered.
+            Ok(()) if leaders.changes() != before => {}
             done => return done,
+        }
+        if !patience.wait(brokers)? {
+            return Err(StateError::Unreachable("leaders keep changing".to_owned()));
         }
     }
 }
 
 fn attempt(
     brokers: &mut dyn Brokers,
+    leaders: &Leaders,
     topic: &TopicLayout,
     time_ms: Option<i64>,
     bases: &mut [Basis],
 ) -> Result<(), StateError> {
-    let leaders = Leaders::of(brokers, None)?;
     let topics = leaders.topics();
     let latest = |topic| of_each(topic, |_| Ask::Stand(Edge::Latest));
     let mut witnesses = Vec::new();
     if let Some(coordinators) = topics.iter().find(|one| one.name == TRANSACTIONS_TOPIC) {
-        await_markers(brokers, &leaders, coordinators, &topic.name)?;
+        await_markers(brokers, leaders, coordinators, &topic.name)?;
         witnesses = latest(coordinators);
     }
     let mut questions = of_each(topic, |at| Ask::Stand(Edge::Offset(bases[at].end)));
     if let Some(time_ms) = time_ms {
         let others = topics.iter().filter(|other| other.id != topic.id);
-        let (others, _) = with_transactions(brokers, &leaders, others.flat_map(latest).collect())?;
+        let (others, _) = with_transactions(brokers, leaders, others.flat_map(latest).collect())?;
         questions.extend(again(&others, &Ask::Stand(Edge::Time(time_ms))));
     }
     if topics
@@ -60,10 +69,10 @@ fn attempt(
         .any(|one| one.all.len() > 1)
     {
         witnesses.extend(again(&questions, &Ask::Stand(Edge::Latest)));
-        confirm(brokers, &leaders, witnesses)?;
+        confirm(brokers, leaders, witnesses)?;
     }
-    let (partitions, stands) = with_transactions(brokers, &leaders, questions)?;
-    let Some(stamps) = stamps_in_doubt(&stands, time_ms) else {
+    let (partitions, stands) = with_transactions(brokers, leaders, questions)?;
+    let Some(stamps) = stamps_in_doubt(&stands) else {
         return Ok(());
     };
     let markers: Vec<Vec<(Commit, i64)>> =
@@ -157,17 +166,16 @@ fn again(questions: &[Addressed], ask: &Ask) -> Vec<Addressed> {
 }
 
 /// From the earliest stamp that may lie beyond the cut to the latest that may lie below it.
-fn stamps_in_doubt(stands: &[Stand], time_ms: Option<i64>) -> Option<RangeInclusive<i64>> {
+fn stamps_in_doubt(stands: &[Stand]) -> Option<RangeInclusive<i64>> {
     let (mut earliest, mut latest) = (i64::MAX, i64::MIN);
     for stand in stands {
         let skew_ms = stand.bounds.marker_skew_ms.unwrap_or(0);
-        let time_ms = time_ms.filter(|_| !stand.by_timestamps);
         if stand.offset < stand.bounds.high_watermark {
-            let next_ms = stand.around_ms.1.or(time_ms).unwrap_or(i64::MIN);
+            let next_ms = stand.around_ms.1.unwrap_or(i64::MIN);
             earliest = earliest.min(next_ms.saturating_sub(skew_ms));
         }
         if stand.offset > stand.bounds.log_start {
-            let last_ms = stand.around_ms.0.or(time_ms).unwrap_or(i64::MAX);
+            let last_ms = stand.around_ms.0.unwrap_or(i64::MAX);
             latest = latest.max(last_ms.saturating_add(skew_ms));
         }
     }
