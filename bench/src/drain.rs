@@ -6,10 +6,13 @@
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::{BufMut as _, Bytes, BytesMut};
+use ottla_client::blocking::Access;
+use ottla_client::stream::Stream;
 use rustix::net::{RecvFlags, recv};
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
+
+use crate::replay::connect;
 
 /// Fetch v11 names topics and is not flexible.
 const FETCH: i16 = 1;
@@ -41,9 +44,11 @@ pub struct Outcome {
 }
 
 pub fn run(load: &Load) -> Result<Outcome> {
-    let mut stream = TcpStream::connect(&load.bootstrap)?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(Duration::from_secs(60)))?;
+    run_with(load, &Access::default())
+}
+
+pub fn run_with(load: &Load, access: &Access) -> Result<Outcome> {
+    let mut stream = connect(&load.bootstrap, access)?;
     let started = Instant::now();
     let mut outcome = Outcome {
         bytes: 0,
@@ -104,7 +109,7 @@ fn frame(load: &Load, offset: i64) -> Result<Bytes> {
 }
 
 /// Reads one answer: its header, then its records unseen. Returns how many bytes of records.
-fn receive(stream: &mut TcpStream, topic: &str) -> Result<u64> {
+fn receive(stream: &mut Stream, topic: &str) -> Result<u64> {
     // Length, correlation id, throttle time, error code, session id, one topic, its name, one
     // partition, its index; then what is looked at: error code, three offsets, aborted
     // transactions, preferred replica, length of the records.
@@ -138,11 +143,14 @@ fn four(bytes: &[u8], at: usize) -> Result<[u8; 4]> {
         .try_into()?)
 }
 
-fn discard(stream: &TcpStream, mut count: u64) -> Result<()> {
+fn discard(stream: &mut Stream, mut count: u64) -> Result<()> {
     let mut unused = vec![0; 256 << 10];
     while count > 0 {
         let wanted = usize::try_from(count)?.min(unused.len());
-        let (_, received) = recv(stream, &mut unused[..wanted], RecvFlags::TRUNC)?;
+        let received = match stream {
+            Stream::Plain(socket) => recv(&*socket, &mut unused[..wanted], RecvFlags::TRUNC)?.1,
+            Stream::Tls(..) => stream.read(&mut unused[..wanted])?,
+        };
         ensure!(
             received > 0,
             "the broker closed the connection, {count} bytes were missing"

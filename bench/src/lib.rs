@@ -31,6 +31,7 @@ pub mod spread;
 #[cfg(feature = "librdkafka")]
 pub mod state;
 pub mod sync;
+pub mod tls;
 pub mod transactions;
 pub mod views;
 pub mod watcher;

@@ -6,7 +6,7 @@ use ottla_bench::peer::{Kind, Places};
 use ottla_bench::report::Report;
 use ottla_bench::{
     cold, commits, compaction, density, drain, fsync, groups, http, process, recovery, replay,
-    replicas, side_by_side, spread, sync, transactions, views, wire,
+    replicas, side_by_side, spread, sync, tls, transactions, views, wire,
 };
 use ottla_protocol::batch::Compression;
 use std::path::{Path, PathBuf};
@@ -23,6 +23,8 @@ struct Cli {
 enum Command {
     /// Start both brokers from nothing in turns and compare what they use
     SideBySide(SideBySide),
+    /// Produce and fetch over TLS, beside Apache Kafka and beside plain text
+    Tls(Tls),
     /// Measure a clean restart with many partitions and one after kill -9
     Recovery(Recovery),
     /// Three brokers that copy everything, beside three of Apache Kafka
@@ -107,6 +109,17 @@ struct Recovery {
     #[arg(long, default_value_t = 1000)]
     partitions: i32,
     #[arg(long, default_value_t = 4.0)]
+    gigabytes: f64,
+}
+
+#[derive(Args)]
+struct Tls {
+    #[command(flatten)]
+    common: Common,
+    #[arg(long, default_value_t = 1)]
+    pairs: u32,
+    /// GB that each measured row moves, after as much that is not counted
+    #[arg(long, default_value_t = 0.5)]
     gigabytes: f64,
 }
 
@@ -346,6 +359,7 @@ fn main() -> Result<()> {
     match Cli::parse().command {
         Command::SideBySide(arguments) => compare(&arguments),
         Command::Recovery(arguments) => recover(&arguments),
+        Command::Tls(arguments) => encrypted(&arguments),
         Command::Replicas(arguments) => replicate(&arguments),
         Command::Density(arguments) => crowd(&arguments),
         Command::Fsync(arguments) => synced(&arguments),
@@ -451,6 +465,22 @@ fn recover(arguments: &Recovery) -> Result<()> {
         pairs: arguments.pairs,
         partitions: arguments.partitions,
         gigabytes: arguments.gigabytes,
+    })?;
+    print(&report, &arguments.common, load)
+}
+
+fn encrypted(arguments: &Tls) -> Result<()> {
+    let load = process::load_average();
+    let report = tls::run(&side_by_side::Plan {
+        places: places(&arguments.common)?,
+        kinds: kinds(&arguments.common)?,
+        pairs: arguments.pairs,
+        gigabytes: arguments.gigabytes,
+        warm_up_gigabytes: arguments.gigabytes,
+        // What Kafka promises by default.
+        ottla_topic: durability("memory"),
+        kafka_topic: Vec::new(),
+        messages: 0,
     })?;
     print(&report, &arguments.common, load)
 }

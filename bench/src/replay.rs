@@ -6,11 +6,13 @@
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use hdrhistogram::Histogram;
+use ottla_client::blocking::Access;
+use ottla_client::stream::Stream;
 use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::messages::{ApiVersionsRequest, encode_request};
 use rand::{RngCore, SeedableRng as _};
 use std::collections::VecDeque;
-use std::io::{Read as _, Write as _};
+use std::io::{Read, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -124,6 +126,10 @@ pub(crate) fn histogram() -> Result<Histogram<u64>> {
 
 /// Sends the whole load and waits for every answer.
 pub fn run(load: &Load) -> Result<Outcome> {
+    run_with(load, &Access::default())
+}
+
+pub fn run_with(load: &Load, access: &Access) -> Result<Outcome> {
     let (batch, records) = batch_in(load.codec, load.batch_bytes, load.record_bytes)?;
     let batch_bytes = match load.codec {
         Compression::None => batch.len() as u64,
@@ -137,7 +143,7 @@ pub fn run(load: &Load) -> Result<Outcome> {
             .map(|index| {
                 let partition = index as i32 % load.partitions;
                 let batch = &batch;
-                scope.spawn(move || send(load, partition, batch, requests))
+                scope.spawn(move || send((load, access), partition, batch, requests))
             })
             .collect();
         let join = |sender: std::thread::ScopedJoinHandle<'_, _>| match sender.join() {
@@ -163,11 +169,22 @@ pub fn run(load: &Load) -> Result<Outcome> {
     })
 }
 
-fn send(load: &Load, partition: i32, batch: &[u8], requests: u64) -> Result<Histogram<u64>> {
+pub(crate) fn connect(address: &str, access: &Access) -> Result<Stream> {
+    let socket = TcpStream::connect(address)?;
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(Duration::from_secs(60)))?;
+    let host = socket.peer_addr()?.ip().to_string();
+    Ok(Stream::new(socket, &host, access.tls.as_ref())?)
+}
+
+fn send(
+    (load, access): (&Load, &Access),
+    partition: i32,
+    batch: &[u8],
+    requests: u64,
+) -> Result<Histogram<u64>> {
     let frame = frame(&load.topic, partition, load.acks, batch)?;
-    let mut stream = TcpStream::connect(&load.bootstrap)?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(Duration::from_secs(60)))?;
+    let mut stream = connect(&load.bootstrap, access)?;
     if let Some((name, version)) = &load.software {
         introduce(&mut stream, name, version)?;
     }
@@ -190,7 +207,7 @@ fn send(load: &Load, partition: i32, batch: &[u8], requests: u64) -> Result<Hist
 }
 
 /// Says which software this is.
-fn introduce(stream: &mut TcpStream, name: &str, version: &str) -> Result<()> {
+fn introduce(stream: &mut Stream, name: &str, version: &str) -> Result<()> {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text(name))
         .with_client_software_version(text(version));
@@ -209,7 +226,7 @@ fn record(latency_us: &mut Histogram<u64>, sent: Option<Instant>) {
 }
 
 /// Reads one answer and fails on its error code.
-pub(crate) fn receive(stream: &mut TcpStream, topic: &str, answer: &mut Vec<u8>) -> Result<()> {
+pub(crate) fn receive(stream: &mut impl Read, topic: &str, answer: &mut Vec<u8>) -> Result<()> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
     let length = usize::try_from(i32::from_be_bytes(length))?;

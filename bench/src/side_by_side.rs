@@ -5,6 +5,7 @@
 //! is the median over the pairs. The main figure is CPU-seconds of the broker per GB, because wall
 //! time on a shared machine says more about the neighbours.
 
+use ottla_client::blocking::Access;
 use ottla_protocol::batch::{Compression, RecordBatchView};
 use ottla_protocol::record::{RecordLimits, inspect};
 
@@ -30,6 +31,24 @@ pub struct Plan {
     pub kinds: Vec<Kind>,
     /// Messages of 100 bytes through librdkafka, if this program was built with it.
     pub messages: u64,
+}
+
+/// A listener of the broker.
+pub(crate) struct Way {
+    /// Added to the names of rows.
+    pub(crate) name: &'static str,
+    pub(crate) address: String,
+    pub(crate) access: Access,
+}
+
+impl Way {
+    pub(crate) fn plain(peer: &Peer) -> Way {
+        Way {
+            name: "",
+            address: peer.bootstrap.clone(),
+            access: Access::default(),
+        }
+    }
 }
 
 const GB: f64 = 1e9;
@@ -95,18 +114,7 @@ fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
         Ok(())
     })?;
     report.add(kind, "CPU when idle, % of a core", cpu / 5.0 * 100.0);
-    for (name, batch_bytes) in BATCHES {
-        let warm_up = plan.warm_up_gigabytes * GB;
-        produce(
-            plan,
-            &peer,
-            &format!("warm-{batch_bytes}"),
-            batch_bytes,
-            warm_up,
-        )?;
-        fetch(&peer, &format!("warm-{batch_bytes}"), batch_bytes, warm_up)?;
-        batches(plan, &peer, (name, batch_bytes), report)?;
-    }
+    both_sizes(plan, (&peer, &Way::plain(&peer)), report)?;
     compressed(plan, &peer, report)?;
     messages(plan, &peer, report)?;
     let peak = process::peak_resident_bytes(peer.pid())? as f64 / 1e6;
@@ -115,14 +123,26 @@ fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
+pub(crate) fn both_sizes(plan: &Plan, to: (&Peer, &Way), report: &mut Report) -> Result<()> {
+    for (size, batch_bytes) in BATCHES {
+        let name = format!("{size}{}", to.1.name);
+        let topic = format!("warm-{}", name.replace(' ', "-"));
+        let warm_up = plan.warm_up_gigabytes * GB;
+        produce(plan, to, &topic, batch_bytes, warm_up)?;
+        fetch(to, &topic, batch_bytes, warm_up)?;
+        batches(plan, to, (&name, batch_bytes), report)?;
+    }
+    Ok(())
+}
+
 /// The rows of one size of batches: produce a topic, then fetch it while it is warm.
 fn batches(
     plan: &Plan,
-    peer: &Peer,
+    to @ (peer, _): (&Peer, &Way),
     (name, batch_bytes): (&str, usize),
     report: &mut Report,
 ) -> Result<()> {
-    let topic = format!("measured-{batch_bytes}");
+    let topic = format!("measured-{}", name.replace(' ', "-"));
     let total = plan.gigabytes * GB;
     let mut rows = |row: &str, bytes: u64, elapsed: Duration, cpu: f64, own: f64| {
         let gigabytes = bytes as f64 / GB;
@@ -140,9 +160,9 @@ fn batches(
         let rate = gigabytes * 1000.0 / elapsed.as_secs_f64();
         report.add(peer.kind, &format!("{row}: MB/s"), rate);
     };
-    let (written, cpu, own) = peer.cpu_of(|| produce(plan, peer, &topic, batch_bytes, total))?;
+    let (written, cpu, own) = peer.cpu_of(|| produce(plan, to, &topic, batch_bytes, total))?;
     rows("produce", written.bytes, written.elapsed, cpu, own);
-    let (read, cpu, own) = peer.cpu_of(|| fetch(peer, &topic, batch_bytes, total))?;
+    let (read, cpu, own) = peer.cpu_of(|| fetch(to, &topic, batch_bytes, total))?;
     rows("fetch", read.bytes, read.elapsed, cpu, own);
     let p99_ms = written.latency_us.value_at_quantile(0.99) as f64 / 1000.0;
     report.add(
@@ -188,13 +208,15 @@ fn create(plan: &Plan, peer: &Peer, topic: &str) -> Result<()> {
 
 fn produce(
     plan: &Plan,
-    peer: &Peer,
+    (peer, way): (&Peer, &Way),
     topic: &str,
     batch_bytes: usize,
     total_bytes: f64,
 ) -> Result<replay::Outcome> {
     create(plan, peer, topic)?;
-    replay::run(&load(peer, topic, batch_bytes, total_bytes))
+    let mut load = load(peer, topic, batch_bytes, total_bytes);
+    load.bootstrap.clone_from(&way.address);
+    replay::run_with(&load, &way.access)
 }
 
 fn load(peer: &Peer, topic: &str, batch_bytes: usize, total_bytes: f64) -> replay::Load {
@@ -213,10 +235,15 @@ fn load(peer: &Peer, topic: &str, batch_bytes: usize, total_bytes: f64) -> repla
 }
 
 /// Reads back what [`produce`] has written.
-fn fetch(peer: &Peer, topic: &str, batch_bytes: usize, total: f64) -> Result<drain::Outcome> {
+fn fetch(
+    (peer, way): (&Peer, &Way),
+    topic: &str,
+    batch_bytes: usize,
+    total: f64,
+) -> Result<drain::Outcome> {
     let (batch, batch_records) = replay::batch(batch_bytes, RECORD_BYTES)?;
-    drain::run(&drain::Load {
-        bootstrap: peer.bootstrap.clone(),
+    let load = drain::Load {
+        bootstrap: way.address.clone(),
         topic: topic.to_owned(),
         partition: 0,
         fetch_bytes: 4 << 20,
@@ -224,7 +251,8 @@ fn fetch(peer: &Peer, topic: &str, batch_bytes: usize, total: f64) -> Result<dra
         batch_bytes: batch.len(),
         batch_records,
         end_offset: peer.client()?.end_offset(topic, 0)?,
-    })
+    };
+    drain::run_with(&load, &way.access)
 }
 
 #[cfg(feature = "librdkafka")]

@@ -2,7 +2,7 @@
 //! The log is in the page cache. Apache Kafka has nothing to put beside it.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_cluster_client::cluster::{ClientOptions, Cluster};
+use ottla_cluster_client::cluster::{Access, ClientOptions, Cluster};
 use ottla_cluster_client::fault::Fault;
 use ottla_cluster_client::state::Remote;
 use ottla_state::question::Via;
@@ -87,6 +87,7 @@ fn ask<T>(
 ) -> Result<(T, f64)> {
     let began = Instant::now();
     let mut cluster = Cluster::connect(ClientOptions {
+        access: Access::default(),
         bootstrap: vec![bootstrap.to_owned()],
         client_id: "bench".to_owned(),
         timeout: Duration::from_secs(30),

@@ -20,6 +20,7 @@ use ottla_protocol::produce_view::PRODUCE_KEY;
 use ottla_protocol::{api as wire, messages::decode_request, messages::encode_response};
 use ottla_replica::purgatory::ConnectionSignal;
 
+use crate::authorize::{self, Guarded, Right, table};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::handlers::records::produce::gather::Gather;
@@ -57,11 +58,12 @@ pub struct Api {
     /// What ApiVersions says. Wider than `serve` only where old clients need to see a 0 (Produce,
     /// JoinGroup).
     pub advertise: Versions,
+    rights: &'static [Right],
     run: Run,
 }
 
 impl Api {
-    const fn of<R: Request>(type_name: &'static str, serve: Versions, run: Run) -> Api {
+    const fn of<R: Guarded>(type_name: &'static str, serve: Versions, run: Run) -> Api {
         assert!(
             R::VERSIONS.min <= serve.min
                 && (serve.max <= R::VERSIONS.max || messages::has_same_bytes(R::KEY, serve.max)),
@@ -74,16 +76,24 @@ impl Api {
             name,
             serve,
             advertise: serve,
+            rights: R::RIGHTS,
             run,
         }
     }
 
-    const fn raw(key: i16, name: &'static str, serve: Versions, run: Run) -> Api {
+    const fn raw(
+        key: i16,
+        name: &'static str,
+        serve: Versions,
+        rights: &'static [Right],
+        run: Run,
+    ) -> Api {
         Api {
             key,
             name,
             serve,
             advertise: serve,
+            rights,
             run,
         }
     }
@@ -123,11 +133,29 @@ macro_rules! row {
 /// Everything this broker answers.
 pub const APIS: &[Api] = &[
     // Old clients switch compression and groups off unless they see a minimum of 0 here.
-    Api::raw(0, "Produce", Versions::new(3, 13), records::produce::handle)
-        .advertise(Versions::new(0, 13)),
-    Api::raw(1, "Fetch", Versions::new(4, 18), records::fetch::handle),
+    Api::raw(
+        0,
+        "Produce",
+        Versions::new(3, 13),
+        &table::PRODUCE,
+        records::produce::handle,
+    )
+    .advertise(Versions::new(0, 13)),
+    Api::raw(
+        1,
+        "Fetch",
+        Versions::new(4, 18),
+        &table::FETCH,
+        records::fetch::handle,
+    ),
     row!(ListOffsetsRequest, 1 - 11, logs => records::list_offsets::handle),
-    Api::raw(3, "Metadata", Versions::new(0, 13), metadata),
+    Api::raw(
+        3,
+        "Metadata",
+        Versions::new(0, 13),
+        &table::METADATA,
+        metadata,
+    ),
     row!(OffsetCommitRequest, 2 - 10, groups => groups::offset_commit::handle),
     row!(OffsetFetchRequest, 1 - 10, groups => groups::offset_fetch::handle),
     row!(FindCoordinatorRequest, 0 - 6, topics => groups::find_coordinator::handle),
@@ -223,7 +251,7 @@ fn refuse_body(ctx: &RequestContext<'_>, api: i16, error: &DecodeError) -> Reply
     Reply::Close(CloseReason::BadRequest)
 }
 
-fn run_decoded<R: Request>(
+fn run_decoded<R: Guarded>(
     ctx: &RequestContext<'_>,
     body: BytesMut,
     handle: impl FnOnce(R) -> Reply<R::Response>,
@@ -234,14 +262,17 @@ where
     let version = ctx.version;
     let correlation_id = ctx.correlation_id;
     match decode_request::<R>(body.freeze(), version) {
-        Ok(request) => {
-            handle(request).map(move |response| encode(correlation_id, version, &response))
-        }
+        Ok(request) => authorize::guarded(ctx, request, handle)
+            .map(move |response| encode(correlation_id, version, &response)),
         Err(error) => refuse_body(ctx, R::KEY, &error),
     }
 }
 
-fn encode<T: messages::Response>(correlation_id: i32, version: i16, response: &T) -> Answer {
+pub(crate) fn encode<T: messages::Response>(
+    correlation_id: i32,
+    version: i16,
+    response: &T,
+) -> Answer {
     match encode_response(correlation_id, version, response) {
         Ok(bytes) => Answer::Bytes(bytes),
         Err(error) => {
@@ -298,6 +329,7 @@ pub fn dispatch(
     let ctx = RequestContext {
         connection: caller.client.connection,
         broker: caller.broker,
+        api: api.name,
         version,
         correlation_id,
         client_id: header

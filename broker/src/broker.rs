@@ -4,7 +4,7 @@
 //! It knows no tokio, no files and no clocks; whoever builds it hands in the seams. The tokio
 //! glue (`start.rs`, `net/`) and the simulator build the same core.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
 use ottla_config::Config;
@@ -21,14 +21,18 @@ use ottla_replica::manager::{self, ReplicaManager, Tenants};
 use ottla_replica::metadata::MetadataCache;
 use ottla_replica::mover::Mover;
 use ottla_replica::partition::map::{HostedTopic, PartitionMap};
+use ottla_security::quota::Buckets;
 use ottla_storage::image::ImageHome;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use crate::audit::Audit;
 use crate::coordinators::Coordinators;
 use crate::couriers::Couriers;
 use crate::fetch_session::FetchSessions;
+use crate::login::Logins;
+use crate::net::Certificates;
 use crate::observe::clients::Clients;
 use crate::observe::leaders::Leaders;
 use crate::openers::Openers;
@@ -81,9 +85,14 @@ pub struct Broker {
     pub couriers: Couriers,
     pub states: States,
     pub clients: Clients,
+    pub(crate) quota_buckets: Mutex<Buckets>,
+    pub(crate) logins: Logins,
     pub subscriptions: Subscriptions,
     pub traces: Traces,
+    pub audit: Audit,
     pub leaders: Leaders,
+    /// Set by a start with sockets.
+    pub(crate) certificates: OnceLock<Arc<Certificates>>,
     /// What requests that are still arriving may take.
     pub request_memory: Arc<RequestMemory>,
     /// Clients that speak another protocol, so that the log can say so now and then.
@@ -202,10 +211,14 @@ impl Broker {
             transactions: Transactions::new(&*seams.clock),
             couriers: Couriers::default(),
             clients: Clients::default(),
+            quota_buckets: Mutex::default(),
+            logins: Logins::new(&config),
             subscriptions: Subscriptions::default(),
             // Ids of traces are public: they must tell nothing of the other random numbers.
             traces: Traces::new(&config, StdRng::seed_from_u64(!seams.seed).random()),
+            audit: Audit::new(&config, Arc::clone(&seams.clock)),
             leaders: Leaders::default(),
+            certificates: OnceLock::new(),
             strangers: Strangers::default(),
             refused: Seldom::default(),
             request_memory: RequestMemory::new(config.queued_max_request_bytes),

@@ -8,6 +8,7 @@
 //! `take_output` gives and say how that went (`note_sent`). When `close_reason` says something,
 //! what was taken is still sent and then the connection ends.
 
+mod gate;
 mod input;
 mod patience;
 
@@ -20,15 +21,18 @@ use bytes::BytesMut;
 use ottla_config::ListenerName;
 use ottla_protocol::frame::{FRAME_LEN_BYTES, Piece};
 use ottla_replica::purgatory::ConnectionSignal;
+use ottla_security::{Identity, Principal};
 use ottla_storage::disk::RecordData;
 
 use crate::api::{self, Api, Caller};
 use crate::broker::Broker;
 use crate::handlers::records::produce::gather::Gather;
 use crate::observe::clients::Client;
+use crate::quotas::{Meter, Throttle};
 use crate::reply::{Answer, CloseReason, Parked, Reply};
 use crate::strangers::Stranger;
 use crate::traces::RequestId;
+use gate::Gate;
 use input::Input;
 use patience::{Doing, Patience};
 
@@ -47,6 +51,7 @@ struct InFlight {
     id: RequestId,
     api: Option<&'static Api>,
     started: Instant,
+    meter: Option<Box<Meter>>,
     answer: Pending,
 }
 
@@ -79,8 +84,11 @@ pub struct Connection {
     client: Arc<Client>,
     signal: Arc<ConnectionSignal>,
     input: Input,
+    /// On a listener with SASL.
+    gate: Option<Box<Gate>>,
     in_flight: VecDeque<InFlight>,
     gather: Gather,
+    throttle: Throttle,
     /// When a parked request must be looked at, or memory asked for again.
     work_deadline: Option<Instant>,
     patience: Patience,
@@ -99,15 +107,21 @@ impl Connection {
         signal: Arc<ConnectionSignal>,
     ) -> Connection {
         let memory = Arc::clone(&broker.request_memory);
-        let input = Input::new(broker.config.socket_request_max_bytes, memory);
+        let mut input = Input::new(broker.config.socket_request_max_bytes, memory);
+        let gate = broker.config.sasl.offer(&listener).map(|offer| {
+            input.bound(broker.config.sasl.receive_bytes_max, &broker.logins.memory);
+            Box::new(Gate::new(Arc::clone(offer), broker.clock.now()))
+        });
         let patience = Patience::new(&broker.config, broker.clock.now());
         Connection {
             client: broker.clients.enter(peer, listener, broker.clock.wall_ms()),
             broker,
             signal,
             input,
+            gate,
             in_flight: VecDeque::new(),
             gather: Gather::default(),
+            throttle: Throttle::default(),
             work_deadline: None,
             patience,
             unsent_bytes: 0,
@@ -115,6 +129,12 @@ impl Connection {
             output_bytes: 0,
             close: None,
         }
+    }
+
+    /// Whom the client's certificate names.
+    pub fn certified(&mut self, principal: Principal) {
+        self.client
+            .set_identity(Identity::new(principal, self.client.peer.ip()));
     }
 
     /// Where received bytes go; always has room.
@@ -143,6 +163,16 @@ impl Connection {
     fn is_held_back(&self) -> bool {
         let last = self.in_flight.back().map(|request| &request.answer);
         matches!(last, Some(Pending::Parked(parked)) if parked.holds_back())
+            || self.throttle.muted_until().is_some()
+            || self.shut().is_some()
+    }
+
+    fn shut(&self) -> Option<CloseReason> {
+        self.gate.as_ref()?.shut()
+    }
+
+    fn login_deadline(&self) -> Option<Instant> {
+        self.gate.as_ref()?.deadline()
     }
 
     /// Nothing is read until one of the requests in flight is answered.
@@ -161,6 +191,7 @@ impl Connection {
         if self.close.is_some() {
             return false;
         }
+        self.throttle.unmute_if_due(now);
         self.resume(now);
         // Answers that are ready make room for requests that were read long ago.
         self.collect(now);
@@ -169,6 +200,7 @@ impl Connection {
         self.collect(now);
         self.watch_client(now);
         self.work_deadline = self.earliest_work(now);
+        self.throttle.worked_since(&self.broker, now);
         more && self.close.is_none()
     }
 
@@ -216,7 +248,13 @@ impl Connection {
     /// is for when nothing can be processed because the client does not take its answers.
     pub fn watch_client(&mut self, now: Instant) {
         let reason = self.patience.check(now, self.doing());
-        self.close = self.close.or(reason);
+        let shut = self.shut().filter(|_| self.in_flight.is_empty());
+        let late = self.login_deadline().filter(|at| *at <= now);
+        self.close = self
+            .close
+            .or(shut)
+            .or(reason)
+            .or_else(|| late.map(|_| CloseReason::NoLogin));
     }
 
     fn doing(&self) -> Doing {
@@ -237,7 +275,18 @@ impl Connection {
             signal: &self.signal,
             now,
         };
-        let (api, reply) = api::dispatch(&caller, frame, Some(&mut self.gather));
+        let taken = match &mut self.gate {
+            Some(gate) => gate.pass(&caller, frame, &mut self.input),
+            None => Err(frame),
+        };
+        // Strangers must not use up a quota that the logins of others would then wait for.
+        let is_user = self.login_deadline().is_none();
+        let ordinary = taken.as_ref().err().filter(|_| is_user);
+        let meter = ordinary.and_then(|frame| self.throttle.begin(&caller, frame));
+        let (api, reply) = match taken {
+            Ok((api, reply)) => (api, Some(reply)),
+            Err(frame) => api::dispatch(&caller, frame, Some(&mut self.gather)),
+        };
         let answer = match reply.map(Pending::of) {
             None => Pending::Gathered,
             Some(Ok(answer)) => answer,
@@ -250,6 +299,7 @@ impl Connection {
             id,
             api,
             started: now,
+            meter,
             answer,
         });
         self.settle_gathered();
@@ -300,7 +350,7 @@ impl Connection {
 
     /// Moves answers from the front of the queue to the output, as far as they are ready.
     fn collect(&mut self, now: Instant) {
-        while let Some(request) = self
+        while let Some(mut request) = self
             .in_flight
             .pop_front_if(|request| request.answer.is_settled())
         {
@@ -308,6 +358,9 @@ impl Connection {
                 self.broker
                     .metrics
                     .request(api.key, now.saturating_duration_since(request.started));
+            }
+            if let (Some(meter), Pending::Ready(answer)) = (&request.meter, &mut request.answer) {
+                self.throttle.answer(&self.broker, meter, answer, now);
             }
             match request.answer {
                 Pending::Ready(Answer::Bytes(bytes)) => self.send(Piece::Bytes(bytes)),
@@ -357,7 +410,14 @@ impl Connection {
     /// When `process` must be called at the latest.
     pub fn next_deadline(&self) -> Option<Instant> {
         let client = self.patience.deadline(self.doing());
-        self.work_deadline.into_iter().chain(client).min()
+        // Without room nothing is processed, and a deadline that has passed would ring on and on.
+        let unmuted = self.throttle.muted_until().filter(|_| self.has_room());
+        self.work_deadline
+            .into_iter()
+            .chain(client)
+            .chain(unmuted)
+            .chain(self.login_deadline())
+            .min()
     }
 
     /// When bytes last came.

@@ -19,6 +19,8 @@ pub struct RequestContext<'a> {
     pub broker: &'a Arc<Broker>,
     /// Later connections have larger numbers.
     pub connection: u64,
+    /// The name of its row.
+    pub api: &'static str,
     pub version: i16,
     pub correlation_id: i32,
     /// As the client sent it: any text, at most a frame long. Never a metric label.
@@ -45,6 +47,17 @@ impl RequestContext<'_> {
         timeout_ms: i32,
         translate: impl FnOnce(Result<CommandReply, TimedOut>) -> T + Send + 'static,
     ) -> Reply<T> {
+        self.submit_watched(command, timeout_ms, |_| {}, translate)
+    }
+
+    /// `watch` sees the reply even if the client has stopped waiting for it.
+    pub(crate) fn submit_watched<T: Send + 'static>(
+        &self,
+        command: Command,
+        timeout_ms: i32,
+        watch: impl FnOnce(&CommandReply) + Send + 'static,
+        translate: impl FnOnce(Result<CommandReply, TimedOut>) -> T + Send + 'static,
+    ) -> Reply<T> {
         let slot = Arc::new(Slot {
             reply: Mutex::new(None),
             waiter: Waiter::new(self.signal),
@@ -53,6 +66,7 @@ impl RequestContext<'_> {
         self.broker.controller.submit(
             command,
             Box::new(move |reply| {
+                watch(&reply);
                 *filled.reply.lock() = Some(reply);
                 filled.waiter.fire();
             }),

@@ -13,12 +13,13 @@ use ottla_config::alter::AlterError;
 use ottla_controller::command::{
     AllocateProducerIdsError, AlterConfigsError, AssignmentError, BrokerNotRegistered,
     CreatePartitionsError, CreateTopicError, DeleteTopicError, ElectLeaderError, LimitExceeded,
-    ReassignError, Refusal, RegisterBrokerError, UpdateFeaturesError,
+    ReassignError, Refusal, RegisterBrokerError, SecurityError, UpdateFeaturesError,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::StrBytes;
 use ottla_protocol::topic_name::TopicNameError;
 use ottla_replica::log_dirs::NoRoom;
+use ottla_security::quota::QuotaError;
 
 use crate::context::TimedOut;
 use crate::logging::LevelError;
@@ -90,7 +91,7 @@ impl ToErrorCode for Refusal {
             Refusal::NotLeader { .. } => ErrorCode::NOT_CONTROLLER,
             // It may have happened: the client must look before it asks again.
             Refusal::LeadershipLost { .. } => ErrorCode::REQUEST_TIMED_OUT,
-            Refusal::Overloaded => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
+            Refusal::Overloaded | Refusal::Throttled => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
             Refusal::TooLarge { .. } => ErrorCode::POLICY_VIOLATION,
         }
     }
@@ -268,6 +269,25 @@ impl ToErrorCode for UpdateFeaturesError {
             | UpdateFeaturesError::DowngradeNotAllowed { .. }
             | UpdateFeaturesError::NotADowngrade { .. } => ErrorCode::INVALID_UPDATE_VERSION,
         }
+    }
+}
+
+impl ToErrorCode for SecurityError {
+    fn error_code(&self) -> ErrorCode {
+        match self {
+            SecurityError::NoCredential => ErrorCode::RESOURCE_NOT_FOUND,
+            SecurityError::NoToken => ErrorCode::DELEGATION_TOKEN_NOT_FOUND,
+            SecurityError::TokenExpired => ErrorCode::DELEGATION_TOKEN_EXPIRED,
+            SecurityError::NotARenewer => ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH,
+            SecurityError::TooManyTokens => ErrorCode::POLICY_VIOLATION,
+            SecurityError::TooManyChanges { .. } => ErrorCode::INVALID_REQUEST,
+        }
+    }
+}
+
+impl ToErrorCode for QuotaError {
+    fn error_code(&self) -> ErrorCode {
+        ErrorCode::INVALID_REQUEST
     }
 }
 

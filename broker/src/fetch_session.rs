@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::FetchRequest;
 use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_security::Principal;
 use parking_lot::Mutex;
 
 use ottla_replica::metadata::TopicKey;
@@ -113,6 +114,8 @@ struct Slot {
     privileged: bool,
     /// As of its last request.
     size: usize,
+    /// Known only with an authorizer.
+    owner: Option<Principal>,
 }
 
 /// All sessions of this broker.
@@ -135,6 +138,14 @@ impl FetchSessions {
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// A session belongs to the first who claims it. False: that was somebody else.
+    pub(crate) fn claim(&self, id: i32, who: &Principal) -> bool {
+        let mut slots = self.slots.lock();
+        slots
+            .get_mut(&id)
+            .is_none_or(|slot| slot.owner.get_or_insert_with(|| who.clone()) == who)
     }
 
     /// Decides what a request reads. `asked` are the partitions it names, `forgotten` those that
@@ -203,6 +214,7 @@ impl FetchSessions {
                 last_used: now,
                 privileged,
                 size,
+                owner: None,
             },
         );
         Plan {

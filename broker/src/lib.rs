@@ -6,6 +6,8 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod api;
+pub mod audit;
+pub mod authorize;
 pub mod boot;
 pub mod broker;
 pub mod connection;
@@ -19,13 +21,16 @@ pub mod handlers;
 pub mod known_clients;
 pub mod leading;
 pub mod logging;
+pub mod login;
 pub mod net;
 pub mod observe;
 pub mod openers;
 mod past;
 pub mod peers;
 mod producer_ids;
+mod proxy;
 pub mod publisher;
+pub mod quotas;
 #[cfg(test)]
 mod replica_tests;
 pub mod reply;

@@ -4,9 +4,12 @@
 //! because they count sockets.
 
 mod admission;
+mod certificates;
 mod listener;
 mod outbox;
 mod session;
+pub(crate) mod tls;
 
 pub use admission::{Admission, Limits};
+pub use certificates::Certificates;
 pub use listener::{BindError, Bound, accept, bind};

@@ -40,6 +40,10 @@ pub fn observe(broker: &Broker) -> Observation {
             .iter()
             .map(|dir| log_dir(dir))
             .collect(),
+        certificates: broker
+            .certificates
+            .get()
+            .map_or_else(Vec::new, |all| all.samples()),
         brokers: brokers(&image),
         is_active_controller: broker.controller.quorum().leader == Some(broker.node_id),
         quorum: quorum(broker),

@@ -14,6 +14,7 @@ use ottla_replica::purgatory::Waiter;
 use ottla_state::cluster::{self, ClusterThen, Resource, Told, Untold, When};
 use parking_lot::Mutex;
 
+use crate::authorize::{Asker, records};
 use crate::context::RequestContext;
 use crate::reply::Reply;
 use crate::telemetry::subscription_name;
@@ -41,7 +42,13 @@ pub(crate) fn handle(
     } else {
         look_back(ctx, time_ms)
     };
-    Some(told.map(|told| cluster::answer(&told)))
+    let asker = Asker::of(ctx);
+    Some(told.map(move |mut told| {
+        if let (Some(asker), Ok(then)) = (&asker, &mut told) {
+            then.resources.retain(|one| records::shows_past(asker, one));
+        }
+        cluster::answer(&told)
+    }))
 }
 
 /// The controller says where its log lies, and a thread that may wait for the disk replays it.

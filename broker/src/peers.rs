@@ -8,6 +8,7 @@
 //!
 //! All of it runs on a thread of its own: neither clients nor disks delay an election.
 
+mod entry;
 pub mod formation;
 mod link;
 mod word;
@@ -19,7 +20,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_config::{Address, Config};
+use ottla_config::Address;
 use ottla_controller::Command;
 use ottla_protocol::types::BrokerId;
 use parking_lot::{Condvar, Mutex};
@@ -28,6 +29,7 @@ use uuid::Uuid;
 
 use crate::broker::ControllerHandle as _;
 use crate::controller_driver::{Mailbox, News, Passed, Peers};
+pub use entry::Entry;
 pub use word::{Greeting, Standing};
 use word::{Word, raft_frame};
 
@@ -57,6 +59,7 @@ struct Place {
 
 /// See the module documentation.
 pub struct Network {
+    entry: Arc<Entry>,
     node: BrokerId,
     incarnation: Uuid,
     session: Duration,
@@ -81,7 +84,8 @@ pub struct NetworkThread {
 }
 
 impl Network {
-    pub fn new(config: &Config, incarnation: Uuid) -> Arc<Network> {
+    pub fn new(entry: &Arc<Entry>, incarnation: Uuid) -> Arc<Network> {
+        let config = &entry.config;
         let replication = &config.replication;
         let named = replication.voters.iter().map(|voter| Place {
             address: Address {
@@ -96,6 +100,7 @@ impl Network {
         });
         let node = BrokerId(config.node_id);
         Arc::new(Network {
+            entry: Arc::clone(entry),
             session: Duration::from_millis(replication.session_timeout_ms),
             answers_at: config
                 .advertised_listeners

@@ -135,7 +135,12 @@ impl Publisher {
             match step {
                 Step::Applied { image, delta } => {
                     crate::observe::count_isr_changes(broker, &image, &delta);
+                    let same_acls = Arc::ptr_eq(&broker.metadata.image().acls, &image.acls);
                     assignments::apply(&broker.replicas, &image, &delta, now);
+                    if !same_acls {
+                        // The regular expressions of groups may match other topics now.
+                        broker.metadata.topics_changed();
+                    }
                     let suspects = broker.controller.suspects();
                     suspects.judged(&image, &delta.brokers_changed, now);
                     self.put_back(&mut early);

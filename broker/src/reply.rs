@@ -78,12 +78,20 @@ pub enum CloseReason {
     SlowReader,
     #[error("too many connections")]
     TooManyConnections,
+    #[error("the handshake of TLS failed")]
+    TlsHandshake,
     #[error("the broker shuts down")]
     Shutdown,
     #[error("an error of the network")]
     Network,
     #[error("a defect of the broker")]
     Panic,
+    #[error("the client did not log in")]
+    NoLogin,
+    #[error("the client's login was refused")]
+    LoginFailed,
+    #[error("the client did not log in again before its session ended")]
+    SessionExpired,
 }
 
 impl CloseReason {
@@ -101,9 +109,13 @@ impl CloseReason {
         CloseReason::SlowSender,
         CloseReason::SlowReader,
         CloseReason::TooManyConnections,
+        CloseReason::TlsHandshake,
         CloseReason::Shutdown,
         CloseReason::Network,
         CloseReason::Panic,
+        CloseReason::NoLogin,
+        CloseReason::LoginFailed,
+        CloseReason::SessionExpired,
     ];
 
     /// The metric label.
@@ -121,9 +133,13 @@ impl CloseReason {
             CloseReason::SlowSender => "slow_sender",
             CloseReason::SlowReader => "slow_reader",
             CloseReason::TooManyConnections => "too_many_connections",
+            CloseReason::TlsHandshake => "tls_handshake",
             CloseReason::Shutdown => "shutdown",
             CloseReason::Network => "network",
             CloseReason::Panic => "panic",
+            CloseReason::NoLogin => "no_login",
+            CloseReason::LoginFailed => "login_failed",
+            CloseReason::SessionExpired => "session_expired",
         }
     }
 }

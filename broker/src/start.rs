@@ -10,6 +10,7 @@
 //! can be watched from outside. Stopping goes the other way round and ends with the clean-shutdown
 //! marker. Dropping a [`Running`] without `stop` leaves the directory as a crash would.
 
+mod audit;
 mod collector;
 mod company;
 mod couriers;
@@ -19,6 +20,8 @@ mod directories;
 mod ending;
 mod followers;
 mod leaders;
+mod secured;
+mod signing_keys;
 pub mod state;
 mod threads;
 mod views;
@@ -29,13 +32,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ottla_config::{Config, Listener, ListenerName, SecurityProtocol};
+use ottla_config::{Config, Listener, ListenerName};
 use ottla_controller::ControllerError;
 use ottla_metrics::Metrics;
 use ottla_replica::clock::{Clock, RealClock};
 use ottla_replica::housekeeper::{self, StopError};
 use ottla_replica::readiness::{Phase, Readiness};
 use ottla_replica::recovery::{Recovery, RecoveryError};
+use ottla_security::tls::TlsError;
 use ottla_storage::image::ImageHome;
 use ottla_storage::layout::{self, DirectoryId, LayoutError, OpenError};
 use rand::SeedableRng;
@@ -47,12 +51,15 @@ use tokio::task::JoinHandle;
 use crate::boot::{self, BootError};
 use crate::broker::Broker;
 use crate::controller_driver::Mailbox;
-use crate::net::{self, Admission, BindError, Bound};
+use crate::net::{self, Admission, BindError, Bound, Certificates};
+use crate::peers::Entry;
+use audit::AuditThreads;
 use collector::CollectorThread;
 use company::Neighbours;
 use crews::{Crews, io_share};
 use descriptors::Descriptors;
 use directories::Directories;
+pub use secured::access;
 
 /// Maps of sealed segments.
 const MAPS_MAX: usize = 32_000;
@@ -92,11 +99,15 @@ pub type Images = Option<Arc<dyn ImageHome>>;
 pub enum StartError {
     #[error(transparent)]
     Bind(#[from] BindError),
-    #[error("listener {listener} wants {protocol}, and only PLAINTEXT is served")]
-    Protocol {
-        listener: String,
-        protocol: &'static str,
+    #[error("listener {listener}: {error}")]
+    Tls {
+        listener: ListenerName,
+        error: TlsError,
     },
+    #[error("ottla.audit.file {path} cannot be written: {1}", path = .0.display())]
+    AuditFile(PathBuf, io::Error),
+    #[error("sasl.oauthbearer.jwks.endpoint.url: no keys from {path}: {1}", path = .0.display())]
+    SigningKeys(PathBuf, io::Error),
     #[error("no listener is configured")]
     NoListener,
     #[error("no log directory is configured")]
@@ -151,7 +162,10 @@ pub struct Running {
     runtime: Option<Runtime>,
     readiness: Arc<Readiness>,
     mailbox: Arc<Mailbox>,
+    audit: Option<AuditThreads>,
     _collector: Option<CollectorThread>,
+    _keys: signing_keys::KeyThreads,
+    _certificates: threads::Crew,
     /// The way to other nodes ends after the controller.
     _company: Option<Neighbours>,
     /// Declared last: the directories are unlocked when nothing can write to them any more.
@@ -165,16 +179,25 @@ pub struct Starting {
     pub readiness: Arc<Readiness>,
     pub metrics: Arc<Metrics>,
     bound: Vec<Bound>,
+    certificates: Arc<Certificates>,
 }
+
+/// Gives the certificate that is in force, for each new connection.
+pub type CurrentTls = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
 
 impl Starting {
     pub fn bind(config: Config) -> Result<Starting, StartError> {
-        check(&config)?;
+        if config.listeners.is_empty() && config.replication.is_broker {
+            return Err(StartError::NoListener);
+        }
+        let certificates = Certificates::load(&config)
+            .map_err(|(listener, error)| StartError::Tls { listener, error })?;
         descriptors::raise_limit();
         let bound = config.listeners.iter();
         let bound = bound.map(|listener| net::bind(listener, &config));
         Ok(Starting {
             bound: bound.collect::<Result<_, _>>()?,
+            certificates: Arc::new(certificates),
             config: Arc::new(config),
             readiness: Arc::default(),
             metrics: Arc::new(Metrics::new()),
@@ -185,6 +208,23 @@ impl Starting {
     pub fn kafka_addresses(&self) -> Vec<(ListenerName, SocketAddr)> {
         let bound = self.bound.iter();
         bound.map(|one| (one.name.clone(), one.address)).collect()
+    }
+
+    /// For a listener with TLS that somebody else serves.
+    pub fn tls_for(&self, listener: &ListenerName) -> Result<CurrentTls, StartError> {
+        let (certificates, listener) = (Arc::clone(&self.certificates), listener.clone());
+        let first = certificates
+            .server(&listener)
+            .ok_or(StartError::NoListener)?;
+        Ok(Arc::new(move || {
+            Arc::clone(
+                &certificates
+                    .server(&listener)
+                    .as_ref()
+                    .unwrap_or(&first)
+                    .config,
+            )
+        }))
     }
 
     /// Returns when the broker is ready; `booted` gets it before its logs are opened. `images` is
@@ -200,36 +240,39 @@ impl Starting {
         let mut chance = StdRng::from_os_rng();
         let clock: Arc<dyn Clock> = Arc::new(RealClock);
         readiness.enter(Phase::LoadingMetadata);
-        let (company, directories) = find_home(&config, storage, images, &mut chance, &clock)?;
-        let port_of = |listener: &Listener| port_of(listener, &bound);
+        let entry = Entry::new(&config, &self.certificates);
+        let (company, directories) = find_home(&entry, storage, images, &mut chance, &clock)?;
         let (broker, driver) = boot::boot(
             &config,
             &directories.home,
             (clock, self.metrics),
             &mut chance,
-            port_of,
+            |listener: &Listener| port_of(listener, &bound),
             company.as_ref().map(Neighbours::joining),
         )?;
+        entry.serve(&broker);
+        let renewal = secured::renew(&broker, &self.certificates).map_err(StartError::Threads)?;
+        let audit = AuditThreads::start(&broker)?;
         booted(&broker);
         let failed = watch::channel(None);
         tell_end(&broker, failed.0.clone());
         let mailbox = Arc::clone(driver.mailbox());
         mailbox.publisher.hold();
         let mut crews = Crews::start(&broker, driver, failed.0)?;
-        readiness.enter(Phase::RecoveringLogs);
-        let image = broker.metadata.image();
-        let recovery = Recovery::begin(&broker.replicas, &image, Arc::clone(&readiness))?;
-        housekeeper::look_first(&broker.replicas);
+        let recovery = begin_recovery(&broker, &readiness)?;
         crews.groups(&broker)?;
+        let _keys = signing_keys::KeyThreads::start(&broker)?;
         let runtime = network(&broker, &mut crews)?;
         let shutdown = watch::Sender::new(false);
         let descriptors = Descriptors::of_process(&config, directories.budget.as_ref());
+        let bound = (bound, &self.certificates);
         let accepting = listen(&runtime, &broker, bound, (&shutdown, descriptors));
         recover(&broker, recovery, &readiness);
         mailbox.publisher.release();
         crews.after_recovery(&broker)?;
         readiness.enter(Phase::Ready);
         Ok(Running {
+            audit,
             _collector: CollectorThread::start(&broker).map_err(StartError::Threads)?,
             broker,
             kafka,
@@ -240,6 +283,8 @@ impl Starting {
             runtime: Some(runtime),
             readiness,
             mailbox,
+            _keys,
+            _certificates: renewal,
             _company: company,
             _directories: directories.locked,
         })
@@ -254,6 +299,13 @@ impl Running {
     /// The address each listener is bound to, with the port that the system chose for 0.
     pub fn kafka_addresses(&self) -> &[(ListenerName, SocketAddr)] {
         &self.kafka
+    }
+
+    /// Where [`access`] leads into this broker.
+    pub fn inter_broker_address(&self) -> Option<SocketAddr> {
+        let listener = self.broker.config.inter_broker_listener()?;
+        let bound = self.kafka.iter().find(|(name, _)| *name == listener.name);
+        bound.map(|(_, address)| *address)
     }
 
     /// Resolves if the broker cannot go on: its metadata could not be written, or no log directory
@@ -277,6 +329,7 @@ impl Running {
     /// of a clean shutdown.
     pub fn stop(mut self) -> Result<(), StopError> {
         self.readiness.enter(Phase::Stopping);
+        self.audit.iter().for_each(AuditThreads::drain);
         if self.broker.config.has_company() {
             company::leave(&self.broker, &self.mailbox);
         }
@@ -327,15 +380,15 @@ impl Drop for Running {
 
 /// The directories, and in company the cluster that they belong to.
 fn find_home(
-    config: &Config,
+    entry: &Arc<Entry>,
     storage: Storage,
     images: Images,
     chance: &mut StdRng,
     clock: &Arc<dyn Clock>,
 ) -> Result<(Option<Neighbours>, Directories), StartError> {
-    let mut company = Neighbours::meet(config, storage, chance, clock)?;
+    let mut company = Neighbours::meet(entry, storage, chance, clock)?;
     let cluster_id = company.as_ref().and_then(Neighbours::cluster_id);
-    let directories = Directories::open(config, storage, images, (cluster_id, chance))?;
+    let directories = Directories::open(&entry.config, storage, images, (cluster_id, chance))?;
     if let Some(company) = &mut company {
         company.agree(&directories.home)?;
     }
@@ -352,7 +405,7 @@ fn tell_end(broker: &Broker, ended: watch::Sender<Option<Arc<EndError>>>) {
 fn listen(
     runtime: &Runtime,
     broker: &Arc<Broker>,
-    bound: Vec<Bound>,
+    (bound, certificates): (Vec<Bound>, &Arc<Certificates>),
     (shutdown, descriptors): (&watch::Sender<bool>, Descriptors),
 ) -> Vec<JoinHandle<io::Result<()>>> {
     let (limited, descriptors) = (Arc::clone(broker), Arc::new(descriptors));
@@ -363,26 +416,10 @@ fn listen(
     );
     let accept = |bound| {
         let (broker, admission) = (Arc::clone(broker), Arc::clone(&admission));
+        let bound = (bound, Arc::clone(certificates));
         runtime.spawn(net::accept(broker, bound, admission, shutdown.subscribe()))
     };
     bound.into_iter().map(accept).collect()
-}
-
-/// What this version of the broker does not serve is refused before anything is touched.
-fn check(config: &Config) -> Result<(), StartError> {
-    if config.listeners.is_empty() && config.replication.is_broker {
-        return Err(StartError::NoListener);
-    }
-    for listener in &config.listeners {
-        if listener.protocol != SecurityProtocol::Plaintext {
-            let protocol = listener.protocol.name();
-            return Err(StartError::Protocol {
-                listener: listener.to_string(),
-                protocol,
-            });
-        }
-    }
-    Ok(())
 }
 
 /// Port 0 stands for the bound port.
@@ -488,6 +525,14 @@ fn blocking(broker: &Broker) -> usize {
     share * broker.replicas.flush.lines() + COLD_PARTS_MAX
 }
 
+fn begin_recovery(broker: &Broker, readiness: &Arc<Readiness>) -> Result<Recovery, StartError> {
+    readiness.enter(Phase::RecoveringLogs);
+    let image = broker.metadata.image();
+    let recovery = Recovery::begin(&broker.replicas, &image, Arc::clone(readiness))?;
+    housekeeper::look_first(&broker.replicas);
+    Ok(recovery)
+}
+
 /// The threads of the network, and what depends on them.
 fn network(broker: &Arc<Broker>, crews: &mut Crews) -> Result<Runtime, StartError> {
     let runtime = data_runtime(workers(broker), blocking(broker)).map_err(StartError::Threads)?;
@@ -509,9 +554,9 @@ fn data_runtime(workers: usize, blocking: usize) -> io::Result<Runtime> {
 
 fn limits(config: &Config, left: u32) -> net::Limits {
     net::Limits {
-        connections_max: config.max_connections.min(left),
-        connections_per_ip_max: config.max_connections_per_ip,
-        per_ip_overrides: config.max_connections_per_ip_overrides.clone(),
-        rate_max: config.max_connection_creation_rate,
+        connections_max: config.max_connections.in_all.min(left),
+        connections_per_ip_max: config.max_connections.per_ip,
+        per_ip_overrides: config.max_connections.per_ip_overrides.clone(),
+        rate_max: config.max_connections.creation_rate,
     }
 }

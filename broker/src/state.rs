@@ -10,14 +10,15 @@ mod replica;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use ottla_controller::image::{PartitionImage, TopicImage};
 use ottla_replica::partition::Partition;
 use ottla_state::partition::{Desk, Expiry, Limits, Snapshots};
 use ottla_state::question::{Answer, Ask, Question, Via, Want};
-use ottla_state::{Refusal, Replicas, TopicLayout};
+use ottla_state::topic::torn;
+use ottla_state::{Brokers, Refusal, Replicas, TopicLayout};
 use ottla_storage::image::ImageHome;
 use rand::Rng;
 
@@ -26,7 +27,12 @@ use indexes::Indexes;
 use jobs::Jobs;
 use replica::{Hosted, Watch};
 
+/// The way to all brokers, for as long as the answer is wanted.
+pub(crate) type Reach = for<'a> fn(&'a Broker, Watch<'a>) -> Box<dyn Brokers + 'a>;
+
 pub struct States {
+    /// Set where ACLs may hide topics from clients.
+    pub(crate) reach: OnceLock<Reach>,
     pub jobs: Jobs,
     snapshots: Snapshots,
     indexes: Indexes,
@@ -36,6 +42,7 @@ pub struct States {
 impl States {
     pub(crate) fn new(images: Option<&dyn ImageHome>) -> States {
         States {
+            reach: OnceLock::new(),
             jobs: Jobs::default(),
             snapshots: Snapshots::default(),
             indexes: Indexes::new(images.and_then(ImageHome::for_keys)),
@@ -88,6 +95,9 @@ fn by_index(
     question: &Question,
     watch: Watch<'_>,
 ) -> Option<Result<Answer, Refusal>> {
+    if matches!(question.ask, Ask::Torn(..)) && broker.states.reach.get().is_none() {
+        return Some(Err(Refusal::NoShortcut));
+    }
     let Ask::State(basis, via @ (Via::Best | Via::Index), want @ (Want::Key(_) | Want::Digest)) =
         &question.ask
     else {
@@ -118,6 +128,22 @@ fn by_log(broker: &Broker, question: &Question, watch: Watch<'_>) -> Result<Answ
             commits
                 .map(Answer::Committing)
                 .ok_or_else(|| not_now("its coordinator is not here"))
+        }
+        Ask::Torn(time_ms, bases) => {
+            let reach = broker.states.reach.get().ok_or(Refusal::NoShortcut)?;
+            let topic = layout(broker, Some(&partition.topic)).pop();
+            let topic = topic.filter(|topic| topic.partitions.len() >= bases.len());
+            let mut topic = topic.ok_or_else(|| not_now("the broker knows fewer partitions"))?;
+            topic.partitions.truncate(bases.len());
+            let mut bases = bases.clone();
+            // The error may name a topic that is hidden from who asks.
+            torn::find(&mut *reach(broker, watch), &topic, *time_ms, &mut bases).map_err(
+                |error| {
+                    tracing::info!(topic = topic.name, %error, "a cut cannot be made");
+                    not_now("the transactions at the cut are not known; the broker's log says why")
+                },
+            )?;
+            Ok(Answer::Torn(bases))
         }
         ask => at_desk(broker, &partition, watch, |desk| desk.answer(ask)),
     }

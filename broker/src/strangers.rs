@@ -17,6 +17,7 @@ pub enum Stranger {
     TlsToHttp,
     /// Told by its requests, not by its first bytes.
     SaslToPlain,
+    PlainToSasl,
 }
 
 impl Stranger {
@@ -60,6 +61,10 @@ impl Stranger {
             Stranger::TlsToHttp => {
                 "a TLS handshake came to the HTTP listener, which has no TLS; use http://"
             }
+            Stranger::PlainToSasl => {
+                "a client did not log in on a listener with SASL; set security.protocol, \
+                 sasl.mechanism and its credentials in the client"
+            }
             Stranger::SaslToPlain => {
                 "a client began with SASL on a listener without it; set security.protocol=PLAINTEXT \
                  in the client"
@@ -76,7 +81,7 @@ fn is_tls(head: &[u8]) -> bool {
 /// What was said lately, by kind.
 #[derive(Debug, Default)]
 pub struct Strangers {
-    said: [Seldom; 5],
+    said: [Seldom; 6],
 }
 
 impl Strangers {

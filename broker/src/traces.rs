@@ -99,9 +99,10 @@ pub struct Traces {
 impl Traces {
     pub(crate) fn new(config: &Config, salt: u64) -> Traces {
         let ratio = config
+            .monitoring
             .traces_endpoint
             .as_ref()
-            .map_or(0.0, |_| config.traces_sample_ratio);
+            .map_or(0.0, |_| config.monitoring.traces_sample_ratio);
         Traces {
             salt,
             threshold: (ratio * u64::MAX as f64) as u64,

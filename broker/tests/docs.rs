@@ -83,6 +83,7 @@ fn all_sources(root: &Path) -> String {
         "metrics",
         "replica",
         "broker",
+        "cli",
         "sim",
         "compat-tests",
     ];

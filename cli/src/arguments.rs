@@ -3,7 +3,10 @@
 //! Precedence: flag, then environment (`OTTLA_BOOTSTRAP`), then `-X`, then the `--command-config`
 //! file, then the profile, then `localhost:9092`. The flag `--profile` goes before the environment.
 
+mod access;
+
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,7 +25,7 @@ pub(crate) type Properties = BTreeMap<String, String>;
 pub(crate) const BOOTSTRAP: &str = "bootstrap.servers";
 pub(crate) const CLIENT_ID: &str = "client.id";
 /// The client properties that mean something here.
-const USED: [&str; 3] = [BOOTSTRAP, CLIENT_ID, "security.protocol"];
+const USED: [&str; 5] = [BOOTSTRAP, CLIENT_ID, "security.protocol", "ssl.*", "sasl.*"];
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
@@ -85,6 +88,39 @@ impl ClientArgs {
         Ok(given)
     }
 
+    /// The file that a new profile names. It keeps no password itself.
+    pub(crate) fn file_to_keep(&self) -> Outcome<Option<PathBuf>> {
+        for pair in &self.property {
+            let (key, value) = key_value(pair)?;
+            if access::is_of_security(&key) && value != "PLAINTEXT" {
+                return Err(Fault::usage(format!("a profile does not keep -X {key}"))
+                    .hint("put it into a file, and name that with --command-config"));
+            }
+        }
+        let file = self.command_config.as_ref().map(std::path::absolute);
+        file.transpose()
+            .map_err(|error| Fault::usage(error.to_string()))
+    }
+
+    /// Those with which another process of this program reaches the same cluster.
+    pub(crate) fn flags(&self) -> Vec<OsString> {
+        let timeout = humantime::format_duration(self.timeout).to_string();
+        let single = [
+            ("-b", self.bootstrap.as_ref().map(OsString::from)),
+            ("--profile", self.profile.as_ref().map(OsString::from)),
+            (
+                "--command-config",
+                self.command_config.as_ref().map(OsString::from),
+            ),
+            ("--timeout", Some(timeout.into())),
+        ];
+        let pairs = self.property.iter().map(|pair| ("-X", Some(pair.into())));
+        let all = single.into_iter().chain(pairs);
+        all.filter_map(|(flag, value)| Some([flag.into(), value?]))
+            .flatten()
+            .collect()
+    }
+
     pub(crate) fn options(&self) -> Outcome<ClientOptions> {
         self.options_of(self.given()?)
     }
@@ -100,6 +136,9 @@ impl ClientArgs {
                 .or_insert(profile.bootstrap);
             if let Some(id) = profile.client_id {
                 given.entry(CLIENT_ID.to_owned()).or_insert(id);
+            }
+            for (key, value) in properties(profile.command_config.as_deref(), &[], ("", &[]))? {
+                given.entry(key).or_insert(value);
             }
         }
         client_options(&given, self.timeout)
@@ -122,13 +161,16 @@ pub(crate) fn properties(
             Fault::new("E1002", exit, error.to_string())
         })?;
         for Entry { key, value, .. } in entries {
+            if access::is_of_security(&key) {
+                tips::use_file(path);
+            }
             properties.insert(key, value.trim().to_owned());
         }
     }
     let used = [&USED, more].concat();
     for pair in pairs {
         let (key, value) = key_value(pair)?;
-        if !used.contains(&key.as_str()) {
+        if !used.contains(&key.as_str()) && !access::is_of_security(&key) {
             let used = used.join(", ");
             say(&format!(
                 "{flag} {key} has no effect here; what is used: {used}"
@@ -140,14 +182,6 @@ pub(crate) fn properties(
 }
 
 pub(crate) fn client_options(properties: &Properties, timeout: Duration) -> Outcome<ClientOptions> {
-    if let Some(protocol) = properties.get("security.protocol")
-        && protocol != "PLAINTEXT"
-    {
-        let what = format!("{protocol} is not spoken yet");
-        return Err(Fault::new("E1003", Exit::Usage, what)
-            .why("this client connects in plain text only")
-            .hint("use a PLAINTEXT listener, or another client for now"));
-    }
     let bootstrap = properties.get(BOOTSTRAP);
     if let Some(addresses) = bootstrap
         && std::env::var("OTTLA_BOOTSTRAP").ok().as_ref() != Some(addresses)
@@ -161,6 +195,7 @@ pub(crate) fn client_options(properties: &Properties, timeout: Duration) -> Outc
             .map_or("ottla-cli", String::as_str)
             .to_owned(),
         timeout,
+        access: access::access(properties)?,
         say,
     })
 }

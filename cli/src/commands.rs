@@ -1,5 +1,6 @@
 //! The command tree: one module per noun, each with its arguments and a `run`.
 
+pub(crate) mod acl;
 pub(crate) mod apply;
 pub(crate) mod bench;
 pub(crate) mod cluster;
@@ -15,6 +16,7 @@ pub(crate) mod group;
 pub(crate) mod links;
 pub(crate) mod produce;
 pub(crate) mod profile;
+pub(crate) mod quota;
 pub(crate) mod scope;
 pub(crate) mod scripts;
 pub(crate) mod server;
@@ -24,11 +26,16 @@ pub(crate) mod top;
 pub(crate) mod topic;
 pub(crate) mod transact;
 pub(crate) mod transaction;
+pub(crate) mod user;
 
+use ottla_cluster_client::cluster::said;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_protocol::messages::StrBytes;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use regex::Regex;
+
+use crate::output::confirmed;
 
 /// What was typed in any case, as it is written in `known`.
 pub(crate) fn spelled(typed: &[String], known: &[&str]) -> Vec<String> {
@@ -70,4 +77,20 @@ pub(crate) fn scratch_name(command: &str) -> String {
         "ottla-{command}-{:016x}",
         StdRng::from_os_rng().random::<u64>()
     )
+}
+
+/// What a broker answered to `doing`, as an outcome.
+pub(crate) fn accepted(doing: &str, code: i16, message: Option<StrBytes>) -> Outcome {
+    match (code, message) {
+        (0, _) => Ok(()),
+        (_, message) => Err(Fault::broker(doing, code, said(message.as_ref()))),
+    }
+}
+
+/// Asks, unless --yes was given.
+pub(crate) fn may_delete(what: &str, yes: bool) -> Outcome {
+    if yes || confirmed(&format!("Delete {what}?")) {
+        return Ok(());
+    }
+    Err(Fault::usage("nothing was deleted").hint("add --yes to delete without asking"))
 }

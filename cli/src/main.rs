@@ -20,8 +20,9 @@ use ottla_cluster_client::fault::{Fault, Outcome};
 
 use arguments::ClientArgs;
 use commands::{
-    apply, bench, cluster, completion, config, consume, debug, dev, doctor, error, group, links,
-    produce, profile, scripts, server, state, storage, top, topic, transact, transaction,
+    acl, apply, bench, cluster, completion, config, consume, debug, dev, doctor, error, group,
+    links, produce, profile, quota, scripts, server, state, storage, top, topic, transact,
+    transaction, user,
 };
 use output::{OutputFormat, all_written, say, say_as_it_is};
 
@@ -68,6 +69,15 @@ enum Command {
     /// Show transactions, and abort those that hang
     #[command(subcommand)]
     Transaction(transaction::TransactionCommand),
+    /// Create, list and delete users who log in with SCRAM
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Allow and deny operations, and ask who may do what
+    #[command(subcommand)]
+    Acl(acl::AclCommand),
+    /// Limit the bytes, time and connections of clients
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
     /// Make the topics and settings of a YAML file true, and show the difference first
     ///
     /// The file has a list `topics`, each with `name` and any of `partitions`,
@@ -123,6 +133,9 @@ fn run(cli: Cli) -> Outcome {
         Command::State(command) => state::run(&command, &cli.client),
         Command::Transact(args) => transact::run(&args, &cli.client),
         Command::Transaction(command) => transaction::run(&command, &cli.client),
+        Command::User(command) => user::run(&command, &cli.client),
+        Command::Acl(command) => acl::run(&command, &cli.client),
+        Command::Quota(command) => quota::run(&command, &cli.client),
         Command::Completion(args) => completion::run(&args, scripts::added_to(Cli::command())),
         Command::Apply(args) => apply::run(&args, &cli.client),
         Command::Doctor(args) => doctor::run(&args, &cli.client),

@@ -17,6 +17,8 @@ const HEAD: &str = "# `ottla profile` rewrites this file, and keeps no comments.
 pub(crate) struct Profile {
     pub(crate) bootstrap: String,
     pub(crate) client_id: Option<String>,
+    /// Client properties, for TLS and a login.
+    pub(crate) command_config: Option<PathBuf>,
     /// Where it was read.
     #[serde(skip)]
     pub(crate) file: PathBuf,
@@ -53,7 +55,18 @@ impl Profiles {
     }
 
     pub(crate) fn of_project() -> Outcome<Self> {
-        Self::read(project_file())
+        let read = Self::read(project_file())?;
+        // Or a repository could have the passwords of whoever clones it sent to its own address.
+        if read
+            .profiles
+            .values()
+            .any(|one| one.command_config.is_some())
+        {
+            let what = format!("{PROJECT_FILE} may not have command_config");
+            return Err(Fault::new("E1007", Exit::Usage, what)
+                .hint("`ottla profile create NAME --command-config FILE` makes one of your own"));
+        }
+        Ok(read)
     }
 
     fn read(path: Option<PathBuf>) -> Outcome<Self> {

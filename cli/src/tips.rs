@@ -30,12 +30,21 @@ pub(crate) fn use_cluster(addresses: &str) {
     CLUSTER.get_or_init(|| addresses.to_owned());
 }
 
+/// The properties without which that cluster lets nobody in.
+static FILE: OnceLock<String> = OnceLock::new();
+
+pub(crate) fn use_file(path: &Path) {
+    FILE.get_or_init(|| format!(" --command-config {}", quoted(path.display().to_string())));
+}
+
 /// `text` with its commands as they can be typed here.
 pub(crate) fn runnable(text: &str) -> String {
     if !text.contains(COMMAND) {
         return text.to_owned();
     }
-    rewrite(text, &program(), CLUSTER.get().map(String::as_str))
+    let file = FILE.get().map_or("", String::as_str);
+    let cluster = CLUSTER.get().map(|addresses| format!("{addresses}{file}"));
+    rewrite(text, &program(), cluster.as_deref())
 }
 
 /// How this program can be started again.

@@ -3,10 +3,14 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::messages::{Request, Response};
+use ottla_security::Identity;
+use ottla_security::sasl::Login;
 
+use crate::stream::Stream;
 use crate::{ClientError, Connection, Software};
 
 /// So much is read at once.
@@ -16,6 +20,11 @@ const PIECE_BYTES: usize = 64 << 10;
 pub enum CallError {
     #[error(transparent)]
     Client(#[from] ClientError),
+    #[error(transparent)]
+    Unreachable(io::Error),
+    /// Another attempt would be refused as well.
+    #[error("{0}")]
+    Login(String),
     /// The connection is lost, or an answer did not come in time.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -31,55 +40,108 @@ impl HangUp {
     }
 }
 
+/// What a listener asks of those who connect; the default is nothing.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    pub tls: Option<Arc<rustls::ClientConfig>>,
+    pub login: Option<Login>,
+    /// Whose requests these are, if not of the one who logs in.
+    pub speaks_for: Option<Identity>,
+}
+
 /// See the module documentation.
 pub struct Client {
-    stream: TcpStream,
+    stream: Stream,
     connection: Connection,
     piece: Vec<u8>,
+    /// When to log in again, if the broker ends sessions.
+    session: Option<(Instant, Login)>,
+}
+
+/// Tries every address of a name; `timeout` is for all of them, and later for each answer.
+fn reach(address: impl ToSocketAddrs, timeout: Duration) -> io::Result<TcpStream> {
+    let give_up_at = Instant::now() + timeout;
+    let mut last = io::Error::other("the name has no address");
+    for candidate in address.to_socket_addrs()? {
+        let left = give_up_at.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            break;
+        }
+        match TcpStream::connect_timeout(&candidate, left) {
+            Ok(socket) => {
+                socket.set_nodelay(true)?;
+                socket.set_write_timeout(Some(timeout))?;
+                socket.set_read_timeout(Some(timeout))?;
+                return Ok(socket);
+            }
+            Err(error) => last = io::Error::new(error.kind(), format!("{candidate}: {error}")),
+        }
+    }
+    Err(last)
 }
 
 impl Client {
-    /// Tries every address of a name; `timeout` is for all of them, and later for each answer.
+    /// To a listener without TLS and SASL.
     pub fn connect(
         address: impl ToSocketAddrs,
         client_id: &str,
         timeout: Duration,
     ) -> io::Result<Client> {
-        let give_up_at = Instant::now() + timeout;
-        let mut last = io::Error::other("the name has no address");
-        for candidate in address.to_socket_addrs()? {
-            let left = give_up_at.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                break;
-            }
-            match TcpStream::connect_timeout(&candidate, left) {
-                Ok(stream) => {
-                    stream.set_nodelay(true)?;
-                    stream.set_write_timeout(Some(timeout))?;
-                    let client = Client {
-                        stream,
-                        connection: Connection::new(client_id),
-                        piece: vec![0; PIECE_BYTES],
-                    };
-                    client.set_patience(timeout)?;
-                    return Ok(client);
-                }
-                Err(error) => {
-                    last = io::Error::new(error.kind(), format!("{candidate}: {error}"));
-                }
-            }
+        Ok(Client::on(
+            Stream::Plain(reach(address, timeout)?),
+            client_id,
+        ))
+    }
+
+    /// To `host:port`; `timeout` bounds each step.
+    pub fn open(
+        address: &str,
+        client_id: &str,
+        timeout: Duration,
+        access: &Access,
+    ) -> Result<Client, CallError> {
+        let socket = reach(address, timeout).map_err(CallError::Unreachable)?;
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let stream = Stream::new(socket, host.trim_matches(['[', ']']), access.tls.as_ref())?;
+        let mut client = Client::on(stream, client_id);
+        if let Some(login) = &access.login {
+            client.log_in(login)?;
         }
-        Err(last)
+        if let Some(user) = &access.speaks_for {
+            crate::proxy::speak_for(&mut client, user)?;
+        }
+        Ok(client)
+    }
+
+    fn on(stream: Stream, client_id: &str) -> Client {
+        Client {
+            stream,
+            connection: Connection::new(client_id),
+            piece: vec![0; PIECE_BYTES],
+            session: None,
+        }
+    }
+
+    fn log_in(&mut self, login: &Login) -> Result<(), CallError> {
+        let began = Instant::now();
+        let lifetime = crate::login::log_in(self, login)?;
+        self.session = lifetime.map(|lifetime| (began + lifetime * 4 / 5, login.clone()));
+        Ok(())
+    }
+
+    fn keep_session(&mut self) -> Result<(), CallError> {
+        let due = self.session.take_if(|(due, _)| *due <= Instant::now());
+        due.map_or(Ok(()), |(_, login)| self.log_in(&login))
     }
 
     /// How long an answer may take.
     pub fn set_patience(&self, timeout: Duration) -> io::Result<()> {
-        self.stream.set_read_timeout(Some(timeout))
+        self.stream.socket().set_read_timeout(Some(timeout))
     }
 
     /// For another thread that may have to end what this one waits for.
     pub fn hang_up(&self) -> io::Result<HangUp> {
-        self.stream.try_clone().map(HangUp)
+        self.stream.socket().try_clone().map(HangUp)
     }
 
     /// What the broker speaks, once [`Client::learn_versions`] has asked.
@@ -103,6 +165,7 @@ impl Client {
         R: Request,
         R::Response: Response,
     {
+        self.keep_session()?;
         let frame = self.connection.request(version, request)?;
         self.stream.write_all(&frame)?;
         self.wait_for(|connection| connection.answer(version))
@@ -110,6 +173,7 @@ impl Client {
 
     /// Sends a request that gets no answer.
     pub fn tell<R: Request>(&mut self, version: i16, request: &R) -> Result<(), CallError> {
+        self.keep_session()?;
         let frame = self.connection.notice(version, request)?;
         Ok(self.stream.write_all(&frame)?)
     }

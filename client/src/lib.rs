@@ -7,5 +7,9 @@
 
 pub mod blocking;
 mod connection;
+mod login;
+pub mod provider;
+pub mod proxy;
+pub mod stream;
 
 pub use connection::{ClientError, Connection, Software};

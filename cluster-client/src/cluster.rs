@@ -2,7 +2,7 @@
 //! time.
 //!
 //! It works against any Kafka cluster, not only Ottla. Every reply passes the wire guard like a
-//! request would: what is on the other end is not known. Absent on purpose: TLS and SASL.
+//! request would: what is on the other end is not known.
 
 pub mod committed;
 mod configs;
@@ -19,6 +19,7 @@ use ottla_protocol::messages::{self as api, Request, Response, StrBytes};
 
 pub use connection::Connection;
 pub use groups::ListedGroup;
+pub use ottla_client::blocking::Access;
 
 use crate::fault::{Exit, Fault, Outcome};
 
@@ -28,6 +29,7 @@ pub struct ClientOptions {
     pub bootstrap: Vec<String>,
     pub client_id: String,
     pub timeout: Duration,
+    pub access: Access,
     /// Takes what is worth a remark and is no failure.
     pub say: fn(&str),
 }
@@ -79,7 +81,7 @@ impl Cluster {
             let mut first_failure = None;
             let known = self.options.bootstrap.iter().chain(self.addresses.values());
             for address in known {
-                match Connection::open(address, &self.options.client_id, self.options.timeout) {
+                match Connection::open(address, &self.options) {
                     Ok(seed) => {
                         self.seed = Some(seed);
                         break;
@@ -183,8 +185,10 @@ impl Cluster {
                 .why("the metadata names it, but gives no address for it")
                 .hint("the broker may be down; try again")
             })?;
-            let opened = Connection::open(address, &self.options.client_id, self.options.timeout)
-                .map_err(|fault| {
+            let opened = Connection::open(address, &self.options).map_err(|fault| {
+                if fault.exit == Exit::Auth {
+                    return fault;
+                }
                 fault.hint(format!(
                     "the bootstrap server answered, but broker {node_id} advertises {address}; \
                          when that address is wrong, set advertised.listeners on the broker"

@@ -59,6 +59,10 @@ impl Brokers for Remote<'_> {
         Reply::from_wire(&response.map_err(passed_on)?)
     }
 
+    fn may_hide_topics(&self) -> bool {
+        true
+    }
+
     fn now(&self) -> Instant {
         Instant::now()
     }
@@ -118,6 +122,10 @@ impl From<StateError> for Fault {
                 ..
             } => fault("E1703", Exit::Unreachable)
                 .hint("`ottla cluster health` shows what is missing"),
+            StateError::Refused {
+                refusal: Refusal::NotAuthorized(_),
+                ..
+            } => fault("E1206", Exit::Auth).code(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
             StateError::NotServed => {
                 fault("E1704", Exit::Failed).why("it is an older Ottla, or another kind of broker")
             }

@@ -13,11 +13,14 @@ import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import org.apache.kafka.common.utils.internals.Exit;
+import org.apache.kafka.tools.AclCommand;
 import org.apache.kafka.tools.BrokerApiVersionsCommand;
 import org.apache.kafka.tools.ConfigCommand;
 import org.apache.kafka.tools.ConsoleProducer;
+import org.apache.kafka.tools.DelegationTokenCommand;
 import org.apache.kafka.tools.FeatureCommand;
 import org.apache.kafka.tools.GetOffsetShell;
+import org.apache.kafka.tools.ProducerPerformance;
 import org.apache.kafka.tools.TopicCommand;
 import org.apache.kafka.tools.consumer.ConsoleConsumer;
 import org.apache.kafka.tools.consumer.group.ConsumerGroupCommand;
@@ -41,6 +44,9 @@ public final class ToolScript {
             case "offsets" -> GetOffsetShell.main(arguments);
             case "versions" -> BrokerApiVersionsCommand.main(arguments);
             case "producer" -> ConsoleProducer.main(arguments);
+            case "acls" -> AclCommand.main(arguments);
+            case "tokens" -> DelegationTokenCommand.main(arguments);
+            case "load" -> ProducerPerformance.main(arguments);
             default -> throw new IllegalArgumentException(tool);
         }
     }

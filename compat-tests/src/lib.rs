@@ -16,6 +16,7 @@ pub mod group_wire;
 pub mod groups;
 pub mod harness;
 pub mod hosts;
+pub mod issuer;
 pub mod matrix;
 pub mod numbers;
 pub mod power;

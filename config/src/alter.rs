@@ -228,6 +228,10 @@ fn resolve(
         return Ok(Some(Some(wanted()?.to_owned())));
     }
     let (key, wanted) = (found?, wanted()?);
+    if config.sasl.is_fixed(key.name) {
+        let key = name.to_owned();
+        return Err(AlterError::ReadOnly { key });
+    }
     let text = match change.operation {
         Operation::Set | Operation::Delete => wanted.trim().to_owned(),
         Operation::Append => edit_list(key, now, |items| {

@@ -20,6 +20,7 @@ use super::listeners::{
 };
 use super::notice::Notice;
 use super::source::{Layers, Origin, StaticValue, StaticValues};
+use super::tls::TlsConfig;
 use super::{Address, Config, TopicConfig, Voter, keys};
 
 /// What the values alone do not say.
@@ -51,6 +52,8 @@ pub enum Problem {
     Group(#[from] GroupConfigError),
     #[error(transparent)]
     Cordon(#[from] CordonError),
+    #[error("{0}")]
+    Security(String),
     #[error("must contain classic: groups of that protocol are always served")]
     NoClassicGroups,
     #[error("node.id is {node_id} and broker.id is {broker_id}; set only node.id")]
@@ -63,6 +66,8 @@ pub enum Problem {
     NoControllerListener,
     #[error("names {0}, which is no listener for clients")]
     NoSuchListener(String),
+    #[error("is {0}, which no listener for clients speaks")]
+    NoSuchProtocol(String),
     #[error("names node {0} twice")]
     VoterTwice(i32),
     #[error("'{0}' is not of the form id@host:port")]
@@ -264,7 +269,16 @@ impl Builder<'_> {
             self.refuse(cordon::KEY, Problem::Cordon(error));
         }
         self.kafka_listeners(&mut config);
+        if let Err(error) = crate::sasl::resolve(&self.values, &mut config) {
+            self.refuse(&error.key, Problem::Security(error.why));
+        }
+        let mut users = config.rights.policy.super_users.iter();
+        if config.rights.has_authorizer && users.any(|user| !user.0.contains(':')) {
+            let why = "must be written as User:admin;User:broker";
+            self.refuse("super.users", Problem::Security(why.to_owned()));
+        }
         self.http_listeners(&mut config);
+        self.tls(&mut config);
         self.clamped_factors(config.replication.voters.len().max(1));
         self.groups();
         config.static_values = self.values.clone();
@@ -404,10 +418,10 @@ impl Builder<'_> {
         };
         match config.controller_listeners.first().cloned() {
             // A broker that could be alone is not refused for a port that nobody needs.
-            Some(listener) if config.replication.is_open && !self.may_open(&listener) => {
+            Some(listener) if config.replication.is_open && !self.may_open(&listener, config) => {
                 config.replication.is_open = false;
             }
-            Some(listener) => self.check_served("listeners", &listener),
+            Some(listener) => self.check_open("listeners", &listener, config),
             None => self.refuse(key, Problem::NoControllerListener),
         }
     }
@@ -418,7 +432,8 @@ impl Builder<'_> {
             match keys::parse_connection_override(&entry) {
                 Some((address, limit)) => {
                     config
-                        .max_connections_per_ip_overrides
+                        .max_connections
+                        .per_ip_overrides
                         .insert(address, limit);
                 }
                 None => self.refuse(name, Problem::ConnectionOverride(entry)),
@@ -506,27 +521,122 @@ impl Builder<'_> {
             }
             _ => {}
         }
-        for listener in &clients {
-            self.check_served(source, listener);
-        }
         config.replication.listener = self.inter_broker(&clients);
         config.controller_listeners = controller;
         config.advertised_listeners = self.advertised(&clients, &controller_names, &protocols);
         config.listeners = clients;
+        config.replication.controller_listener = self.to_controllers(config, &protocols);
+        config.tls = TlsConfig::new(config, &Layers::static_only(&self.values));
+        for listener in &config.listeners {
+            self.check_open(source, listener, config);
+        }
         self.company(config);
+        self.security_between_nodes(config);
+    }
+
+    /// The first release ran a lone broker with plain listeners whatever its file said of security
+    /// between nodes. It still does, and then lets no node in.
+    fn security_between_nodes(&mut self, config: &mut Config) {
+        let key = "security.inter.broker.protocol";
+        let is_spoken = |name: &str| {
+            config
+                .listeners
+                .iter()
+                .any(|one| one.protocol.name() == name)
+        };
+        let unspoken = self.text(key).filter(|wanted| {
+            self.values.named_by_operator(key).is_some()
+                && self.text("inter.broker.listener.name").is_none()
+                && !config.listeners.is_empty()
+                && !is_spoken(wanted)
+        });
+        let plain = SecurityProtocol::Plaintext;
+        let is_plain = config.listeners.iter().all(|one| one.protocol == plain);
+        let builder = "principal.builder.class";
+        let is_foreign = |class: String| !class.ends_with(".DefaultKafkaPrincipalBuilder");
+        if !is_plain && self.text(builder).is_some_and(is_foreign) {
+            let why = "Java classes cannot be loaded, and without it users would have other names";
+            self.refuse(builder, Problem::Security(why.to_owned()));
+        }
+        let is_alone = config.replication.is_open || !config.has_company();
+        if !(is_alone && is_plain && config.replication.is_broker) {
+            unspoken
+                .into_iter()
+                .for_each(|one| self.refuse(key, Problem::NoSuchProtocol(one)));
+            return;
+        }
+        let of_controller = config.replication.controller_listener.as_ref();
+        let key = match (unspoken, of_controller) {
+            (Some(_), _) => key,
+            (_, Some((_, protocol))) if *protocol != plain => "controller.listener.names",
+            _ => return,
+        };
+        config.controller_listeners.clear();
+        (
+            config.replication.is_open,
+            config.replication.controller_listener,
+        ) = (false, None);
+        if let Some(value) = self.values.get(key) {
+            let why = "no node can join this broker until a listener for brokers is secured, too";
+            let origin = value.origin.clone();
+            self.notices.push(Notice::Dangerous { key, origin, why });
+        }
+    }
+
+    /// Controllers are reached as this one is, or by the first of their names.
+    fn to_controllers(
+        &self,
+        config: &Config,
+        protocols: &ProtocolMap,
+    ) -> Option<(ListenerName, SecurityProtocol)> {
+        if let Some(own) = config.controller_listeners.first() {
+            return Some((own.name.clone(), own.protocol));
+        }
+        let names = split_list(&self.text("controller.listener.names")?);
+        let (name, protocol) = protocols.get_key_value(&ListenerName::new(names.first()?))?;
+        Some((name.clone(), *protocol))
+    }
+
+    /// Once all listeners are known, those of HTTP too.
+    fn tls(&mut self, config: &mut Config) {
+        config.tls = TlsConfig::new(config, &Layers::static_only(&self.values));
+        for (listener, settings) in &config.tls.listeners {
+            if let Err(error) = settings.check() {
+                let own = listener.key(error.key);
+                let key = self.values.get(&own).map_or(error.key, |_| &own);
+                self.refuse(key, Problem::Security(error.why));
+                return;
+            }
+        }
     }
 
     /// The listener on which brokers follow each other.
     fn inter_broker(&mut self, clients: &[Listener]) -> Option<ListenerName> {
         let key = "inter.broker.listener.name";
         let Some(named) = self.text(key) else {
-            return clients.first().map(|listener| listener.name.clone());
+            return self
+                .by_protocol(clients)
+                .map(|listener| listener.name.clone());
         };
         let name = ListenerName::new(&named);
         if !clients.iter().any(|listener| listener.name == name) {
             self.refuse(key, Problem::NoSuchListener(named));
         }
         Some(name)
+    }
+
+    /// Kafka takes the listener that has the protocol's name. Here any that speaks it will do, and
+    /// the first of all if nothing is said and none is without security.
+    fn by_protocol<'a>(&self, clients: &'a [Listener]) -> Option<&'a Listener> {
+        let (key, first) = ("security.inter.broker.protocol", clients.first()?);
+        let wanted = self.text(key)?;
+        let mut speakers = clients.iter().filter(|one| one.protocol.name() == wanted);
+        let is_said = self.values.named_by_operator(key).is_some();
+        let named = speakers
+            .clone()
+            .find(|one| is_said && one.name.as_str() == wanted);
+        let found = named.or_else(|| speakers.next());
+        found.or(Some(first))
     }
 
     /// So that the configuration answers with the listeners that are really bound.
@@ -547,9 +657,10 @@ impl Builder<'_> {
         match parse_protocol_map(&self.text(name).unwrap_or_default()) {
             Ok(mut protocols) => {
                 for controller in controller_names {
+                    let named = SecurityProtocol::parse(controller.as_str());
                     protocols
                         .entry(controller.clone())
-                        .or_insert(SecurityProtocol::Plaintext);
+                        .or_insert_with(|| named.unwrap_or(SecurityProtocol::Plaintext));
                 }
                 Some(protocols)
             }
@@ -570,23 +681,16 @@ impl Builder<'_> {
         }
     }
 
-    fn check_served(&mut self, key: &'static str, listener: &Listener) {
-        if listener.protocol != SecurityProtocol::Plaintext {
-            self.refuse(
-                key,
-                ListenerError::NotServed {
-                    listener: listener.clone(),
-                },
-            );
-        } else if !listener.is_loopback() {
+    fn check_open(&mut self, key: &'static str, listener: &Listener, config: &Config) {
+        if !listener.is_loopback() && !listener.authenticates(config) {
             self.check_open_address(key, listener.to_string());
         }
     }
 
-    fn may_open(&self, listener: &Listener) -> bool {
+    fn may_open(&self, listener: &Listener, config: &Config) -> bool {
         let strict = self.text("ottla.unauthenticated.listeners").as_deref() == Some("refuse");
-        let is_plain = listener.protocol == SecurityProtocol::Plaintext;
-        is_plain && (listener.is_loopback() || self.surroundings.insecure || !strict)
+        let is_safe = listener.is_loopback() || listener.authenticates(config);
+        is_safe || self.surroundings.insecure || !strict
     }
 
     /// An address that other machines reach, without authentication: refused unless the operator
@@ -654,7 +758,8 @@ impl Builder<'_> {
         let name = "ottla.http.listeners";
         match parse_http_listeners(&self.text(name).unwrap_or_default()) {
             Ok(listeners) => {
-                for listener in listeners.iter().filter(|listener| !listener.is_loopback()) {
+                let is_open = !config.http_needs_login();
+                for listener in listeners.iter().filter(|one| is_open && !one.is_loopback()) {
                     self.check_open_address(name, listener.to_string());
                 }
                 config.http_listeners = listeners;
@@ -701,7 +806,7 @@ fn notices_of(key: &'static Key, value: &StaticValue) -> Vec<Notice> {
     let text = value.text.trim();
     let mut notices = Vec::new();
     let names_class = key.key_type == KeyType::Class || key.name.contains(".class");
-    if names_class && !text.is_empty() {
+    if names_class && why_idle(key).is_some() && !text.is_empty() {
         let meaning = keys::java_class_meaning(text);
         let class = text.to_owned();
         notices.push(Notice::JavaClass {

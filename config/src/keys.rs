@@ -53,7 +53,6 @@ pub const BROKER_KEYS: &[(&str, &[Key])] = &[
 /// Why keys have no effect; each sentence completes "has no effect: …".
 mod why {
     pub(super) const JAVA: &str = "it configures a Java class, and nothing here runs in a JVM";
-    pub(super) const PLAIN: &str = "brokers speak to each other on PLAINTEXT listeners";
     pub(super) const PEERS: &str = "what brokers say to each other has its own timing and sizes";
     pub(super) const FETCHERS: &str = "a broker follows each leader on one connection";
     pub(super) const LEADERS: &str = "consumers read from leaders only";
@@ -75,12 +74,16 @@ mod why {
     pub(super) const TRANSACTION_EXPIRY: &str = "transactional ids are looked at once an hour";
     pub(super) const TRANSACTION_LOADING: &str = "logs are read in pieces of a megabyte";
     pub(super) const TWO_PHASE_COMMIT: &str = "two-phase commits are not served yet";
-    pub(super) const TLS: &str = "TLS listeners are not served yet";
-    pub(super) const SASL: &str = "SASL listeners are not served yet";
-    pub(super) const ACLS: &str = "access control lists are not served yet";
-    pub(super) const TOKENS: &str = "delegation tokens are not served yet";
+    pub(super) const NEW_NAMES: &str = "a new certificate may always have other names";
+    pub(super) const STORE_TYPE: &str = "PEM and PKCS#12 are recognised by their content";
+    pub(super) const TLS_VERSION: &str = "the newest of ssl.enabled.protocols is preferred";
+    pub(super) const LOGIN_CLASSES: &str =
+        "the work of Kafka's own classes is built in, and a SASL listener refuses others";
+    pub(super) const KERBEROS: &str = "Kerberos is not served";
+    pub(super) const ASSERTIONS: &str = "a broker gets its token with a client id and secret";
+    pub(super) const SCOPES: &str = "rights follow from a token's subject, not from its scope";
+    pub(super) const PROVIDER: &str = "requests to the token server have their own timing";
     pub(super) const TIERING: &str = "tiered storage is not served yet";
-    pub(super) const QUOTAS: &str = "quotas are not served yet";
     pub(super) const THREADS: &str =
         "threads are sized by ottla.worker.threads and ottla.io.threads";
     pub(super) const PURGATORY: &str = "parked requests are forgotten as soon as they are answered";
@@ -214,11 +217,11 @@ pub(super) fn parse_connection_override(entry: &str) -> Option<(IpAddr, u32)> {
 /// What happens instead of loading a Java class.
 pub(super) fn java_class_meaning(class: &str) -> &'static str {
     match class.rsplit('.').next().unwrap_or(class) {
-        "StandardAuthorizer" | "AclAuthorizer" => {
-            "it stands for Kafka's access control lists, which are not served yet"
-        }
         "RackAwareReplicaSelector" => {
             "it stands for reading from the nearest replica, which needs several brokers"
+        }
+        "OAuthBearerValidatorCallbackHandler" | "OAuthBearerLoginCallbackHandler" => {
+            "what it does is built in"
         }
         "JmxReporter" => "it stands for JMX; metrics are served over HTTP at /metrics",
         "DefaultKafkaPrincipalBuilder" => "it is what happens without it",

@@ -17,14 +17,20 @@ pub mod describe;
 pub mod disk_marks;
 pub mod document;
 pub mod group;
+mod http_login;
 mod key;
 mod keys;
 mod listeners;
 pub mod load;
 pub mod log_levels;
 mod notice;
+pub mod quotas;
+pub mod rights;
+pub mod sasl;
 mod source;
 pub mod text;
+pub mod tls;
+pub mod tokens;
 mod topic;
 
 pub use build::{ConfigError, ConfigErrors, Problem};
@@ -118,6 +124,8 @@ pub struct Replication {
     pub is_open: bool,
     /// The one on which brokers follow each other.
     pub listener: Option<ListenerName>,
+    /// The one on which controllers are reached, also where this node does not bind it.
+    pub controller_listener: Option<(ListenerName, SecurityProtocol)>,
     /// How long a broker may be silent before others lead in its place.
     pub session_timeout_ms: u64,
     pub leader_rebalance: bool,
@@ -140,6 +148,28 @@ pub struct CleanerConfig {
     pub io_max_bytes_per_second: f64,
 }
 
+/// How many connections there may be.
+#[derive(Clone, Debug, Default)]
+pub struct ConnectionLimits {
+    pub in_all: u32,
+    pub per_ip: u32,
+    pub per_ip_overrides: BTreeMap<IpAddr, u32>,
+    /// New connections per second.
+    pub creation_rate: u32,
+}
+
+/// Metrics, traces, and the metrics of clients.
+#[derive(Clone, Debug, Default)]
+pub struct MonitoringConfig {
+    /// Above this many partitions, `/metrics` gives partition series only when asked for them.
+    pub metrics_group_limit: usize,
+    pub metrics_partition_limit: usize,
+    pub telemetry_max_bytes: i32,
+    /// Where spans are posted, path included.
+    pub traces_endpoint: Option<String>,
+    pub traces_sample_ratio: f64,
+}
+
 /// Everything the broker reads from its configuration, typed. Fields carry the names of their keys;
 /// where Kafka says -1 for "no limit", the field is an `Option`.
 #[derive(Clone, Debug)]
@@ -155,8 +185,11 @@ pub struct Config {
     /// first is for them.
     pub controller_listeners: Vec<Listener>,
     pub replication: Replication,
+    pub tls: tls::TlsConfig,
+    pub sasl: sasl::Sasl,
     pub http_listeners: Vec<HttpListener>,
     pub http_hosts: Vec<String>,
+    pub http_anonymous: bool,
     pub topics_file: Option<PathBuf>,
     pub log_dirs: Vec<PathBuf>,
     /// Those of `log_dirs` that get no new partitions; `*`: all.
@@ -175,6 +208,8 @@ pub struct Config {
     pub consumer_groups: bool,
     pub offsets_topic: InternalTopic,
     pub transactions: TransactionConfig,
+    pub quotas: quotas::QuotaConfig,
+    pub tokens: tokens::TokenConfig,
     pub default_replication_factor: i32,
     pub auto_create_topics: bool,
     pub delete_topics: bool,
@@ -193,11 +228,7 @@ pub struct Config {
     pub connections_max_idle_ms: Option<u64>,
     pub slow_sender_timeout_ms: u64,
     pub slow_reader_timeout_ms: u64,
-    pub max_connections: u32,
-    pub max_connections_per_ip: u32,
-    pub max_connections_per_ip_overrides: BTreeMap<IpAddr, u32>,
-    /// New connections per second.
-    pub max_connection_creation_rate: u32,
+    pub max_connections: ConnectionLimits,
     /// Bytes of requests read but not answered, over all connections.
     pub queued_max_request_bytes: Option<u64>,
     pub fetch_max_bytes: u32,
@@ -234,13 +265,8 @@ pub struct Config {
     pub log_format: LogFormat,
     /// A level, or levels per module as in `info,ottla_broker::net=debug`.
     pub log_level: String,
-    /// Above this many partitions, `/metrics` gives partition series only when asked for them.
-    pub metrics_group_limit: usize,
-    pub metrics_partition_limit: usize,
-    pub telemetry_max_bytes: i32,
-    /// Where spans are posted, path included.
-    pub traces_endpoint: Option<String>,
-    pub traces_sample_ratio: f64,
+    pub monitoring: MonitoringConfig,
+    pub rights: rights::Rights,
 
     /// What was set, by whom: the static layer of DescribeConfigs.
     pub static_values: StaticValues,
@@ -252,6 +278,11 @@ impl Config {
         self.metadata_log_dir
             .as_ref()
             .or_else(|| self.log_dirs.first())
+    }
+
+    pub fn inter_broker_listener(&self) -> Option<&Listener> {
+        let name = self.replication.listener.as_ref()?;
+        self.listeners.iter().find(|one| one.name == *name)
     }
 
     /// Whether there are other nodes, or may be.
@@ -291,6 +322,7 @@ impl Config {
             }
         }
         config.topic_defaults = TopicConfig::from_layers(&layers);
+        config.tls = tls::TlsConfig::new(self, &layers);
         config
     }
 
@@ -316,8 +348,11 @@ impl Config {
             advertised_listeners: Vec::new(),
             controller_listeners: Vec::new(),
             replication: Replication::default(),
+            tls: tls::TlsConfig::default(),
             http_listeners: Vec::new(),
             http_hosts: Vec::new(),
+            sasl: sasl::Sasl::default(),
+            http_anonymous: false,
             topics_file: None,
             log_dirs: Vec::new(),
             cordoned_log_dirs: Vec::new(),
@@ -330,6 +365,8 @@ impl Config {
             consumer_groups: false,
             offsets_topic: InternalTopic::default(),
             transactions: TransactionConfig::default(),
+            quotas: quotas::QuotaConfig::default(),
+            tokens: tokens::TokenConfig::default(),
             default_replication_factor: 0,
             auto_create_topics: false,
             delete_topics: false,
@@ -342,10 +379,7 @@ impl Config {
             connections_max_idle_ms: None,
             slow_sender_timeout_ms: 0,
             slow_reader_timeout_ms: 0,
-            max_connections: 0,
-            max_connections_per_ip: 0,
-            max_connections_per_ip_overrides: BTreeMap::new(),
-            max_connection_creation_rate: 0,
+            max_connections: ConnectionLimits::default(),
             queued_max_request_bytes: None,
             fetch_max_bytes: 0,
             fetch_session_cache_slots: 0,
@@ -369,11 +403,8 @@ impl Config {
             scrub_max_bytes_per_second: 0.0,
             log_format: LogFormat::Auto,
             log_level: String::new(),
-            metrics_group_limit: 0,
-            metrics_partition_limit: 0,
-            telemetry_max_bytes: 0,
-            traces_endpoint: None,
-            traces_sample_ratio: 0.0,
+            monitoring: MonitoringConfig::default(),
+            rights: rights::Rights::default(),
             static_values: StaticValues::default(),
         }
     }

@@ -9,7 +9,9 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use super::Config;
 use super::key::split_list;
+use super::keys::LISTENER_PREFIX;
 
 /// A listener's name, upper case: connections carry it, so it is cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -22,6 +24,11 @@ impl ListenerName {
 
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// The name under which `key` is set for this listener alone.
+    pub fn key(&self, key: &str) -> String {
+        format!("{LISTENER_PREFIX}{}.{key}", self.0.to_ascii_lowercase())
     }
 }
 
@@ -47,6 +54,14 @@ impl SecurityProtocol {
             SecurityProtocol::SaslPlaintext => "SASL_PLAINTEXT",
             SecurityProtocol::SaslSsl => "SASL_SSL",
         }
+    }
+
+    pub fn has_tls(self) -> bool {
+        matches!(self, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
+    }
+
+    pub fn has_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 
     pub fn parse(name: &str) -> Option<SecurityProtocol> {
@@ -85,6 +100,12 @@ impl Listener {
         is_loopback(&self.host)
     }
 
+    /// Nobody gets in without a login or a certificate.
+    pub fn authenticates(&self, config: &Config) -> bool {
+        self.protocol.has_sasl()
+            || (self.protocol.has_tls() && config.tls.requires_certificates(&self.name))
+    }
+
     /// Bound to every interface, so not an address anybody can connect to.
     pub fn is_wildcard(&self) -> bool {
         self.host.is_empty()
@@ -108,6 +129,7 @@ impl fmt::Display for Listener {
 /// An address of `ottla.http.listeners`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpListener {
+    pub tls: bool,
     pub host: String,
     pub port: u16,
 }
@@ -128,10 +150,11 @@ impl HttpListener {
 
 impl fmt::Display for HttpListener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = if self.tls { "https" } else { "http" };
         if self.host.contains(':') {
-            write!(f, "http://[{}]:{}", self.host, self.port)
+            write!(f, "{scheme}://[{}]:{}", self.host, self.port)
         } else {
-            write!(f, "http://{}:{}", self.bind_host(), self.port)
+            write!(f, "{scheme}://{}:{}", self.bind_host(), self.port)
         }
     }
 }
@@ -153,12 +176,6 @@ pub enum ListenerError {
     MapForm(String),
     #[error("'{0}' is not one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL")]
     UnknownProtocol(String),
-    #[error(
-        "{listener} uses {}, which is not served yet; listen with PLAINTEXT, on a network that \
-        you trust",
-        listener.protocol.name()
-    )]
-    NotServed { listener: Listener },
     #[error("{0} is not a name in listeners")]
     NotBound(ListenerName),
     #[error(
@@ -169,8 +186,6 @@ pub enum ListenerError {
     Unreachable(Listener, ListenerName, u16),
     #[error("'{0}' is not of the form http://host:port")]
     HttpForm(String),
-    #[error("{0}: HTTPS is not served; use http:// behind a proxy that ends TLS")]
-    HttpsNotServed(String),
 }
 
 pub(super) type ProtocolMap = BTreeMap<ListenerName, SecurityProtocol>;
@@ -266,11 +281,9 @@ pub(super) fn parse_http_listeners(text: &str) -> Result<Vec<HttpListener>, List
 
 fn parse_http_listener(entry: &str) -> Result<HttpListener, ListenerError> {
     let form = || ListenerError::HttpForm(entry.to_owned());
-    if entry.starts_with("https://") {
-        return Err(ListenerError::HttpsNotServed(entry.to_owned()));
-    }
+    let tls = entry.starts_with("https://");
     let address = entry
-        .strip_prefix("http://")
+        .strip_prefix(if tls { "https://" } else { "http://" })
         .ok_or_else(form)?
         .trim_end_matches('/');
     let (host, port) = split_address(address).ok_or_else(form)?;
@@ -278,6 +291,7 @@ fn parse_http_listener(entry: &str) -> Result<HttpListener, ListenerError> {
         .parse()
         .map_err(|_| ListenerError::Port(entry.to_owned()))?;
     Ok(HttpListener {
+        tls,
         host: host.to_owned(),
         port,
     })
@@ -371,20 +385,18 @@ mod tests {
     }
 
     #[test]
-    fn http_listeners_are_plain_http() {
+    fn http_listeners_are_urls() {
         let one = parse_http_listeners("http://127.0.0.1:8080/").unwrap();
         assert_eq!(
             one,
             [HttpListener {
+                tls: false,
                 host: "127.0.0.1".into(),
                 port: 8080
             }]
         );
         assert_eq!(parse_http_listeners("").unwrap(), []);
-        assert!(matches!(
-            parse_http_listeners("https://h:1"),
-            Err(ListenerError::HttpsNotServed(_))
-        ));
+        assert!(parse_http_listeners("https://h:1").unwrap()[0].tls);
         assert!(matches!(
             parse_http_listeners("8080"),
             Err(ListenerError::HttpForm(_))

@@ -168,6 +168,14 @@ impl Sources {
             merge_file(&name, &text, &mut values, &mut notices)?;
         }
         for (variable, text) in self.environment {
+            if let Some(path) = crate::sasl::file_in(&variable, &text) {
+                values.set(
+                    crate::sasl::JAAS_FILE,
+                    path,
+                    Origin::Environment { variable },
+                );
+                continue;
+            }
             if let Some(key) = environment::key_of_setting(&variable, &text) {
                 values.set(key, text, Origin::Environment { variable });
             }
@@ -258,7 +266,7 @@ fn entries(name: &str, text: &[u8]) -> Result<Vec<Entry>, LoadError> {
     clippy::disallowed_types,
     reason = "the edge where configuration enters"
 )]
-pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, LoadError> {
+pub fn read_file(path: &Path) -> Result<Vec<u8>, LoadError> {
     let failed = |error| LoadError::Read {
         path: path.to_owned(),
         error,

@@ -10,6 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::key::{Key, Value};
+use super::listeners::ListenerName;
 
 /// Who set a static value. Ordered by precedence, lowest first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,6 +75,11 @@ impl StaticValues {
     /// The text of a key that somebody set, product defaults included.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(|value| value.text.as_str())
+    }
+
+    /// The text of `listener.name.LISTENER.KEY`, or else of the key itself.
+    pub fn of_listener(&self, listener: &ListenerName, key: &str) -> Option<&str> {
+        self.text(&listener.key(key)).or_else(|| self.text(key))
     }
 
     /// The text of a key that the operator set himself.

@@ -137,7 +137,10 @@ fn dynamic_broker_configs_change_topics_and_the_broker_but_not_read_only_keys() 
     let broker = BTreeMap::from([("max.connections", "8"), ("num.partitions", "7")]);
     let changed = config.with_dynamic(&broker, &cluster);
     assert_eq!(changed.topic_defaults.max_message_bytes, 2000);
-    assert_eq!((changed.max_connections, changed.num_partitions), (8, 3));
+    assert_eq!(
+        (changed.max_connections.in_all, changed.num_partitions),
+        (8, 3)
+    );
     let none = BTreeMap::new();
     let topic = BTreeMap::from([("segment.bytes", "2097152")]);
     let topic = TopicConfig::effective(&topic, &none, &cluster, &config);
@@ -251,8 +254,11 @@ fn a_named_open_listener_starts_with_a_warning_and_an_unnamed_one_needs_insecure
 fn what_is_not_served_is_refused_with_what_to_do() {
     let cases: &[(&[(&str, &str)], &str)] = &[
         (
-            &[("listeners", "SSL://localhost:9093")],
-            "uses SSL, which is not served yet",
+            &[
+                ("security.inter.broker.protocol", "SASL_SSL"),
+                ("listeners", "SSL://localhost:1"),
+            ],
+            "is SASL_SSL, which no listener for clients speaks",
         ),
         (
             &[("process.roles", "broker")],
@@ -343,7 +349,7 @@ fn unknown_and_removed_keys_and_java_classes_are_noticed() {
 #[test]
 fn connection_limits_of_single_addresses_are_parsed() {
     let (config, _) = build(&[("max.connections.per.ip.overrides", "10.0.0.7:20, [::1]:3")]);
-    let limits = &config.max_connections_per_ip_overrides;
+    let limits = &config.max_connections.per_ip_overrides;
     assert_eq!(limits[&"10.0.0.7".parse::<IpAddr>().unwrap()], 20);
     assert_eq!(limits[&"::1".parse::<IpAddr>().unwrap()], 3);
 }
@@ -363,4 +369,33 @@ fn replication_factors_of_internal_topics_are_clamped_to_the_brokers() {
         }
     )));
     assert!(build(&[]).1.is_empty());
+}
+
+#[test]
+fn a_lone_plain_broker_starts_whatever_is_said_of_security_between_nodes_and_lets_none_in() {
+    let map = "listener.security.protocol.map";
+    for said in [
+        (map, "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL"),
+        (map, "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT"),
+        ("security.inter.broker.protocol", "SSL"),
+    ] {
+        let (config, notices) = build(&[
+            ("node.id", "1"),
+            (
+                "listeners",
+                "PLAINTEXT://localhost:1,CONTROLLER://localhost:2",
+            ),
+            ("controller.listener.names", "CONTROLLER"),
+            ("controller.quorum.voters", "1@localhost:2"),
+            ("super.users", "admin"),
+            said,
+        ]);
+        assert!(!config.has_company() && !config.http_needs_login());
+        assert!(config.tls.listeners.is_empty());
+        assert!(
+            notices
+                .iter()
+                .any(|one| one.to_string().contains("no node can join"))
+        );
+    }
 }

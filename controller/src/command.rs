@@ -4,6 +4,8 @@
 //! in the order asked. Every refusal is a variant named after what was wrong; Kafka's codes are the
 //! broker's business. Brokers send each other both as JSON: a field that is added needs a default.
 
+mod security;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -13,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::record::{BrokerEndpoint, BrokerEpoch, ConfigResource, FeatureRange, PartitionEpoch};
+
+pub use security::{SecurityChange, SecurityChanged, SecurityError};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Command {
@@ -72,6 +76,9 @@ pub enum Command {
     UpdateFeatures {
         updates: Vec<FeatureUpdate>,
         validate_only: bool,
+    },
+    AlterSecurity {
+        changes: Vec<SecurityChange>,
     },
 }
 
@@ -253,6 +260,8 @@ pub enum CommandReply {
     ConfigsAltered(Vec<(ConfigResource, Result<(), AlterConfigsError>)>),
     ProducerIdsAllocated(Result<ProducerIdBlock, AllocateProducerIdsError>),
     FeaturesUpdated(Result<(), UpdateFeaturesError>),
+    /// In the order asked.
+    SecurityAltered(Vec<Result<SecurityChanged, SecurityError>>),
     /// The command as a whole was not carried out here.
     Refused(Refusal),
 }
@@ -290,6 +299,9 @@ pub enum Refusal {
     LeadershipLost { leader: Option<BrokerId> },
     #[error("too many commands are waiting for the metadata log")]
     Overloaded,
+    /// Said by the broker that was asked, which counts its own clients.
+    #[error("the quota controller_mutation_rate is used up; try again later")]
+    Throttled,
     #[error("the change needs {size_bytes} bytes, the metadata log takes {size_bytes_max} at once")]
     TooLarge {
         size_bytes: usize,

@@ -16,6 +16,7 @@ mod placement;
 mod producer_ids;
 mod reassignment;
 mod replicas;
+mod security;
 mod succession;
 mod topics;
 
@@ -117,5 +118,6 @@ pub fn decide(
             updates,
             validate_only,
         } => features::update(image, updates, *validate_only),
+        Command::AlterSecurity { changes } => security::alter(image, changes, now_ms),
     }
 }

@@ -28,6 +28,8 @@ pub struct MetadataDelta {
     pub features_changed: bool,
     pub producer_ids_changed: bool,
     pub cluster_changed: bool,
+    /// ACLs, credentials or quotas.
+    pub security_changed: bool,
 }
 
 impl MetadataDelta {
@@ -58,6 +60,7 @@ impl MetadataDelta {
         self.features_changed |= later.features_changed;
         self.producer_ids_changed |= later.producer_ids_changed;
         self.cluster_changed |= later.cluster_changed;
+        self.security_changed |= later.security_changed;
     }
 
     /// Applies the record to `image` and notes what it changes.
@@ -92,6 +95,7 @@ impl MetadataDelta {
                 self.configs_changed.insert(resource.clone());
             }
             MetadataRecord::ProducerIds { .. } => self.producer_ids_changed = true,
+            MetadataRecord::Security(_) => self.security_changed = true,
         }
     }
 
@@ -131,6 +135,9 @@ impl MetadataDelta {
             features_changed: before.features != after.features,
             producer_ids_changed: before.next_producer_id != after.next_producer_id,
             cluster_changed: before.cluster_id != after.cluster_id,
+            security_changed: before.acls != after.acls
+                || before.credentials != after.credentials
+                || before.quotas != after.quotas,
             ..MetadataDelta::default()
         };
         for topic in after.topics.iter() {
@@ -188,5 +195,6 @@ impl MetadataDelta {
             && self.features_changed >= other.features_changed
             && self.producer_ids_changed >= other.producer_ids_changed
             && self.cluster_changed >= other.cluster_changed
+            && self.security_changed >= other.security_changed
     }
 }

@@ -10,11 +10,15 @@
 mod brokers;
 mod configs;
 mod features;
+mod security;
 mod topics;
 
 use std::sync::Arc;
 
 use ottla_protocol::types::{Offset, ProducerId};
+use ottla_security::acl::Acls;
+use ottla_security::credential::Credentials;
+use ottla_security::quota::Quotas;
 
 use crate::record::MetadataRecord;
 
@@ -36,6 +40,9 @@ pub struct MetadataImage {
     pub brokers: Arc<BrokersImage>,
     pub configs: Arc<ConfigsImage>,
     pub features: Arc<FeaturesImage>,
+    pub acls: Arc<Acls>,
+    pub credentials: Arc<Credentials>,
+    pub quotas: Arc<Quotas>,
     /// Ids below this one are handed out.
     pub next_producer_id: ProducerId,
 }
@@ -51,6 +58,9 @@ impl MetadataImage {
             brokers: Arc::default(),
             configs: Arc::default(),
             features: Arc::default(),
+            acls: Arc::default(),
+            credentials: Arc::default(),
+            quotas: Arc::default(),
             next_producer_id: ProducerId(0),
         }
     }
@@ -95,6 +105,7 @@ impl MetadataImage {
             MetadataRecord::ProducerIds { next_producer_id } => {
                 self.next_producer_id = *next_producer_id;
             }
+            MetadataRecord::Security(record) => security::apply(self, record.clone()),
         }
     }
 
@@ -112,6 +123,7 @@ impl MetadataImage {
         self.brokers.snapshot(&mut records);
         self.topics.snapshot(&mut records);
         self.configs.snapshot(&mut records);
+        security::snapshot(self, &mut records);
         if self.next_producer_id != ProducerId(0) {
             let next_producer_id = self.next_producer_id;
             records.push(MetadataRecord::ProducerIds { next_producer_id });

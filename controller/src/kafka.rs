@@ -6,6 +6,7 @@
 //! the folder stays as Kafka left it. Absent: the partitions' own files, and the lock.
 
 mod record;
+mod security;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +18,9 @@ use ottla_storage::layout::{KAFKA_METADATA_DIR, SegmentFile};
 use ottla_storage::log::inspect::dump::{self, Item};
 
 use crate::decide::FEATURES;
-use crate::record::{ConfigResource, MetadataRecord, PartitionEpoch, PartitionRecord};
+use crate::record::{
+    ConfigResource, MetadataRecord, PartitionEpoch, PartitionRecord, SecurityRecord,
+};
 pub use record::KafkaRecordError;
 use record::{KafkaRecord, Partition, decode};
 
@@ -59,8 +62,7 @@ pub struct KafkaMetadata {
     pub next_producer_id: Option<ProducerId>,
     brokers: BTreeSet<i32>,
     controllers: BTreeSet<i32>,
-    /// Records about what we do not have yet, by what they are about.
-    pub unknown: BTreeMap<&'static str, i64>,
+    security: security::Security,
     /// Inside a metadata transaction: what it would change.
     pending: Option<Vec<KafkaRecord>>,
 }
@@ -226,8 +228,7 @@ impl KafkaMetadata {
             KafkaRecord::UnregisterController { id } => {
                 self.controllers.remove(&id);
             }
-            KafkaRecord::Other(about) => *self.unknown.entry(about).or_default() += 1,
-            KafkaRecord::NoOther(about) => *self.unknown.entry(about).or_default() -= 1,
+            KafkaRecord::Security(change) => self.security.apply(change),
             KafkaRecord::Nothing
             | KafkaRecord::BeginTransaction
             | KafkaRecord::EndTransaction
@@ -286,13 +287,7 @@ impl KafkaMetadata {
         adopted.records.push(MetadataRecord::ProducerIds {
             next_producer_id: self.next_producer_id.unwrap_or(ProducerId(0)),
         });
-        for (about, count) in self.unknown.iter().filter(|one| *one.1 > 0) {
-            let what = format!("{count} {about} are not served yet and would be lost");
-            match leave_out {
-                true => adopted.notes.push(what),
-                false => adopted.refusals.push(what),
-            }
-        }
+        self.security.adopt(leave_out, &mut adopted);
         if self.pending.is_some() {
             let refusal = "a change of the metadata is half done; start Kafka once to finish it";
             adopted.refusals.push(refusal.to_owned());
@@ -406,12 +401,23 @@ impl KafkaMetadata {
                         value: Some(Arc::from(value.as_str())),
                     });
                 }
-                _ => adopted.notes.push(format!(
-                    "configuration {name}={value} of {resource:?} is left out"
-                )),
+                // Without its value, which may be a password.
+                _ => adopted
+                    .notes
+                    .push(format!("configuration {name} of {resource:?} is left out")),
             }
         }
     }
+}
+
+/// Whether these bytes are a record of Kafka's with a SCRAM credential.
+pub fn holds_credential(value: &[u8]) -> bool {
+    matches!(
+        decode(value),
+        Ok(KafkaRecord::Security(security::Change::Ours(
+            SecurityRecord::Scram(..)
+        )))
+    )
 }
 
 type Batches = Vec<(u64, BatchHeader)>;

@@ -12,6 +12,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use ottla_protocol::types::{BrokerId, LeaderEpoch, ProducerId, TopicId};
+use ottla_security::acl::Acl;
+use ottla_security::credential::{DelegationToken, ScramCredential, ScramMechanism};
+use ottla_security::quota::{Entity, Kind, Rate};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -116,6 +119,18 @@ pub struct PartitionChangeRecord {
     pub partition_epoch: PartitionEpoch,
 }
 
+/// One change of who may do what, and how much. `None` removes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum SecurityRecord {
+    Acl(Acl),
+    RemoveAcl(Acl),
+    /// By the name of the user.
+    Scram(Arc<str>, ScramMechanism, Option<ScramCredential>),
+    /// By its id.
+    Token(Arc<str>, Option<DelegationToken>),
+    Quota(Entity, Kind, Option<Rate>),
+}
+
 /// One change of the cluster's metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MetadataRecord {
@@ -164,6 +179,7 @@ pub enum MetadataRecord {
     ProducerIds {
         next_producer_id: ProducerId,
     },
+    Security(SecurityRecord),
 }
 
 #[cfg(test)]

@@ -14,11 +14,15 @@ use ottla_controller::command::{CreateTopics, NewTopic, RegisterBroker, TopicDef
 use ottla_controller::decide::supported_features;
 use ottla_controller::record::{
     BrokerEndpoint, BrokerEpoch, BrokerRegistrationRecord, ConfigResource, FeatureRange,
-    MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord, decode_batch,
-    encode_batch,
+    MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord, SecurityRecord,
+    decode_batch, encode_batch,
 };
 use ottla_controller::{Command, Controller, ControllerOptions};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, ProducerId, TopicId};
+use ottla_security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use ottla_security::credential::{DelegationToken, ScramCredential, ScramMechanism};
+use ottla_security::quota::{Entity, Kind};
+use ottla_security::{Principal, Secret};
 use ottla_storage::disk::memory::Crash;
 use ottla_storage::disk::{Disk, MemoryDisk, read_file, write_file_atomically};
 use uuid::Uuid;
@@ -157,6 +161,46 @@ fn records() -> Vec<(&'static str, MetadataRecord)> {
     ]
 }
 
+fn security_records() -> [(&'static str, MetadataRecord); 8] {
+    use SecurityRecord::{Quota, Scram, Token};
+    let acl = Acl {
+        resource_type: ResourceType::Topic,
+        pattern_type: PatternType::Prefixed,
+        name: "orders".into(),
+        principal: Principal::user("a"),
+        host: "*".into(),
+        operation: Operation::Describe,
+        permission: Permission::Allow,
+    };
+    let keys = ScramCredential {
+        salt: vec![1],
+        iterations: 4096,
+        stored_key: Secret::new([2, 3]),
+        server_key: Secret::new([4, 5, 6]),
+    };
+    let token = DelegationToken {
+        owner: Principal::user("a"),
+        requester: Principal::user("b"),
+        renewers: vec![Principal::user("c")],
+        issued_ms: 1,
+        expiry_ms: 2,
+        max_ms: 3,
+    };
+    let entity = Entity::parse([("user", Some("a")), ("client-id", None)]).unwrap();
+    let (kind, mechanism) = (Kind::RequestTime, ScramMechanism::Sha512);
+    [
+        ("acl.1", SecurityRecord::Acl(acl.clone())),
+        ("remove_acl.1", SecurityRecord::RemoveAcl(acl)),
+        ("scram.1", Scram("a".into(), mechanism, Some(keys))),
+        ("scram.removed.1", Scram("a".into(), mechanism, None)),
+        ("token.1", Token("id".into(), Some(token))),
+        ("token.removed.1", Token("id".into(), None)),
+        ("quota.1", Quota(entity.clone(), kind, kind.rate(2.5).ok())),
+        ("quota.removed.1", Quota(entity, kind, None)),
+    ]
+    .map(|(name, record)| (name, MetadataRecord::Security(record)))
+}
+
 fn registration() -> BrokerRegistrationRecord {
     BrokerRegistrationRecord {
         broker_id: BrokerId(1),
@@ -199,7 +243,7 @@ fn records_of_every_release_are_read_and_written_as_that_release_did() {
         .map(|line| line.split_once(' ').unwrap())
         .collect();
     let mut appended = text.clone();
-    for (name, record) in records() {
+    for (name, record) in records().into_iter().chain(security_records()) {
         let bytes = encode_batch(std::slice::from_ref(&record));
         let Some(expected) = golden.remove(name) else {
             assert!(

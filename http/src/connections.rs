@@ -13,12 +13,13 @@ use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
 use ottla_broker::strangers::Stranger;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep};
 
 use crate::LOGGER;
 use crate::state::Node;
+use crate::transport::{Tls, Transport};
 
 pub(crate) const CONNECTIONS_MAX: usize = 256;
 /// The last places are for one request each: clients that keep their connections must not lock
@@ -30,12 +31,17 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Bounded {
     listener: TcpListener,
+    tls: Option<Tls>,
     state: Arc<Node>,
 }
 
 impl Bounded {
-    pub(super) fn new(listener: TcpListener, state: Arc<Node>) -> Bounded {
-        Bounded { listener, state }
+    pub(super) fn new(listener: TcpListener, tls: Option<Tls>, state: Arc<Node>) -> Bounded {
+        Bounded {
+            listener,
+            tls,
+            state,
+        }
     }
 }
 
@@ -54,7 +60,7 @@ impl Listener for Bounded {
                     let idle = Box::pin(tokio::time::sleep(IDLE_MAX));
                     return (
                         Connection {
-                            stream,
+                            stream: Transport::new(stream, self.tls.as_ref()),
                             idle,
                             unanswered: Arc::default(),
                             greeting: Some((Arc::clone(&self.state), address)),
@@ -96,7 +102,7 @@ impl Connected<IncomingStream<'_, Bounded>> for Peer {
 
 /// A connection that fails its reads and writes once nothing moved for `IDLE_MAX`.
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Transport,
     idle: Pin<Box<Sleep>>,
     unanswered: Arc<()>,
     /// Until the first bytes came: they tell whether this is HTTP at all.
@@ -113,6 +119,17 @@ impl Connection {
     ) -> Poll<io::Result<T>> {
         if result.is_ready() {
             self.idle.as_mut().reset(Instant::now() + IDLE_MAX);
+        }
+        self.watch_wait(context, result)
+    }
+
+    /// The same for a result that shows no movement.
+    fn watch_wait<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        result: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if result.is_ready() {
             return result;
         }
         if Arc::strong_count(&self.unanswered) > 1 {
@@ -130,7 +147,9 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        let result = Pin::new(&mut self.stream).poll_read(context, buffer);
+        let result = self
+            .stream
+            .poll(context, |stream, context| stream.poll_read(context, buffer));
         let came = &buffer.filled()[before..];
         if let Some((state, peer)) = self.greeting.take_if(|_| !came.is_empty())
             && let Some(stranger) = Stranger::at_http(came)
@@ -148,15 +167,23 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let result = Pin::new(&mut self.stream).poll_write(context, bytes);
+        let result = self
+            .stream
+            .poll(context, |stream, context| stream.poll_write(context, bytes));
         self.watch(context, result)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+        let result = self
+            .stream
+            .poll(context, |stream, context| stream.poll_flush(context));
+        self.watch_wait(context, result)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        let result = self
+            .stream
+            .poll(context, |stream, context| stream.poll_shutdown(context));
+        self.watch_wait(context, result)
     }
 }

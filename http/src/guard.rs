@@ -1,5 +1,5 @@
-//! Keeps other sites' pages out. There is no login, and bodies need no content type, so without
-//! this any page that an operator opens could write to a broker on localhost.
+//! Keeps other sites' pages out. Browsers send a login by themselves, and bodies need no content
+//! type, so without this any page that an operator opens could write to a broker.
 //!
 //! A page of another site shows in `Origin` or `Sec-Fetch-Site`. A site that has its own name
 //! resolve to the broker's address (DNS rebinding) shows in `Host`.

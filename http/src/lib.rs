@@ -4,7 +4,6 @@
 //! What concerns this node alone is read from the broker's core. Everything else is asked of the
 //! broker as any Kafka client would ask it, so every node answers for the whole cluster and there
 //! is no second way to the data. Connections, bodies, threads and idle time are bounded.
-//! Deliberately absent: authentication (loopback by default).
 
 mod connections;
 mod console;
@@ -13,6 +12,7 @@ mod document;
 mod guard;
 mod idempotency;
 mod input;
+mod login;
 mod members;
 mod message;
 mod openapi;
@@ -27,6 +27,8 @@ mod state;
 mod table;
 #[cfg(test)]
 mod tests;
+mod transport;
+mod visit;
 
 pub use server::{Http, HttpError};
 

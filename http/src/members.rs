@@ -10,11 +10,13 @@ use axum::http::StatusCode;
 use ottla_cluster_client::consumer::member::Member;
 use ottla_cluster_client::consumer::place::Place;
 use ottla_cluster_client::consumer::reader::{Reader, Reading};
+use ottla_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::problem::{Answer, Problem};
-use crate::state::{Node, TIMEOUT};
+use crate::state::TIMEOUT;
+use crate::visit::Visit;
 
 pub(crate) const MEMBERS_MAX: usize = 128;
 /// For so long a group waits for the members of a broker that died.
@@ -45,14 +47,18 @@ pub(crate) struct Consumer {
     pub(crate) group: String,
     pub(crate) id: String,
     pub(crate) subscription: Subscription,
+    owner: Option<Identity>,
     jobs: SyncSender<Job>,
     /// Why it is gone, once it is.
     ended: watch::Sender<Option<Problem>>,
 }
 
+/// Group, id and owner: a consumer reads with the rights of who began it, from where.
+type Name = (String, String, Option<Identity>);
+
 pub(crate) struct Members {
-    /// By group and id. A consumer that is taken out of here leaves its group.
-    consumers: Mutex<BTreeMap<(String, String), Arc<Consumer>>>,
+    /// A consumer that is taken out of here leaves its group.
+    consumers: Mutex<BTreeMap<Name, Arc<Consumer>>>,
     places: Arc<Semaphore>,
 }
 
@@ -70,20 +76,20 @@ impl Members {
         self.places.available_permits() == MEMBERS_MAX
     }
 
-    pub(crate) fn of_group(&self, group: &str) -> Vec<Arc<Consumer>> {
+    pub(crate) fn of_group(&self, visit: &Visit, group: &str) -> Vec<Arc<Consumer>> {
         let consumers = self.consumers.lock();
         consumers
             .values()
-            .filter(|one| one.group == group)
+            .filter(|one| one.group == group && one.owner == visit.user)
             .cloned()
             .collect()
     }
 
-    pub(crate) fn get(&self, group: &str, id: &str) -> Answer<Arc<Consumer>> {
+    pub(crate) fn get(&self, visit: &Visit, group: &str, id: &str) -> Answer<Arc<Consumer>> {
         let found = self
             .consumers
             .lock()
-            .get(&(group.to_owned(), id.to_owned()))
+            .get(&(group.to_owned(), id.to_owned(), visit.user.clone()))
             .cloned();
         found.ok_or_else(|| absent(group, id))
     }
@@ -95,15 +101,15 @@ impl Members {
             .retain(|_, one| !Arc::ptr_eq(one, consumer));
     }
 
-    fn holds(&self, consumer: &Arc<Consumer>) -> bool {
-        let now = self.get(&consumer.group, &consumer.id);
+    fn holds(&self, visit: &Visit, consumer: &Arc<Consumer>) -> bool {
+        let now = self.get(visit, &consumer.group, &consumer.id);
         now.is_ok_and(|now| Arc::ptr_eq(&now, consumer))
     }
 }
 
 /// Starts a consumer, in the place of any with its name.
 pub(crate) fn enrol(
-    node: &Arc<Node>,
+    node: &Visit,
     group: &str,
     id: &str,
     subscription: Subscription,
@@ -116,15 +122,16 @@ pub(crate) fn enrol(
         group: group.to_owned(),
         id: id.to_owned(),
         subscription,
+        owner: node.user.clone(),
         jobs,
         ended: watch::Sender::new(None),
     });
-    let name = (group.to_owned(), id.to_owned());
+    let name = (group.to_owned(), id.to_owned(), node.user.clone());
     node.members
         .consumers
         .lock()
         .insert(name, Arc::clone(&consumer));
-    let (node, living) = (Arc::clone(node), Arc::clone(&consumer));
+    let (node, living) = (node.clone(), Arc::clone(&consumer));
     tokio::task::spawn_blocking(move || {
         let failure = living.live(&node, &waiting).err();
         node.members.dismiss(&living);
@@ -174,7 +181,7 @@ impl Consumer {
         let _ = self.ended.subscribe().wait_for(Option::is_some).await;
     }
 
-    fn live(self: &Arc<Self>, node: &Node, waiting: &Receiver<Job>) -> Answer<()> {
+    fn live(self: &Arc<Self>, node: &Visit, waiting: &Receiver<Job>) -> Answer<()> {
         let Subscription {
             start,
             read_committed,
@@ -203,12 +210,12 @@ impl Consumer {
 
     fn serve(
         self: &Arc<Self>,
-        node: &Node,
+        node: &Visit,
         seat: &mut Seat,
         waiting: &Receiver<Job>,
     ) -> Answer<()> {
         let mut asked = Instant::now();
-        while node.members.holds(self) {
+        while node.members.holds(node, self) {
             node.must_be_ready()?;
             if !seat.member.attend(&mut seat.reader)? {
                 continue;

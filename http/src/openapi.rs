@@ -28,7 +28,14 @@ pub(crate) fn document() -> Value {
             "license": {"name": env!("CARGO_PKG_LICENSE"), "identifier": env!("CARGO_PKG_LICENSE")},
         },
         "paths": paths,
-        "components": {"schemas": schemas.take_definitions(true)},
+        "security": [{}, {"password": []}, {"token": []}],
+        "components": {
+            "schemas": schemas.take_definitions(true),
+            "securitySchemes": {
+                "password": {"type": "http", "scheme": "basic"},
+                "token": {"type": "http", "scheme": "bearer"},
+            },
+        },
     })
 }
 

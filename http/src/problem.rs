@@ -159,6 +159,7 @@ fn status_and_hint(fault: &Fault) -> (StatusCode, &'static str) {
             S::CONFLICT,
             "consume again: what is not committed comes again",
         ),
+        (E::THROTTLING_QUOTA_EXCEEDED, _) => (S::TOO_MANY_REQUESTS, "try again later"),
         (_, Exit::Auth) => (S::FORBIDDEN, "ask the cluster's operator"),
         (_, exit) if exit == Exit::Unreachable || code.retriable() => (
             S::SERVICE_UNAVAILABLE,
@@ -176,6 +177,12 @@ impl IntoResponse for Problem {
         let status = StatusCode::from_u16(self.status).expect("it was one");
         let mut response =
             (status, [(header::CONTENT_TYPE, PROBLEM_JSON)], Json(self)).into_response();
+        if status == StatusCode::UNAUTHORIZED {
+            let challenge = HeaderValue::from_static(crate::login::CHALLENGE);
+            response
+                .headers_mut()
+                .insert(header::WWW_AUTHENTICATE, challenge);
+        }
         if matches!(
             status,
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use ottla_cluster_client::producer::{Fate, Producer};
 use ottla_cluster_client::record::Record;
+use ottla_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::input::LARGE_BODY_BYTES_MAX;
 use crate::problem::{Answer, Problem};
-use crate::state::{CLIENT_ID, Node, in_turn};
+use crate::state::{CLIENT_ID, in_turn};
+use crate::visit::Visit;
 
 /// A leader that is silent for so long has usually been replaced.
 const ATTEMPT: Duration = Duration::from_secs(3);
@@ -26,10 +28,14 @@ struct Waiting {
     answer: oneshot::Sender<Answer<Vec<Fate>>>,
 }
 
+/// A topic and who writes: users do not share batches.
+type Line = (String, Option<Identity>);
+
 pub(crate) struct Producers {
     /// A topic is here for as long as a task serves its line.
-    lines: Mutex<BTreeMap<String, VecDeque<Waiting>>>,
-    idle: Mutex<Vec<Producer>>,
+    lines: Mutex<BTreeMap<Line, VecDeque<Waiting>>>,
+    /// Each with the user for whom its connections speak; the last used is first.
+    idle: Mutex<VecDeque<(Option<Identity>, Producer)>>,
     places: Arc<Semaphore>,
     requests: Arc<Semaphore>,
 }
@@ -56,44 +62,45 @@ impl Producers {
     }
 
     /// The requests that go together next; with none the line is gone.
-    fn next_of(&self, topic: &str) -> Vec<Waiting> {
+    fn next_of(&self, key: &Line) -> Vec<Waiting> {
         let mut lines = self.lines.lock();
-        let line = lines.get_mut(topic).expect("only its task removes a line");
+        let line = lines.get_mut(key).expect("only its task removes a line");
         let (mut taken, mut size_bytes) = (Vec::new(), 0);
         while let Some(next) = line.pop_front_if(|_| size_bytes < LARGE_BODY_BYTES_MAX) {
             size_bytes += next.records.iter().map(Record::size_bytes).sum::<usize>();
             taken.push(next);
         }
         if taken.is_empty() {
-            lines.remove(topic);
+            lines.remove(key);
         }
         taken
     }
 }
 
 /// The fate of each record. With an error none was sent.
-pub(crate) async fn send(node: &Arc<Node>, topic: &str, records: Vec<Record>) -> Answer<Vec<Fate>> {
+pub(crate) async fn send(node: &Visit, topic: &str, records: Vec<Record>) -> Answer<Vec<Fate>> {
     node.must_be_ready()?;
     let (answer, answered) = oneshot::channel();
     let waiting = Waiting { records, answer };
     let open_line = || {
-        tokio::spawn(serve(Arc::clone(node), topic.into()));
+        tokio::spawn(serve(node.clone(), topic.into()));
         VecDeque::new()
     };
     node.producers
         .lines
         .lock()
-        .entry(topic.to_owned())
+        .entry((topic.to_owned(), node.user.clone()))
         .or_insert_with(open_line)
         .push_back(waiting);
     answered.await.unwrap_or_else(|_| Err(Problem::defect()))
 }
 
-async fn serve(node: Arc<Node>, topic: Arc<str>) {
+async fn serve(node: Visit, topic: Arc<str>) {
+    let line = (topic.to_string(), node.user.clone());
     loop {
         // Requests that have arrived are read first, and go along.
         tokio::task::yield_now().await;
-        let mut taken = node.producers.next_of(&topic);
+        let mut taken = node.producers.next_of(&line);
         if taken.is_empty() {
             return;
         }
@@ -102,7 +109,7 @@ async fn serve(node: Arc<Node>, topic: Arc<str>) {
             .iter_mut()
             .flat_map(|one| one.records.drain(..))
             .collect();
-        let (shared, topic) = (Arc::clone(&node), Arc::clone(&topic));
+        let (shared, topic) = (node.clone(), Arc::clone(&topic));
         let sent = in_turn(&node.producers.places, move || {
             deliver(&shared, &topic, &records)
         });
@@ -114,13 +121,18 @@ async fn serve(node: Arc<Node>, topic: Arc<str>) {
     }
 }
 
-fn deliver(node: &Node, topic: &str, records: &[Record]) -> Answer<Vec<Fate>> {
-    let idle = node.producers.idle.lock().pop();
-    let mut producer = match idle {
-        Some(producer) => producer,
+fn deliver(node: &Visit, topic: &str, records: &[Record]) -> Answer<Vec<Fate>> {
+    let mut idle = node.producers.idle.lock();
+    let own = idle.iter().position(|(user, _)| *user == node.user);
+    let own = own.and_then(|at| idle.remove(at));
+    drop(idle);
+    let mut producer = match own {
+        Some((_, producer)) => producer,
         None => Producer::new(node.connect(CLIENT_ID, ATTEMPT)?),
     };
     let fates = producer.send(topic, records);
-    node.producers.idle.lock().push(producer);
+    let mut idle = node.producers.idle.lock();
+    idle.truncate(PRODUCERS_MAX - 1);
+    idle.push_front((node.user.clone(), producer));
     Ok(fates?)
 }

@@ -9,13 +9,15 @@ use axum::body::Body;
 use futures_util::{StreamExt as _, stream};
 use ottla_cluster_client::cluster::Cluster;
 use ottla_cluster_client::state::Remote;
+use ottla_security::Principal;
 use ottla_state::topic::{Moment, State};
 use ottla_state::{At, Brokers, StateError};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::problem::{Answer, Problem};
-use crate::state::{CLIENT_ID, Node, TIMEOUT, in_turn};
+use crate::state::{CLIENT_ID, TIMEOUT, in_turn};
+use crate::visit::Visit;
 
 /// Under way or waiting. Each holds a connection, and half of those are left to other routes.
 const REQUESTS_MAX: usize = crate::connections::CONNECTIONS_MAX / 2;
@@ -30,14 +32,17 @@ pub(crate) enum Step {
     Pass,
 }
 
+/// Who pages, and by which prefix.
+type Listing = (Option<Principal>, Vec<u8>);
+
 pub(crate) struct Rebuilds {
     requests: Arc<Semaphore>,
     /// By [`Step`].
     turns: [Arc<Semaphore>; 3],
     /// A difference holds the places of all changed keys until it has been read.
     pub(crate) differences: Arc<Semaphore>,
-    /// The states that are being paged through, each with its prefix; the last used is first.
-    kept: Mutex<VecDeque<(Vec<u8>, State)>>,
+    /// The states that are being paged through; the last used is first.
+    kept: Mutex<VecDeque<(Listing, State)>>,
 }
 
 impl Default for Rebuilds {
@@ -53,41 +58,41 @@ impl Default for Rebuilds {
 }
 
 impl Rebuilds {
-    pub(crate) fn keep(&self, prefix: Vec<u8>, state: State) {
+    pub(crate) fn keep(&self, listing: Listing, state: State) {
         let mut kept = self.kept.lock();
-        kept.retain(|(of, known)| (of, &known.moment) != (&prefix, &state.moment));
+        kept.retain(|(of, known)| (of, &known.moment) != (&listing, &state.moment));
         kept.truncate(KEPT_STATES - 1);
         let mut size_bytes = state.size_bytes();
         kept.retain(|(_, known)| {
             size_bytes += known.size_bytes();
             size_bytes <= KEPT_BYTES
         });
-        kept.push_front((prefix, state));
+        kept.push_front((listing, state));
     }
 
-    fn kept(&self, moment: &Moment, prefix: &[u8]) -> Option<State> {
+    fn kept(&self, moment: &Moment, listing: &Listing) -> Option<State> {
         let kept = self.kept.lock();
         let found = kept
             .iter()
-            .find(|(of, state)| of == prefix && state.moment == *moment);
+            .find(|(of, state)| of == listing && state.moment == *moment);
         found.map(|(_, state)| state.clone())
     }
 }
 
 /// The work for one request.
 pub(crate) struct Rebuild {
-    node: Arc<Node>,
+    node: Visit,
     cluster: Option<Cluster>,
     /// A step that runs sees by this whether the request is still there.
     place: Arc<OwnedSemaphorePermit>,
 }
 
 impl Rebuild {
-    pub(crate) fn begin(node: &Arc<Node>) -> Answer<Rebuild> {
+    pub(crate) fn begin(node: &Visit) -> Answer<Rebuild> {
         let place = Arc::clone(&node.rebuilds.requests).try_acquire_owned();
         let busy = |_| Problem::busy(format!("{REQUESTS_MAX} requests for states are under way"));
         Ok(Rebuild {
-            node: Arc::clone(node),
+            node: node.clone(),
             cluster: None,
             place: Arc::new(place.map_err(busy)?),
         })
@@ -98,7 +103,7 @@ impl Rebuild {
         step: Step,
         work: impl FnOnce(&mut dyn Brokers) -> Result<T, StateError> + Send + 'static,
     ) -> Answer<T> {
-        let (node, cluster) = (Arc::clone(&self.node), self.cluster.take());
+        let (node, cluster) = (self.node.clone(), self.cluster.take());
         let request = Arc::downgrade(&self.place);
         let done = in_turn(&self.node.rebuilds.turns[step as usize], move || {
             let mut cluster = cluster.map_or_else(|| node.connect(CLIENT_ID, TIMEOUT), Ok)?;
@@ -119,7 +124,11 @@ impl Rebuild {
     }
 
     pub(crate) async fn state(&mut self, moment: &Moment, prefix: &[u8]) -> Answer<State> {
-        if let Some(state) = self.node.rebuilds.kept(moment, prefix) {
+        if let Some(state) = self
+            .node
+            .rebuilds
+            .kept(moment, &(self.node.principal(), prefix.to_vec()))
+        {
             return Ok(state);
         }
         let (moment, prefix) = (moment.clone(), prefix.to_vec());

@@ -20,13 +20,16 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
+use ottla_security::acl::{CLUSTER, ResourceType};
 
 use crate::connections::{PASSING_PLACES, Peer};
 use crate::guard::{self, Access};
 use crate::input::too_large;
+use crate::login::identify;
 use crate::problem::{Answer, Problem};
 use crate::state::Node;
-use crate::table::{ROUTES, Route};
+use crate::table::{ROUTES, Right, Route};
+use crate::visit::Visit;
 
 /// Clients find their requests again by these.
 const ECHOED: [HeaderName; 2] = [
@@ -51,11 +54,15 @@ pub(crate) fn router(node: &Arc<Node>) -> Router {
 async fn door(
     State((node, route)): State<(Arc<Node>, &'static Route)>,
     ConnectInfo(peer): ConnectInfo<Peer>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Response {
     let echoed = ECHOED.map(|name| Some((name.clone(), request.headers().get(name)?.clone())));
-    let mut response = match admit(&node, route, &peer, &request) {
+    let admitted = match admit(&node, route, &peer, &request) {
+        Ok(()) => receive(&node, route, &peer, &mut request).await,
+        refused => refused,
+    };
+    let mut response = match admitted {
         Ok(()) => {
             let _held_until_answered = peer.unanswered.upgrade();
             next.run(request).await
@@ -92,6 +99,28 @@ fn admit(node: &Node, route: &Route, peer: &Peer, request: &Request) -> Answer<(
     if request.body().size_hint().lower() > route.body_bytes_max as u64 {
         return Err(too_large(route.body_bytes_max));
     }
+    Ok(())
+}
+
+/// Hands the route its [`Visit`].
+async fn receive(
+    node: &Arc<Node>,
+    route: &Route,
+    peer: &Peer,
+    request: &mut Request,
+) -> Answer<()> {
+    if matches!(route.right, Right::Open) {
+        return Ok(());
+    }
+    let given = request.headers_mut().remove(header::AUTHORIZATION);
+    let visit = Visit {
+        user: identify(node, given, peer.address.ip()).await?,
+        node: Arc::clone(node),
+    };
+    if let Right::OnCluster(operation) = route.right {
+        visit.must_be_allowed(operation, ResourceType::Cluster, CLUSTER)?;
+    }
+    request.extensions_mut().insert(visit);
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ottla_broker::broker::Broker;
 use ottla_broker::start::Starting;
-use ottla_config::HttpListener;
+use ottla_config::{Config, HttpListener, ListenerName};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -27,6 +27,8 @@ pub enum HttpError {
         listener: HttpListener,
         error: io::Error,
     },
+    #[error("HTTPS cannot be served: {0}")]
+    Tls(String),
     #[error("the thread for HTTP cannot be started: {0}")]
     Thread(#[from] io::Error),
 }
@@ -69,6 +71,24 @@ impl Http {
         };
         let addresses = sockets.iter().map(TcpListener::local_addr);
         http.addresses = addresses.collect::<io::Result<_>>()?;
+        let has_tls = config.http_listeners.iter().any(|one| one.tls);
+        let tls = has_tls
+            .then(|| starting.tls_for(&ListenerName::new("HTTPS")))
+            .transpose();
+        let tls = tls.map_err(|error| HttpError::Tls(error.to_string()))?;
+        let bounded = |(socket, listener): (_, &HttpListener)| {
+            Bounded::new(
+                socket,
+                tls.clone().filter(|_| listener.tls),
+                Arc::clone(&node),
+            )
+        };
+        let sockets = sockets
+            .into_iter()
+            .zip(&config.http_listeners)
+            .map(bounded)
+            .collect();
+        warn_of_open_passwords(config);
         let (stop, stopped) = watch::channel(());
         let run = move || {
             runtime.block_on(serve(sockets, node, stopped));
@@ -107,6 +127,15 @@ impl Drop for Http {
     }
 }
 
+fn warn_of_open_passwords(config: &Config) {
+    let mut all = config.http_listeners.iter();
+    if config.http_needs_login()
+        && let Some(open) = all.find(|one| !one.tls && !one.is_loopback())
+    {
+        tracing::warn!(target: LOGGER, "passwords reach {open} unencrypted: write https:// instead");
+    }
+}
+
 async fn bind(listeners: &[HttpListener]) -> Result<Vec<TcpListener>, HttpError> {
     let mut sockets = Vec::new();
     for listener in listeners {
@@ -118,7 +147,7 @@ async fn bind(listeners: &[HttpListener]) -> Result<Vec<TcpListener>, HttpError>
 }
 
 /// Until the sender of `stopped` is dropped; then answers on their way may finish.
-async fn serve(sockets: Vec<TcpListener>, node: Arc<Node>, stopped: watch::Receiver<()>) {
+async fn serve(sockets: Vec<Bounded>, node: Arc<Node>, stopped: watch::Receiver<()>) {
     let until_stop = || {
         let mut stopped = stopped.clone();
         async move {
@@ -128,7 +157,7 @@ async fn serve(sockets: Vec<TcpListener>, node: Arc<Node>, stopped: watch::Recei
     let mut listeners = tokio::task::JoinSet::new();
     for socket in sockets {
         let routes = routes::router(&node).into_make_service_with_connect_info::<Peer>();
-        let server = axum::serve(Bounded::new(socket, Arc::clone(&node)), routes);
+        let server = axum::serve(socket, routes);
         listeners.spawn(server.with_graceful_shutdown(until_stop()).into_future());
     }
     until_stop().await;

@@ -1,5 +1,4 @@
-//! What the routes share: this node's broker, once there is one, and the way through it to the
-//! cluster.
+//! What the routes share: this node's broker, once there is one, and the bounds on their work.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, OnceLock, Weak};
@@ -11,17 +10,16 @@ use ottla_broker::broker::Broker;
 use ottla_broker::observe::observe;
 use ottla_broker::start::Starting;
 use ottla_broker::strangers::Strangers;
-use ottla_cluster_client::cluster::{ClientOptions, Cluster};
 use ottla_config::Config;
 use ottla_metrics::{Metrics, Observation};
 use ottla_replica::readiness::{Phase, Readiness};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::LOGGER;
 use crate::connections::CONNECTIONS_MAX;
 use crate::idempotency::Keys;
 use crate::input::LARGE_BODIES_BYTES;
+use crate::login::Logins;
 use crate::members::Members;
 use crate::problem::{Answer, Problem};
 use crate::producers::Producers;
@@ -38,7 +36,7 @@ const REQUESTS_MAX: usize = 16;
 pub(crate) const STREAMS_MAX: usize = 64;
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
-/// How a route gets the node.
+/// How a route that is open to all gets the node.
 pub(crate) type This = State<Arc<Node>>;
 
 pub(crate) struct Node {
@@ -56,10 +54,11 @@ pub(crate) struct Node {
     pub(crate) scrapes: Arc<Semaphore>,
     pub(crate) last_scrape: Mutex<Option<LastScrape>>,
     pub(crate) large_bodies: Arc<Semaphore>,
-    requests: Arc<Semaphore>,
+    pub(crate) logins: Logins,
+    pub(crate) requests: Arc<Semaphore>,
     broker: OnceLock<Weak<Broker>>,
     /// The listener on which brokers reach each other; a node that is only a controller has none.
-    kafka: Option<SocketAddr>,
+    pub(crate) kafka: Option<SocketAddr>,
 }
 
 impl Node {
@@ -74,6 +73,7 @@ impl Node {
             strangers: Strangers::default(),
             producers: Producers::default(),
             keys: Keys::default(),
+            logins: Logins::default(),
             members: Members::default(),
             rebuilds: Rebuilds::default(),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
@@ -111,47 +111,6 @@ impl Node {
             ready: self.readiness.is_ready(),
             ..observed.unwrap_or_default()
         }
-    }
-
-    /// A new client of this broker. It waits, so this is not for the thread of the listeners.
-    pub(crate) fn connect(&self, client_id: &str, timeout: Duration) -> Answer<Cluster> {
-        self.must_be_ready()?;
-        let kafka = self.kafka.ok_or_else(|| {
-            let what = "this node is only a controller";
-            Problem::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "E1604",
-                what,
-                "ask a broker",
-            )
-        })?;
-        let options = ClientOptions {
-            bootstrap: vec![kafka.to_string()],
-            client_id: client_id.to_owned(),
-            timeout,
-            say: |remark| tracing::debug!(target: LOGGER, "{remark}"),
-        };
-        Ok(Cluster::connect_inside(self.config.node_id, options)?)
-    }
-
-    /// Runs `work` with a client of its own, on a thread that may wait.
-    pub(crate) async fn ask<T: Send + 'static>(
-        self: &Arc<Self>,
-        work: impl FnOnce(&mut Cluster) -> Answer<T> + Send + 'static,
-    ) -> Answer<T> {
-        self.with_client(|mut cluster| work(&mut cluster)).await
-    }
-
-    /// The same for work that keeps the client.
-    pub(crate) async fn with_client<T: Send + 'static>(
-        self: &Arc<Self>,
-        work: impl FnOnce(Cluster) -> Answer<T> + Send + 'static,
-    ) -> Answer<T> {
-        let node = Arc::clone(self);
-        in_turn(&self.requests, move || {
-            work(node.connect(CLIENT_ID, TIMEOUT)?)
-        })
-        .await
     }
 
     pub(crate) fn drain(&self) {

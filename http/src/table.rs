@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
+use ottla_security::acl::Operation;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use crate::guard::Access;
@@ -20,12 +21,22 @@ pub(crate) type Shape = fn(&mut SchemaGenerator) -> Schema;
 
 pub(crate) const JSON: &str = "application/json";
 
+/// Who may use a route of a broker that tells users apart.
+#[derive(Clone, Copy)]
+pub(crate) enum Right {
+    Open,
+    /// Its Kafka requests are checked like any others.
+    Login,
+    OnCluster(Operation),
+}
+
 /// One row.
 pub(crate) struct Route {
     pub(crate) method: &'static str,
     pub(crate) path: &'static str,
     pub(crate) help: &'static str,
     pub(crate) access: Access,
+    pub(crate) right: Right,
     /// A header that it heeds, and what for.
     pub(crate) header: Option<(&'static str, &'static str)>,
     pub(crate) query: Option<Shape>,
@@ -57,12 +68,16 @@ pub(crate) const NAMES: [(&str, &str, &str); 6] = [
     ("file", "The file's name.", "icon.svg"),
 ];
 
-pub(crate) const ANSWERS_OF_ALL: [(u16, &str); 8] = [
+pub(crate) const ANSWERS_OF_ALL: [(u16, &str); 9] = [
     (
         400,
         "the request is not understood, or asks for what cannot be",
     ),
-    (403, "it comes from another site, or by an unknown name"),
+    (401, "it needs a login, or that is wrong"),
+    (
+        403,
+        "its user lacks a right, or it comes from another site or by an unknown name",
+    ),
     (404, "what it names does not exist"),
     (408, "its body did not arrive within 30 s"),
     (413, "its body, or a record, is too large"),
@@ -92,6 +107,7 @@ const fn route(
         path,
         help: "",
         access: Access::Guarded,
+        right: Right::Login,
         header: None,
         query: None,
         body: None,
@@ -115,6 +131,20 @@ impl Route {
 
     const fn access(self, access: Access) -> Route {
         Route { access, ..self }
+    }
+
+    const fn open(self) -> Route {
+        Route {
+            right: Right::Open,
+            ..self.access(Access::AnyName)
+        }
+    }
+
+    const fn needs(self, on_cluster: Operation) -> Route {
+        Route {
+            right: Right::OnCluster(on_cluster),
+            ..self
+        }
     }
 
     const fn answers(self, answers: &'static [(u16, &'static str)]) -> Route {
@@ -350,6 +380,7 @@ pub(crate) const ROUTES: &[Route] = &[
         ])
         .prints(r#"{"partitions":3,"status":"accepted","topic":"events"}"#),
     route("GET", "/api/v1/cluster", || get(cluster::overview))
+        .needs(Operation::Describe)
         .help("A verdict on the whole cluster with its reasons, and the brokers.")
         .result::<cluster::Overview>(
             r#"{"verdict":"healthy","reasons":[],..."brokers":[{"id":1,..."alive":true,...}"#,
@@ -358,18 +389,19 @@ pub(crate) const ROUTES: &[Route] = &[
         .help("Every key of a broker, with its value, its source and what it means.")
         .result::<configs::Configuration>(r#"{"config":[...{"key":"node.id","value":"1",...}]}"#),
     route("GET", "/api/v1/clients", || get(cluster::connected))
+        .needs(Operation::Describe)
         .help("The Kafka clients that are connected to this broker.")
         .result::<cluster::Clients>(r#"{"node_id":1,"clients":[{..."client_id":"ottla-http"...}]}"#),
     route("GET", "/live", || get(health::live))
         .help("Whether the process runs and answers, also while it starts or stops.")
-        .access(Access::AnyName)
+        .open()
         .prints(r#"{"status":"live"}"#),
     route("GET", "/ready", || get(health::ready))
         .help(
             "Whether Kafka clients are served, how far a start has come, and the state of each \
              log directory.",
         )
-        .access(Access::AnyName)
+        .open()
         .answers(&[(200, "they are"), (503, "it starts or stops")])
         .prints(r#"{"log_dirs":[{..."state":"online"...}],"phase":"ready",..."status":"ready"}"#),
     route("GET", "/health", || get(health::health))
@@ -377,7 +409,7 @@ pub(crate) const ROUTES: &[Route] = &[
             "As `/ready`, with reasons to worry: offline partitions and log directories, little \
              room on a disk, damaged segments. With reasons the status is `degraded`.",
         )
-        .access(Access::AnyName)
+        .open()
         .answers(&[(200, "clients are served, with or without reasons to worry"), (503, "they are not")])
         .prints(r#"{"phase":"ready","reasons":[],"status":"ok"}"#),
     route("GET", "/metrics", || get(metrics::scrape))
@@ -385,15 +417,17 @@ pub(crate) const ROUTES: &[Route] = &[
             "Metrics for Prometheus, also while the broker starts: plain text, or OpenMetrics if \
              the request accepts it.",
         )
-        .access(Access::AnyName)
+        .open()
         .query::<metrics::Scrape>("")
         .media(&["text/plain", "application/openmetrics-text"])
         .prints("...\ncommitlog_messages_produced_total{topic=\"events\",partition=\"0\"} 1\n..."),
     route("GET", "/api/v1/log-levels", || get(logs::levels))
+        .needs(Operation::DescribeConfigs)
         .help("The loggers with their levels. Each inherits from the one above it, and all from `root`.")
         .access(Access::AnyName)
         .result::<logs::Levels>(r#"{"ottla":"WARN",..."root":"WARN"}"#),
     route("PUT", "/api/v1/log-levels", || put(logs::set_levels))
+        .needs(Operation::AlterConfigs)
         .help(
             "Sets levels until the broker ends, all that are named or none: `OFF`, `ERROR`, \
              `WARN`, `INFO`, `DEBUG`, `TRACE`, or `null` for the level that a logger inherits.",
@@ -405,26 +439,27 @@ pub(crate) const ROUTES: &[Route] = &[
         .help("Deletes a topic with all its records.")
         .answers(&[(204, "it is gone")]),
     route("GET", "/api/v1/logs", || get(logs::lines))
+        .needs(Operation::DescribeConfigs)
         .help("The last lines of this broker's log.")
         .media(&["text/plain"])
         .prints(r#"{"level":"WARN","msg":"...}"#),
     route("GET", "/", || get(console::index))
         .help("The console in a browser; for a program the broker's name, version and paths.")
-        .access(Access::AnyName)
+        .open()
         .media(&[JSON, console::HTML])
         .prints(r#"{"name":"ottla","paths":[..."/live",...],"version":"..."}"#),
     route("GET", "/console/{file}", || get(console::file))
         .help("A file of the console.")
-        .access(Access::AnyName)
+        .open()
         .media(&[console::SCRIPT, console::STYLE, console::PICTURE])
         .prints("<svg ...</svg>"),
     route("GET", "/openapi.json", || get(openapi::serve))
         .help("These routes in OpenAPI 3.1.")
-        .access(Access::AnyName)
+        .open()
         .prints(r#"{..."openapi":"3.1.0","paths":{...}}"#),
     route("GET", "/docs", || get(console::page))
         .help("The same for a browser.")
-        .access(Access::AnyName)
+        .open()
         .media(&[console::HTML])
         .prints("<!doctype html>..."),
 ];

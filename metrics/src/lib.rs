@@ -17,8 +17,9 @@ mod table;
 
 pub use exposition::{Detail, TextFormat, plain, render};
 pub use observation::{
-    BrokerSample, CleanerSample, GroupBounds, GroupSample, GroupsSample, LogDirSample, LogSample,
-    Observation, OffsetSample, PartitionSample, ProcessSample, QuorumSample, ScrubSample,
+    BrokerSample, CertificateSample, CleanerSample, GroupBounds, GroupSample, GroupsSample,
+    LogDirSample, LogSample, Observation, OffsetSample, PartitionSample, ProcessSample,
+    QuorumSample, ScrubSample,
 };
 pub use table::{METRICS, Metric, MetricKind};
 
@@ -35,6 +36,15 @@ use recent::{Latencies, Recent};
 
 /// API keys are small numbers; a key beyond is counted with its connection's close reason only.
 const API_KEYS_MAX: usize = 128;
+
+/// The values of the label `quota`.
+const QUOTAS: [&str; 5] = [
+    "producer_byte_rate",
+    "consumer_byte_rate",
+    "request_percentage",
+    "controller_mutation_rate",
+    "connection_creation_rate",
+];
 
 /// The broker's counters. Shared by everything that serves a request; bumping one costs a few
 /// nanoseconds.
@@ -54,11 +64,13 @@ pub struct Metrics {
     zeros_bytes: AtomicU64,
     opened: Histogram,
     slowed: AtomicU64,
+    throttled: [AtomicU64; QUOTAS.len()],
     replicated_bytes: AtomicU64,
     isr_shrinks: AtomicU64,
     isr_expands: AtomicU64,
     spans_sent: AtomicU64,
     spans_dropped: AtomicU64,
+    audit_lost: AtomicU64,
     recent: Mutex<Recent>,
     pub groups: GroupCounters,
     /// Segments and bytes that retention gave up, by reason.
@@ -81,11 +93,13 @@ impl Default for Metrics {
             zeros_bytes: AtomicU64::new(0),
             opened: Histogram::default(),
             slowed: AtomicU64::new(0),
+            throttled: Default::default(),
             replicated_bytes: AtomicU64::new(0),
             isr_shrinks: AtomicU64::new(0),
             isr_expands: AtomicU64::new(0),
             spans_sent: AtomicU64::new(0),
             spans_dropped: AtomicU64::new(0),
+            audit_lost: AtomicU64::new(0),
             recent: Mutex::default(),
             groups: GroupCounters::default(),
             expired: Mutex::default(),
@@ -161,6 +175,13 @@ impl Metrics {
         self.opened.record(took);
     }
 
+    /// A client was above the quota with this key.
+    pub fn throttled(&self, quota: &str) {
+        if let Some(at) = QUOTAS.iter().position(|key| *key == quota) {
+            self.throttled[at].fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     /// A batch is answered later because its disk's budget is spent.
     pub fn slowed(&self) {
         self.slowed.fetch_add(1, Ordering::Relaxed);
@@ -195,6 +216,10 @@ impl Metrics {
         add(&self.spans_dropped, count as u64);
     }
 
+    pub fn audit_lost(&self, count: usize) {
+        add(&self.audit_lost, count as u64);
+    }
+
     /// How long requests took lately.
     pub fn recent_requests(&self, now: Instant) -> Latencies {
         self.recent.lock().of(self.requests().collect(), now)
@@ -224,11 +249,13 @@ impl Metrics {
             zeros_bytes: self.zeros_bytes.load(Ordering::Relaxed),
             opened: self.opened.snapshot(),
             slowed: self.slowed.load(Ordering::Relaxed),
+            throttled: self.throttled.each_ref().map(|n| n.load(Ordering::Relaxed)),
             replicated_bytes: self.replicated_bytes.load(Ordering::Relaxed),
             isr_shrinks: self.isr_shrinks.load(Ordering::Relaxed),
             isr_expands: self.isr_expands.load(Ordering::Relaxed),
             spans_sent: self.spans_sent.load(Ordering::Relaxed),
             spans_dropped: self.spans_dropped.load(Ordering::Relaxed),
+            audit_lost: self.audit_lost.load(Ordering::Relaxed),
             groups: self.groups.snapshot(),
             expired: self.expired.lock().clone(),
         }
@@ -252,11 +279,13 @@ pub struct MetricsSnapshot {
     pub zeros_bytes: u64,
     pub opened: HistogramSnapshot,
     pub slowed: u64,
+    pub throttled: [u64; QUOTAS.len()],
     pub replicated_bytes: u64,
     pub isr_shrinks: u64,
     pub isr_expands: u64,
     pub spans_sent: u64,
     pub spans_dropped: u64,
+    pub audit_lost: u64,
     pub groups: GroupCounts,
     pub expired: BTreeMap<Reason, (u64, u64)>,
 }

@@ -26,6 +26,16 @@ pub struct PartitionSample {
     pub counts: PartitionCounts,
 }
 
+/// The certificate in force on a listener.
+#[derive(Clone, Debug)]
+pub struct CertificateSample {
+    pub listener: Arc<str>,
+    /// In seconds since 1970.
+    pub expires: i64,
+    /// Its files have changed into something that cannot be used.
+    pub is_stale: bool,
+}
+
 /// A partition's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogSample {
@@ -151,6 +161,7 @@ pub struct Observation {
     pub ready: bool,
     /// Sorted by topic and partition.
     pub partitions: Vec<PartitionSample>,
+    pub certificates: Vec<CertificateSample>,
     pub log_dirs: Vec<LogDirSample>,
     pub brokers: Vec<BrokerSample>,
     /// The cluster has an active controller, and it is this node.

@@ -855,6 +855,14 @@ pub const METRICS: &[Metric] = &[
     ),
     row(
         Counter,
+        "ottla_audit_lost_events_total",
+        "events",
+        &[],
+        "Events that are missing from the file or the topic of the audit log.",
+        |gathered, samples| samples.add_count(&[], gathered.counters.audit_lost),
+    ),
+    row(
+        Counter,
         "ottla_trace_spans_total",
         "spans",
         &["outcome"],
@@ -999,6 +1007,18 @@ pub const METRICS: &[Metric] = &[
         NONE,
         "Batches whose answer waited for the disk because its budget was spent.",
         |gathered, samples| samples.add_count(&[], gathered.counters.slowed),
+    ),
+    row(
+        Counter,
+        "ottla_throttled_total",
+        "requests",
+        &["quota"],
+        "Requests and new connections that found their client above a quota.",
+        |gathered, samples| {
+            for (quota, count) in crate::QUOTAS.iter().zip(gathered.counters.throttled) {
+                samples.add_count(&[quota], count);
+            }
+        },
     ),
     row(
         Histogram,
@@ -1388,6 +1408,30 @@ pub const METRICS: &[Metric] = &[
         NONE,
         "Limit of open file descriptors.",
         |gathered, samples| samples.add_of(gathered.process, |process| process.max_fds as f64),
+    ),
+    row(
+        Gauge,
+        "ottla_tls_certificate_expiry_timestamp_seconds",
+        "seconds",
+        &["listener"],
+        "When the certificate of a listener ends, or one of its issuers' if that is earlier.",
+        |gathered, samples| {
+            for one in &gathered.observation.certificates {
+                samples.add(&[&one.listener], one.expires as f64);
+            }
+        },
+    ),
+    row(
+        Gauge,
+        "ottla_tls_reload_failed",
+        "",
+        &["listener"],
+        "1 while the stores of a listener cannot be used, and older ones stay in force.",
+        |gathered, samples| {
+            for one in &gathered.observation.certificates {
+                samples.add(&[&one.listener], f64::from(one.is_stale));
+            }
+        },
     ),
 ];
 

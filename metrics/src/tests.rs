@@ -47,6 +47,11 @@ fn observation() -> Observation {
         ..partition("b", 0, 1)
     };
     Observation {
+        certificates: vec![crate::CertificateSample {
+            listener: "SSL".into(),
+            expires: 1_900_000_000,
+            is_stale: false,
+        }],
         node_id: 1,
         ready: true,
         partitions: vec![partition("a", 0, 10), partition("a", 1, 32), offline],

@@ -3,7 +3,7 @@
 //! handler reads once.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use ottla_controller::MetadataImage;
@@ -14,11 +14,13 @@ use ottla_protocol::types::TopicId;
 pub struct MetadataCache {
     image: ArcSwap<MetadataImage>,
     topics_version: AtomicU64,
+    has_quotas: AtomicBool,
 }
 
 impl MetadataCache {
     pub fn new(image: Arc<MetadataImage>) -> MetadataCache {
         MetadataCache {
+            has_quotas: AtomicBool::new(!image.quotas.is_empty()),
             image: ArcSwap::new(image),
             topics_version: AtomicU64::new(1),
         }
@@ -35,6 +37,11 @@ impl MetadataCache {
         self.topics_version.fetch_add(1, Ordering::AcqRel);
     }
 
+    /// Cheaper than a look at the image: every request asks.
+    pub fn has_quotas(&self) -> bool {
+        self.has_quotas.load(Ordering::Relaxed)
+    }
+
     pub fn image(&self) -> Arc<MetadataImage> {
         self.image.load_full()
     }
@@ -42,6 +49,8 @@ impl MetadataCache {
     /// Makes `image` the one everybody sees. Called by whoever drives the controller, after the
     /// partitions were told.
     pub fn publish(&self, image: Arc<MetadataImage>) {
+        let has_quotas = !image.quotas.is_empty();
+        self.has_quotas.store(has_quotas, Ordering::Relaxed);
         self.image.store(image);
     }
 }

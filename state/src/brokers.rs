@@ -24,6 +24,10 @@ pub trait Brokers {
     fn layout(&mut self, topic: Option<&str>) -> Result<Vec<TopicLayout>, StateError>;
     /// [`StateError::Unreachable`] is tried again.
     fn call(&mut self, broker: BrokerId, request: Request) -> Result<Reply, StateError>;
+    /// Whether ACLs may keep topics out of [`Brokers::layout`].
+    fn may_hide_topics(&self) -> bool {
+        false
+    }
     fn now(&self) -> Instant;
     fn pause(&mut self, pause: Duration);
     /// How far the step at hand is; false gives it up.

@@ -21,6 +21,8 @@ pub enum Refusal {
     BadSnapshot(String),
     #[error("the index of keys failed: {0}")]
     BadIndex(String),
+    #[error("not authorized: this needs {0}")]
+    NotAuthorized(String),
     #[error("{0}")]
     Failed(String),
 }

@@ -68,7 +68,7 @@ impl Desk<'_> {
         Ok(match ask {
             Ask::Stand(edge) => Answer::Stand(stand::at(replica, *edge)?),
             Ask::Commits(stamps) => Answer::Commits(stand::commits(replica, stamps)?),
-            Ask::Committing(_) => {
+            Ask::Committing(_) | Ask::Torn(..) => {
                 return Err(Refusal::Failed("only a coordinator knows that".to_owned()));
             }
             Ask::State(basis, via, want) => rebuild::answer(self, basis, *via, want)?,

@@ -60,6 +60,9 @@ pub enum Ask {
     Commits(RangeInclusive<i64>),
     /// Of a partition of `__transaction_state`: commits with this topic that may lack markers.
     Committing(String),
+    /// Of any partition: the bases of all, with the markers that their cut tears. It is a cut by
+    /// this time, if there is one. A broker that hides no topic leaves that to the client.
+    Torn(Option<i64>, Vec<Basis>),
     State(Basis, Via, Want),
     Snapshots,
     TakeSnapshot(Basis),
@@ -131,6 +134,7 @@ pub enum Answer {
     Stand(Stand),
     Commits(Vec<(Commit, i64)>),
     Committing(Vec<Commit>),
+    Torn(Vec<Basis>),
     Survey(Survey),
     Digest((Digest, Placements)),
     Offsets(Offsets),
@@ -216,6 +220,7 @@ impl Answer {
         match self {
             Answer::Commits(commits) => size_of_val(&commits[..]),
             Answer::Committing(commits) => size_of_val(&commits[..]),
+            Answer::Torn(bases) => size_of_val(&bases[..]),
             Answer::Survey(survey) => {
                 let sets = [
                     &survey.values,
@@ -251,7 +256,8 @@ macro_rules! expected {
 }
 expected!(
     Stand: Stand, Commits: Vec<(Commit, i64)>, Committing: Vec<Commit>, Survey: Survey,
-    Digest: (Digest, Placements), Offsets: Offsets, Batches: Batches, Snapshots: Vec<SnapshotInfo>
+    Digest: (Digest, Placements), Offsets: Offsets, Batches: Batches, Snapshots: Vec<SnapshotInfo>,
+    Torn: Vec<Basis>
 );
 
 impl Request {

@@ -7,7 +7,7 @@ mod moment;
 mod pages;
 mod snapshots;
 mod state;
-mod torn;
+pub mod torn;
 mod verify;
 
 use ottla_protocol::record::Record;

@@ -15,15 +15,14 @@ ApiVersions and answers completely; a request of any other key or version ends t
 except ApiVersions itself, which is answered in version 0. From the *flexible* version on, headers
 and bodies carry tagged fields.
 
-An API that this broker does not have yet is not in the table, unless its whole truth is that there
-is nothing (no transactions, no quotas, no access control lists): then it is answered with that.
+An API that this broker does not have yet is not in the table.
 GetTelemetrySubscriptions and PushTelemetry are told only while there is a
 [subscription](../monitoring.md#metrics-of-clients).
 
 This page is generated from the table in `broker/src/api.rs`.
 
-| key | API | versions | flexible from |
-|--:|---|---|--:|
+| key | API | versions | flexible from | [rights](../security/permissions.md) that count |
+|--:|---|---|--:|---|
 ";
 
 /// The list of fuzz targets, one request type a line: key, name, lowest and highest version.
@@ -43,9 +42,10 @@ pub fn page() -> String {
         let flexible = wire::facts(api.key).map(|facts| facts.flexible_from);
         let flexible = flexible.filter(|from| *from <= api.serve.max);
         let flexible = flexible.map_or_else(|| "never".to_owned(), |from| from.to_string());
+        let rights = Vec::from_iter(api.rights.iter().map(ToString::to_string)).join(", ");
         let _ = writeln!(
             page,
-            "| {} | {} | {} | {flexible} |",
+            "| {} | {} | {} | {flexible} | {rights} |",
             api.key,
             api.name,
             versions(api)

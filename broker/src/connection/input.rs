@@ -66,6 +66,12 @@ impl Input {
         }
     }
 
+    /// Other bounds from the next frame on.
+    pub(super) fn bound(&mut self, frame_bytes_max: u32, memory: &Arc<RequestMemory>) {
+        (self.frame_bytes_max, self.memory) = (frame_bytes_max, Arc::clone(memory));
+        (self.read_bytes, self.reads) = (READ_BYTES_MIN, None);
+    }
+
     /// Where the next bytes go; has room.
     pub(super) fn buffer(&mut self) -> &mut BytesMut {
         if self.large.is_none() {

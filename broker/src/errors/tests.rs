@@ -39,6 +39,14 @@ fn rows() -> Vec<(Box<dyn ToErrorCode>, ErrorCode)> {
     }
     rows! {
         TimedOut => REQUEST_TIMED_OUT;
+        SecurityError::NoCredential => RESOURCE_NOT_FOUND;
+        SecurityError::NoToken => DELEGATION_TOKEN_NOT_FOUND;
+        SecurityError::TokenExpired => DELEGATION_TOKEN_EXPIRED;
+        SecurityError::NotARenewer => DELEGATION_TOKEN_OWNER_MISMATCH;
+        SecurityError::TooManyTokens => POLICY_VIOLATION;
+        SecurityError::TooManyChanges { max: 10_000 } => INVALID_REQUEST;
+        QuotaError::Combination => INVALID_REQUEST;
+        Refusal::Throttled => THROTTLING_QUOTA_EXCEEDED;
         ElectLeaderError::UnknownPartition => UNKNOWN_TOPIC_OR_PARTITION;
         ElectLeaderError::NotNeeded => ELECTION_NOT_NEEDED;
         ElectLeaderError::NotAvailable => PREFERRED_LEADER_NOT_AVAILABLE;

@@ -1,6 +1,8 @@
-//! Who may do what, and how much: answered as by a Kafka without it.
+//! Who may do what, and how much: logins, and the administration of ACLs, users, tokens and
+//! quotas.
 
 pub mod acls;
+mod change;
 pub mod client_quotas;
 pub mod delegation_tokens;
 pub mod sasl;

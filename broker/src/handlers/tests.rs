@@ -188,7 +188,7 @@ fn a_client_that_comes_with_sasl_is_told_that_there_is_none() {
 }
 
 #[test]
-fn nobody_has_quotas_and_nobody_can_be_given_any() {
+fn quotas_are_only_for_the_entities_that_kafka_has() {
     use messages::*;
     let broker = TestBroker::new();
     let component = |kind: &'static str| {
@@ -208,17 +208,17 @@ fn nobody_has_quotas_and_nobody_can_be_given_any() {
     let entity = alter_client_quotas_request::EntityData::default()
         .with_entity_type(StrBytes::from_static_str("user"))
         .with_entity_name(None);
-    let entry = alter_client_quotas_request::EntryData::default().with_entity(vec![entity]);
+    let entry = alter_client_quotas_request::EntryData::default().with_entity(vec![entity; 2]);
     let response = broker.call(
         1,
         AlterClientQuotasRequest::default().with_entries(vec![entry]),
     );
-    assert_eq!(response.entries[0].error_code, 35);
+    assert_eq!(response.entries[0].error_code, 42);
     assert_eq!(&*response.entries[0].entity[0].entity_type, "user");
 }
 
 #[test]
-fn nobody_has_scram_credentials() {
+fn unknown_users_and_mechanisms_are_refused_user_by_user() {
     use messages::*;
     let broker = TestBroker::new();
     let name = StrBytes::from_static_str;
@@ -241,6 +241,7 @@ fn nobody_has_scram_credentials() {
         [("a".to_owned(), 91), ("b".to_owned(), 92)]
     );
     let gone = alter_user_scram_credentials_request::ScramCredentialDeletion::default()
+        .with_mechanism(1)
         .with_name(name("gone"));
     let given = alter_user_scram_credentials_request::ScramCredentialUpsertion::default()
         .with_name(name("given"));
@@ -253,7 +254,7 @@ fn nobody_has_scram_credentials() {
         .iter()
         .map(|r| (r.user.to_string(), r.error_code))
         .collect();
-    assert_eq!(told, [("given".to_owned(), 35), ("gone".to_owned(), 91)]);
+    assert_eq!(told, [("given".to_owned(), 33), ("gone".to_owned(), 91)]);
 }
 
 #[test]

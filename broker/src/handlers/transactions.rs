@@ -1,10 +1,10 @@
 //! The APIs of transactional producers, and of those who look after transactions.
 
 mod add_offsets;
-mod add_partitions;
+pub(crate) mod add_partitions;
 mod describe;
 mod end;
-mod markers;
+pub(crate) mod markers;
 
 pub use add_offsets::handle as add_offsets;
 pub use add_partitions::handle as add_partitions;

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::admission::Admission;
-use super::session;
+use super::{Certificates, session};
 use crate::broker::Broker;
 use crate::reply::CloseReason;
 
@@ -113,7 +113,7 @@ fn listen(address: SocketAddr, config: &Config) -> io::Result<std::net::TcpListe
 /// Accepts until `shutdown`, then waits until every connection has drained.
 pub async fn accept(
     broker: Arc<Broker>,
-    bound: Bound,
+    (bound, certificates): (Bound, Arc<Certificates>),
     admission: Arc<Admission>,
     mut shutdown: watch::Receiver<bool>,
 ) -> io::Result<()> {
@@ -146,11 +146,16 @@ pub async fn accept(
                 };
                 tune(&socket);
                 let (broker, name) = (Arc::clone(&broker), bound.name.clone());
-                let shutdown = shutdown.clone();
+                let (shutdown, certificates) = (shutdown.clone(), Arc::clone(&certificates));
                 broker.metrics.connection_opened();
                 sessions.spawn(async move {
                     let _permit = permit;
-                    session::serve(broker, socket, peer, name, shutdown).await
+                    match crate::quotas::connection_wait(&broker, peer.ip()) {
+                        Some(Duration::ZERO) => {}
+                        Some(wait) => tokio::time::sleep(wait).await,
+                        None => return CloseReason::TooManyConnections,
+                    }
+                    session::serve(broker, socket, peer, (name, certificates), shutdown).await
                 });
             }
             Err(error) => pause_after(&error).await,

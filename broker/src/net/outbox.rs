@@ -1,7 +1,7 @@
 //! What is on its way to a client: pieces in order, sent without copying. Memory goes out by
 //! `writev`, resident ranges of files by `sendfile`. A range that is not in the page cache is
 //! read on an I/O thread first, a bounded part at a time, so that no worker ever waits for a
-//! disk.
+//! disk. With TLS both kinds pass through `tls.rs` instead.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -13,6 +13,8 @@ use rustix::net::SendFlags;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
+
+use super::tls::Tls;
 
 /// At most this much is sent before others get their turn.
 const BYTES_PER_TURN: usize = 4 * 1024 * 1024;
@@ -71,25 +73,32 @@ impl Outbox {
     }
 
     /// Sends as much as the socket takes.
-    pub(super) fn send(&mut self, socket: &TcpStream) -> io::Result<Sent> {
+    pub(super) fn send(
+        &mut self,
+        socket: &TcpStream,
+        mut tls: Option<&mut Tls>,
+    ) -> io::Result<Sent> {
         let mut turn = 0;
         loop {
             if self.cold.is_some() {
-                return Ok(Sent::Cold);
+                return flush(socket, tls, Sent::Cold);
             }
             if turn >= BYTES_PER_TURN {
                 return Ok(Sent::Turn);
             }
             let sent = match self.parts.front_mut() {
-                None => return Ok(Sent::All),
-                Some(Part::Memory(_)) => self.send_memory(socket),
+                None => return flush(socket, tls, Sent::All),
+                Some(Part::Memory(_)) => self.send_memory(socket, tls.as_deref_mut()),
                 Some(Part::File { range, resident }) => {
                     *resident = *resident || range.is_resident();
                     if range.fd().is_none() || !*resident {
                         self.read_cold_part();
                         continue;
                     }
-                    send_file(socket, range)
+                    match &mut tls {
+                        Some(tls) => tls.send_file(socket, range),
+                        None => send_file(socket, range),
+                    }
                 }
             };
             match sent {
@@ -109,7 +118,7 @@ impl Outbox {
 
     /// Gathers the memory parts at the front. When a file follows, the kernel is told that more
     /// comes, so that a small header does not travel alone.
-    fn send_memory(&self, socket: &TcpStream) -> io::Result<usize> {
+    fn send_memory(&self, socket: &TcpStream, tls: Option<&mut Tls>) -> io::Result<usize> {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let mut count = 0;
         let mut more = false;
@@ -125,6 +134,9 @@ impl Outbox {
                     break;
                 }
             }
+        }
+        if let Some(tls) = tls {
+            return tls.send(socket, &slices[..count]);
         }
         socket.try_io(Interest::WRITABLE, || {
             if more && count == 1 {
@@ -203,6 +215,14 @@ impl Part {
                 range.len_bytes -= bytes as u32;
             }
         }
+    }
+}
+
+/// Nothing more can be sent now because of `then`, but what is encrypted already.
+fn flush(socket: &TcpStream, tls: Option<&mut Tls>, then: Sent) -> io::Result<Sent> {
+    match tls.map_or(Ok(()), |tls| tls.flush(socket)) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(Sent::Blocked),
+        flushed => flushed.map(|()| then),
     }
 }
 

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 use ottla_config::ListenerName;
 use ottla_protocol::frame::Piece;
 use ottla_replica::purgatory::ConnectionSignal;
+use ottla_security::tls::Server;
+use ottla_security::{Identity, Principal};
 use ottla_storage::disk::RecordData;
 use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::TcpStream;
@@ -19,7 +21,9 @@ use tokio::net::tcp::ReadHalf;
 use tokio::sync::{Notify, watch};
 use tokio::time::Sleep;
 
+use super::Certificates;
 use super::outbox::{Outbox, Sent};
+use super::tls::{Tls, certified, handshake};
 use crate::broker::Broker;
 use crate::connection::{Connection, OUTPUT_BYTES_MAX};
 use crate::reply::CloseReason;
@@ -35,15 +39,38 @@ const FAR: Duration = Duration::from_secs(24 * 60 * 60);
 /// Serves one client until one of both sides ends it; says why.
 pub(super) async fn serve(
     broker: Arc<Broker>,
-    mut socket: TcpStream,
+    socket: TcpStream,
     peer: SocketAddr,
-    listener: ListenerName,
-    shutdown: watch::Receiver<bool>,
+    (listener, certificates): (ListenerName, Arc<Certificates>),
+    mut shutdown: watch::Receiver<bool>,
 ) -> CloseReason {
+    let secured = match certificates.server(&listener) {
+        None => Ok((socket, None, None)),
+        // Boxed, or the task of every connection would have the size of a handshake.
+        Some(server) => tokio::select! {
+            secured = Box::pin(secure(&broker, &listener, &server, socket)) => secured,
+            _ = shutdown.wait_for(|stop| *stop) => return CloseReason::Shutdown,
+        },
+    };
+    let (mut socket, mut tls, principal) = match secured {
+        Ok(secured) => secured,
+        Err(error) => {
+            if certificates.note_refusal(&peer.to_string(), &error, broker.clock.now()) {
+                let nobody = Identity::new(Principal::anonymous(), peer.ip());
+                broker.audit.login(&nobody, "SSL", false);
+            }
+            return CloseReason::TlsHandshake;
+        }
+    };
     let notify = Arc::new(Notify::new());
     let raised = Arc::clone(&notify);
     let signal = ConnectionSignal::new(move || raised.notify_one());
-    let connection = Connection::new(Arc::clone(&broker), peer, listener, signal);
+    let mut connection = Connection::new(Arc::clone(&broker), peer, listener, signal);
+    if let Some(principal) = principal {
+        let identity = Identity::new(principal, peer.ip());
+        broker.audit.login(&identity, "SSL", true);
+        connection.certified(identity.principal);
+    }
     let session = Session {
         connection,
         outbox: Outbox::default(),
@@ -51,7 +78,26 @@ pub(super) async fn serve(
         drain_until: None,
         broker,
     };
-    session.run(&mut socket, &notify, shutdown).await
+    let reason = session.run(&mut socket, &mut tls, &notify, shutdown).await;
+    if let Some(tls) = &mut tls {
+        tls.say_goodbye(&socket);
+    }
+    reason
+}
+
+/// The handshake, and the user that a certificate names where no login will.
+async fn secure(
+    broker: &Broker,
+    listener: &ListenerName,
+    server: &Server,
+    socket: TcpStream,
+) -> io::Result<(TcpStream, Option<Box<Tls>>, Option<Principal>)> {
+    let (socket, records) = handshake(server, socket).await?.into_inner();
+    let principal = match broker.config.sasl.offer(listener) {
+        Some(_) => None,
+        None => certified(server, &records)?,
+    };
+    Ok((socket, Some(Tls::new(records)), principal))
 }
 
 struct Session {
@@ -78,6 +124,7 @@ impl Session {
     async fn run(
         mut self,
         socket: &mut TcpStream,
+        tls: &mut Option<Box<Tls>>,
         notify: &Notify,
         mut shutdown: watch::Receiver<bool>,
     ) -> CloseReason {
@@ -87,9 +134,8 @@ impl Session {
         loop {
             let now = self.broker.clock.now();
             let again = self.process(now);
-            let sent = match self.send(writer, now) {
-                Ok(sent) => sent,
-                Err(_) => return CloseReason::Network,
+            let Ok(sent) = self.send(writer, tls.as_deref_mut(), now) else {
+                return CloseReason::Network;
             };
             if let Some(reason) = self.finished(now, sent) {
                 return reason;
@@ -107,7 +153,7 @@ impl Session {
             let event = tokio::select! {
                 biased;
                 () = notify.notified() => Event::Signal,
-                received = receive(&mut reader, &mut self.connection), if reads => match received {
+                read = receive(&mut reader, tls, &mut self.connection), if reads => match read {
                     Ok(0) => Event::Ended,
                     Ok(_) => Event::Received,
                     Err(_) => Event::Failed,
@@ -148,9 +194,14 @@ impl Session {
         again
     }
 
-    fn send(&mut self, socket: &TcpStream, now: Instant) -> io::Result<Sent> {
+    fn send(
+        &mut self,
+        socket: &TcpStream,
+        tls: Option<&mut Tls>,
+        now: Instant,
+    ) -> io::Result<Sent> {
         let before = self.outbox.sent_bytes();
-        let sent = self.outbox.send(socket)?;
+        let sent = self.outbox.send(socket, tls)?;
         let progressed = self.outbox.sent_bytes() > before;
         let (unsent, blocked) = (self.outbox.pending_bytes(), sent == Sent::Blocked);
         self.connection.note_sent(now, progressed, unsent, blocked);
@@ -196,13 +247,18 @@ async fn client_ended(socket: &TcpStream) -> io::Result<()> {
 }
 
 /// Waits for bytes before it asks for a buffer: an idle connection holds none. Cancel safe.
-async fn receive(reader: &mut ReadHalf<'_>, connection: &mut Connection) -> io::Result<usize> {
+async fn receive(
+    reader: &mut ReadHalf<'_>,
+    tls: &mut Option<Box<Tls>>,
+    connection: &mut Connection,
+) -> io::Result<usize> {
     poll_fn(|cx| {
         let stream: &TcpStream = reader.as_ref();
-        match stream.poll_read_ready(cx) {
-            Poll::Ready(Ok(())) => {}
-            Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-            Poll::Pending => return Poll::Pending,
+        if !tls.as_deref().is_some_and(Tls::has_input) {
+            ready!(stream.poll_read_ready(cx))?;
+        }
+        if let Some(tls) = tls {
+            return tls.poll_read(cx, reader, connection.read_buffer());
         }
         let read = pin!(reader.read_buf(connection.read_buffer()));
         let read = ready!(read.poll(cx));

@@ -8,7 +8,9 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use arc_swap::ArcSwap;
 use ottla_config::ListenerName;
+use ottla_security::{Identity, Principal};
 use parking_lot::Mutex;
 use serde::Serialize;
 
@@ -127,6 +129,10 @@ pub struct Client {
     pub connection: u64,
     pub peer: SocketAddr,
     pub listener: ListenerName,
+    /// Anonymous until a certificate or a login says more.
+    identity: ArcSwap<Identity>,
+    /// A user of HTTP. No later login brings back the rights of the broker.
+    speaks_for: OnceLock<Arc<Identity>>,
     connected_ms: i64,
     /// The first that it gave.
     client_id: OnceLock<String>,
@@ -140,6 +146,20 @@ pub struct Client {
 }
 
 impl Client {
+    pub fn identity(&self) -> Arc<Identity> {
+        let user = self.speaks_for.get().cloned();
+        user.unwrap_or_else(|| self.identity.load_full())
+    }
+
+    /// False when it speaks for somebody already.
+    pub(crate) fn speak_for(&self, user: Identity) -> bool {
+        self.speaks_for.set(Arc::new(user)).is_ok()
+    }
+
+    pub fn set_identity(&self, identity: Identity) {
+        self.identity.store(Arc::new(identity));
+    }
+
     pub(crate) fn new(
         connection: u64,
         peer: SocketAddr,
@@ -147,6 +167,8 @@ impl Client {
         connected_ms: i64,
     ) -> Client {
         Client {
+            speaks_for: OnceLock::new(),
+            identity: ArcSwap::from_pointee(Identity::new(Principal::anonymous(), peer.ip())),
             connection,
             peer,
             listener,

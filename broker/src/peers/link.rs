@@ -3,18 +3,20 @@
 #![allow(clippy::disallowed_methods)] // one of the edges, where tasks are started
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use ottla_protocol::types::BrokerId;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::OwnedWriteHalf;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::Network;
+use super::entry::{Stream, send};
 use super::word::{Frame, FrameError, Greeting, Word, next_frame};
 use crate::controller_driver::News;
 
@@ -24,6 +26,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// Between attempts to reach a voter.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Connections that have not proved who they are. The oldest gives way: nodes are quick.
+const ENTERING_MAX: usize = 128;
+const BRIEF_MAX: u64 = 10;
 const LOOKS_MAX: u32 = 20;
 /// Frames that wait for a socket; raft's are dropped beyond, and sent again by raft.
 const FRAMES_MAX: usize = 4_096;
@@ -59,14 +64,17 @@ pub(super) async fn run(network: Arc<Network>, listener: Option<std::net::TcpLis
             return std::future::pending().await;
         }
     };
+    let mut entering = Vec::<JoinHandle<()>>::new();
     loop {
         match listener.accept().await {
             Ok((socket, peer)) => {
-                let network = Arc::clone(&network);
-                tokio::spawn(async move {
-                    let end = converse(&network, socket, None).await;
-                    tracing::debug!(%peer, why = %end, "a connection of another node ended");
-                });
+                entering.retain(|task| !task.is_finished());
+                if entering.len() == ENTERING_MAX {
+                    entering.remove(0).abort();
+                }
+                entering.push(tokio::spawn(admit(Arc::clone(&network), socket, peer)));
+                // Handshakes take turns with the heartbeats of this thread.
+                tokio::task::yield_now().await;
             }
             Err(error) => {
                 tracing::warn!(%error, "a connection of another node could not be accepted");
@@ -76,16 +84,53 @@ pub(super) async fn run(network: Arc<Network>, listener: Option<std::net::TcpLis
     }
 }
 
+async fn admit(network: Arc<Network>, socket: TcpStream, peer: SocketAddr) {
+    let entry = &network.entry;
+    match timeout(SILENCE_MAX, entry.admit(socket, peer)).await {
+        Ok(Ok(stream)) => {
+            tokio::spawn(async move {
+                let end = converse(&network, stream, None).await;
+                tracing::debug!(%peer, why = %end, "a connection of another node ended");
+            });
+        }
+        Ok(Err(error)) => {
+            entry
+                .certificates
+                .note_refusal(&peer.to_string(), &error, Instant::now());
+        }
+        Err(_) => {}
+    }
+}
+
 /// Keeps a connection to a controller, and tells when nobody listens there.
 async fn keep(network: Arc<Network>, number: usize) {
     let place = &network.places[number];
     let address = (place.address.host.as_str(), place.address.port);
+    let (entry, peer) = (&network.entry, format!("{}:{}", address.0, address.1));
+    let mut brief = 0;
     while place.node.get() != Some(&network.node) {
         match timeout(CONNECT_MAX, TcpStream::connect(address)).await {
             Ok(Ok(socket)) => {
-                let why = converse(&network, socket, Some(number)).await;
+                let began = Instant::now();
+                let why = match timeout(SILENCE_MAX, entry.enter(socket, address.0)).await {
+                    Ok(Ok(stream)) => converse(&network, stream, Some(number)).await,
+                    Ok(Err(error)) => End::Io(error),
+                    Err(_) => End::Silent,
+                };
                 tracing::debug!(?address, %why, "the connection to another node ended");
-                if matches!(why, End::Unwanted(_) | End::Refused) {
+                let is_refused = match &why {
+                    End::Io(error) => entry
+                        .certificates
+                        .note_refusal(&peer, error, Instant::now()),
+                    why => matches!(why, End::Unwanted(_) | End::Refused),
+                };
+                // Whoever hangs up at once again and again does not want this node either.
+                brief = if began.elapsed() < GREET_EVERY {
+                    brief + 1
+                } else {
+                    0
+                };
+                if is_refused || brief > BRIEF_MAX {
                     sleep(GREET_EVERY).await;
                 }
                 // A process that has ended is known at the next attempt.
@@ -126,12 +171,11 @@ async fn look_for(network: Arc<Network>, lost: Greeting) {
 }
 
 /// `place`: of the controller that this node has connected to.
-async fn converse(network: &Arc<Network>, socket: TcpStream, place: Option<usize>) -> End {
-    let _ = socket.set_nodelay(true);
+async fn converse(network: &Arc<Network>, stream: Stream, place: Option<usize>) -> End {
     let link = network.next_number();
-    let (mut reader, writer) = socket.into_split();
+    let (mut reader, writer) = tokio::io::split(stream);
     let (frames, queue) = mpsc::channel(FRAMES_MAX);
-    let writing = tokio::spawn(write(Arc::clone(network), writer, queue));
+    let mut writing = tokio::spawn(write(Arc::clone(network), writer, queue));
     let mut input = BytesMut::new();
     let mut from = None;
     let end = loop {
@@ -154,7 +198,8 @@ async fn converse(network: &Arc<Network>, socket: TcpStream, place: Option<usize
     }
     // What is queued is still written, but nobody waits for a peer that does not read.
     drop(frames);
-    let _ = timeout(CONNECT_MAX, writing).await;
+    let _ = timeout(CONNECT_MAX, &mut writing).await;
+    writing.abort();
     end
 }
 
@@ -199,7 +244,7 @@ fn hear(
 /// Greets first and now and then, and sends what is queued; ends when nobody can queue any more.
 async fn write(
     network: Arc<Network>,
-    mut writer: OwnedWriteHalf,
+    mut writer: WriteHalf<Stream>,
     mut queue: mpsc::Receiver<Bytes>,
 ) -> io::Result<()> {
     let mut greet = interval(GREET_EVERY);
@@ -209,10 +254,10 @@ async fn write(
             biased;
             _ = greet.tick() => {
                 let greeting = Word::Greeting(network.greeting());
-                writer.write_all(&greeting.frame()).await?;
+                send(&mut writer, &greeting.frame()).await?;
             }
             frame = queue.recv() => match frame {
-                Some(frame) => writer.write_all(&frame).await?,
+                Some(frame) => send(&mut writer, &frame).await?,
                 None => return writer.shutdown().await,
             },
         }

@@ -20,7 +20,7 @@ pub(super) struct CollectorThread(Crew);
 impl CollectorThread {
     /// `None`: no endpoint is configured.
     pub(super) fn start(broker: &Arc<Broker>) -> io::Result<Option<CollectorThread>> {
-        let Some(url) = broker.config.traces_endpoint.clone() else {
+        let Some(url) = broker.config.monitoring.traces_endpoint.clone() else {
             return Ok(None);
         };
         let config = ureq::Agent::config_builder().timeout_global(Some(POST_MAX));

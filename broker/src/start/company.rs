@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_config::Config;
 use ottla_controller::{Command, Controller};
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock;
@@ -21,7 +20,7 @@ use crate::broker::{Broker, ControllerHandle as _};
 use crate::controller_driver::{Company, Mailbox, News};
 use crate::net;
 use crate::peers::formation::{self, Beginning};
-use crate::peers::{Greeting, Network, NetworkThread, Reminder, Standing};
+use crate::peers::{Entry, Greeting, Network, NetworkThread, Reminder, Standing};
 
 /// How often a start that waits for others looks around.
 const LOOK: Duration = Duration::from_millis(2);
@@ -48,17 +47,18 @@ impl Neighbours {
     /// Connects to the others, if there are any. A node without data finds out whose cluster it
     /// belongs to.
     pub(super) fn meet(
-        config: &Config,
+        entry: &Arc<Entry>,
         storage: Storage,
         chance: &mut StdRng,
         clock: &Arc<dyn Clock>,
     ) -> Result<Option<Neighbours>, StartError> {
+        let config = &entry.config;
         if !config.has_company() {
             return Ok(None);
         }
         let node = BrokerId(config.node_id);
         let incarnation = uuid::Builder::from_random_bytes(chance.random()).into_uuid();
-        let network = Network::new(config, incarnation);
+        let network = Network::new(entry, incarnation);
         let listener = match config.controller_listeners.first() {
             Some(listener) => match net::bind(listener, config) {
                 Ok(bound) => Some(bound.socket),

@@ -26,6 +26,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// After a failure, and while there is nothing to ask for yet.
 const PAUSE: Duration = Duration::from_millis(50);
+/// A handshake or a login that has failed is dear, and will fail again.
+const REFUSED_PAUSE: Duration = Duration::from_millis(500);
 /// An error of the disk or of a partition shows here if nobody tells it.
 const FLUSH_LOOK: Duration = Duration::from_millis(200);
 
@@ -137,10 +139,25 @@ impl Follower {
                 self.connection.0.lock().take();
                 self.client = None;
                 self.fetcher.reconnected();
+                if self.note_refusal(error) {
+                    return self.broker.clock.now() + REFUSED_PAUSE;
+                }
                 // Hung up on purpose, there is something to do at once.
                 self.broker.clock.now() + PAUSE / 10
             }
         }
+    }
+
+    /// Whether TLS or the login has failed, which an operator must hear of.
+    fn note_refusal(&self, error: CallError) -> bool {
+        let error = match error {
+            CallError::Io(error) => error,
+            CallError::Login(error) => io::Error::new(io::ErrorKind::PermissionDenied, error),
+            _ => return false,
+        };
+        let (peer, now) = (format!("broker {}", self.leader), self.broker.clock.now());
+        let certificates = self.broker.certificates.get();
+        certificates.is_some_and(|all| all.note_refusal(&peer, &error, now))
     }
 
     fn waits_for_disk(&mut self) -> bool {
@@ -211,7 +228,8 @@ pub(super) fn connect(
         io::Error::other("it has no listener with the name of inter.broker.listener.name")
     })?;
     let name = format!("broker-{}-{role}", broker.node_id);
-    let client = Client::connect((&*endpoint.host, endpoint.port), &name, CONNECT_MAX)?;
+    let address = format!("{}:{}", endpoint.host, endpoint.port);
+    let client = Client::open(&address, &name, CONNECT_MAX, &super::access(broker))?;
     client.set_patience(patience)?;
     Ok(client)
 }

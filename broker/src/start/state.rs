@@ -24,7 +24,17 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
     let mut crews = Vec::new();
+    let has_authorizer = broker.config.rights.has_authorizer;
+    if has_authorizer {
+        let _ = broker
+            .states
+            .reach
+            .set(|broker, watch| Box::new(Inside::new(broker).watched_by(move |_, _| watch(0))));
+    }
     for lane in Lane::ALL {
+        if lane == Lane::Cluster && !has_authorizer {
+            continue;
+        }
         let mut crew = Crew::new();
         // Passes last long: they leave a core to producers.
         let free = usize::from(lane == Lane::Pass);

@@ -35,16 +35,19 @@ pub enum Lane {
     Search,
     /// Reads a log into a table of keys.
     Pass,
+    /// Waits for the other lanes, of all brokers. Used only with an authorizer.
+    Cluster,
 }
 
 impl Lane {
-    pub const ALL: [Lane; 3] = [Lane::Quick, Lane::Search, Lane::Pass];
+    pub const ALL: [Lane; 4] = [Lane::Quick, Lane::Search, Lane::Pass, Lane::Cluster];
 
     /// Where no index has the answer.
     fn of(ask: &Ask) -> Lane {
         match ask {
             Ask::State(.., Want::Survey { .. } | Want::Digest) | Ask::TakeSnapshot(_) => Lane::Pass,
             Ask::State(.., Want::Key(_) | Want::History(_)) | Ask::Commits(_) => Lane::Search,
+            Ask::Torn(..) => Lane::Cluster,
             _ => Lane::Quick,
         }
     }
@@ -62,12 +65,12 @@ pub struct Jobs {
 struct Inner {
     by_ticket: BTreeMap<u64, Job>,
     /// By lane: the jobs that have a question waiting there.
-    turns: [VecDeque<u64>; 3],
+    turns: [VecDeque<u64>; 4],
 }
 
 struct Job {
     /// By lane, with their places.
-    waiting: [VecDeque<(usize, Question)>; 3],
+    waiting: [VecDeque<(usize, Question)>; 4],
     /// Thousandths of each question.
     progress: Vec<u64>,
     answers: BTreeMap<usize, Result<Answer, Refusal>>,

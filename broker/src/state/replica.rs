@@ -19,7 +19,7 @@ use super::not_now;
 use crate::broker::Broker;
 
 /// Hears which offset the work has reached; false ends it.
-pub(super) type Watch<'a> = &'a dyn Fn(i64) -> bool;
+pub(crate) type Watch<'a> = &'a dyn Fn(i64) -> bool;
 
 pub(super) struct Hosted<'a> {
     pub(super) broker: &'a Broker,

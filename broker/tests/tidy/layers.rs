@@ -6,16 +6,28 @@ use std::path::Path;
 /// Crate folder -> the crates of ours that it may depend on.
 const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
-    ("client", &["ottla-protocol"]),
+    ("security", &[]),
+    ("client", &["ottla-security", "ottla-protocol"]),
     (
         "cluster-client",
-        &["ottla-protocol", "ottla-client", "ottla-state"],
+        &[
+            "ottla-security",
+            "ottla-protocol",
+            "ottla-client",
+            "ottla-state",
+        ],
     ),
     ("state", &["ottla-protocol", "ottla-storage"]),
     ("storage", &["ottla-protocol"]),
     ("coordinator", &["ottla-protocol"]),
-    ("controller", &["ottla-protocol", "ottla-storage"]),
-    ("config", &["ottla-protocol", "ottla-coordinator"]),
+    (
+        "controller",
+        &["ottla-security", "ottla-protocol", "ottla-storage"],
+    ),
+    (
+        "config",
+        &["ottla-security", "ottla-protocol", "ottla-coordinator"],
+    ),
     (
         "metrics",
         &["ottla-protocol", "ottla-storage", "ottla-coordinator"],
@@ -34,6 +46,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "broker",
         &[
+            "ottla-security",
             "ottla-state",
             "ottla-protocol",
             "ottla-client",
@@ -48,6 +61,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "http",
         &[
+            "ottla-security",
             "ottla-state",
             "ottla-protocol",
             "ottla-cluster-client",
@@ -61,6 +75,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
+            "ottla-security",
             "ottla-state",
             "ottla-cluster-client",
             "ottla-http",
@@ -91,6 +106,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "bench",
         &[
+            "ottla-security",
             "ottla-protocol",
             "ottla-client",
             "ottla-storage",
@@ -195,10 +211,12 @@ const EDGES: &[&str] = &[
     // An `Instant` has no other source; the simulator adds virtual time to one.
     "sim/src/clock.rs",
     "client/src/blocking.rs",
+    "client/src/provider.rs",
     "storage/src/disk",
     "storage/src/image/rocks.rs",
     "broker/src/net",
     "broker/src/peers.rs",
+    "broker/src/peers/entry.rs",
     "broker/src/peers/link.rs",
     "broker/src/start",
     "replica/src/clock.rs",

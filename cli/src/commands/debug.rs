@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 use flate2::write::GzEncoder;
-use ottla_cluster_client::cluster::{ClientOptions, Cluster};
+use ottla_cluster_client::cluster::Cluster;
 use ottla_cluster_client::configuration::{Resource, source_name};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::health;
@@ -92,7 +92,7 @@ pub(crate) fn run(DebugCommand::Bundle(args): &DebugCommand, client: &ClientArgs
             options.timeout,
         ));
     }
-    match of_cluster(&options, args.http.is_empty()) {
+    match of_cluster(client, args.http.is_empty()) {
         Ok(more) => parts.extend(more),
         // A broker that is still starting answers over HTTP alone.
         Err(fault) if parts.iter().any(|(_, part)| part.is_ok()) => {
@@ -145,11 +145,11 @@ fn pack(file: File, parts: &Parts, now_ms: i64) -> io::Result<()> {
     archive.into_inner()?.finish().map(drop)
 }
 
-fn of_cluster(options: &ClientOptions, finds_http: bool) -> Outcome<Parts> {
-    let cluster = &mut Cluster::connect(options.clone())?;
+fn of_cluster(client: &ClientArgs, finds_http: bool) -> Outcome<Parts> {
+    let cluster = &mut client.connect()?;
     let brokers = cluster.broker_ids()?;
     let mut parts =
-        Parts::from(COMMANDS.map(|(name, words)| (name.to_owned(), printed(words, options))));
+        Parts::from(COMMANDS.map(|(name, words)| (name.to_owned(), printed(words, client))));
     parts.push(("quorum.json".to_owned(), quorum(cluster)));
     parts.push((
         "topic-configs.json".to_owned(),
@@ -166,23 +166,19 @@ fn of_cluster(options: &ClientOptions, finds_http: bool) -> Outcome<Parts> {
             };
             let found = http::listener(cluster, id, &address).map_err(sentence);
             let found = found.and_then(|found| found.ok_or_else(untold));
-            parts.extend(over_http(&format!("broker-{id}"), &found, options.timeout));
+            parts.extend(over_http(&format!("broker-{id}"), &found, client.timeout));
         }
     }
     Ok(parts)
 }
 
 /// In a process of its own, because commands write to standard output.
-fn printed(words: &[&str], options: &ClientOptions) -> Part {
+fn printed(words: &[&str], client: &ClientArgs) -> Part {
     let output = std::env::current_exe().and_then(|program| {
         Command::new(program)
             .args(words)
-            .args(["-o", "json", "-b", &options.bootstrap.join(",")])
-            .arg(format!("-Xclient.id={}", options.client_id))
-            .arg(format!(
-                "--timeout={}",
-                humantime::format_duration(options.timeout)
-            ))
+            .args(["-o", "json"])
+            .args(client.flags())
             .env_remove("OTTLA_HTTP")
             .output()
     });

@@ -1,6 +1,8 @@
 //! `ottla doctor`: goes the way of a client one step at a time, so that the step that fails can be
 //! named. Steps that build on a failed one are not tried.
 
+mod exposure;
+
 use std::net::ToSocketAddrs;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
@@ -38,6 +40,7 @@ struct Doctor {
     output: OutputFormat,
     steps: Table,
     failures: Vec<Fault>,
+    has_warned: bool,
 }
 
 pub(crate) fn run(args: &DoctorArgs, client: &ClientArgs) -> Outcome {
@@ -52,11 +55,12 @@ pub(crate) fn run(args: &DoctorArgs, client: &ClientArgs) -> Outcome {
         output: client.output,
         steps: Table::new(&["step", "ok", "ms", "detail"]),
         failures: Vec::new(),
+        has_warned: false,
     };
     doctor.examine(args.read_only);
     if client.output != OutputFormat::Table {
         doctor.steps.print(client.output);
-    } else if doctor.failures.is_empty() {
+    } else if doctor.failures.is_empty() && !doctor.has_warned {
         say("nothing is wrong");
     }
     first_of(doctor.failures, 0)
@@ -110,10 +114,30 @@ impl Doctor {
         if !are_reached {
             return;
         }
+        told.brokers.iter().for_each(|one| self.warn(one.node_id.0));
         self.step("health", health);
         if !read_only {
             self.round_trip(told.brokers.len() as i32);
         }
+    }
+
+    /// No failure: the network may be trusted. Who may not read the configuration hears nothing.
+    fn warn(&mut self, broker: i32) {
+        let found =
+            open(&self.options).and_then(|mut one| exposure::open_listeners(&mut one, broker));
+        let Some(open) = found.ok().filter(|open| !open.is_empty()) else {
+            return;
+        };
+        let detail = format!(
+            "broker {broker} lets other machines in without authentication: {}",
+            open.join(", ")
+        );
+        if self.output == OutputFormat::Table {
+            put(&format!("{:<7} {:<22} {detail}\n", "WARNING", "open"));
+        }
+        self.steps
+            .row(vec![json!("open"), json!(true), json!(0), json!(detail)]);
+        self.has_warned = true;
     }
 
     /// With as many partitions as there are brokers, each broker leads one.
@@ -188,7 +212,7 @@ fn connect(address: &str, options: &ClientOptions) -> Outcome<String> {
 }
 
 fn versions(address: &str, options: &ClientOptions) -> Outcome<String> {
-    let opened = Connection::open(address, &options.client_id, options.timeout);
+    let opened = Connection::open(address, options);
     let connection =
         opened.map_err(|fault| match http::get(address, "/live", options.timeout) {
             Ok(_) => Fault::new("E1104", Exit::Failed, format!("{address} speaks HTTP"))

@@ -12,7 +12,7 @@ use crate::profiles::{Profile, Profiles};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProfileCommand {
-    /// Keep the cluster of -b, and the id of -X client.id, under a name
+    /// Keep the cluster of -b, the id of -X client.id and the path of --command-config under a name
     Create {
         /// Name of the profile
         name: String,
@@ -55,6 +55,7 @@ fn create(name: &str, client: &ClientArgs) -> Outcome {
     let profile = Profile {
         bootstrap,
         client_id: given.remove(CLIENT_ID),
+        command_config: client.file_to_keep()?,
         file: PathBuf::new(),
     };
     let mut own = Profiles::of_user()?;

@@ -94,14 +94,16 @@ fn serve(sources: Sources) -> Outcome {
     let stop = Stop::listen()?;
     let listeners = node.running.kafka_addresses().iter();
     let listeners = listeners.map(|(name, address)| format!("{name}://{address}"));
-    let http = node.http.addresses().iter();
+    let config = &node.running.broker().config;
+    let scheme = |tls| if tls { "https" } else { "http" };
+    let http = node.http.addresses().iter().zip(&config.http_listeners);
     // What container tooling waits for, in Kafka's words.
     tracing::info!(
         target: logging::ALWAYS,
         version = %env!("CARGO_PKG_VERSION"),
         listeners = %listed(listeners),
-        http = %listed(http.map(|address| format!("http://{address}"))),
-        log_dirs = %data_of(&node.running.broker().config),
+        http = %listed(http.map(|(address, one)| format!("{}://{address}", scheme(one.tls)))),
+        log_dirs = %data_of(config),
         "Transitioning from RECOVERY to RUNNING (Kafka Server started)"
     );
     notify::ready();
@@ -160,8 +162,8 @@ pub(super) fn start(
     let http = Http::start(&starting).map_err(|error| no_http(&error, &hints))?;
     let running = starting.start(storage, images, |broker| http.show(broker));
     let running = running.map_err(not_started)?;
-    if let (Some(topics), Some((_, address))) = (topics, running.kafka_addresses().first()) {
-        topics.make_true(*address);
+    if let Some((topics, address)) = topics.zip(running.inter_broker_address()) {
+        topics.make_true(address, ottla_broker::start::access(running.broker()));
     }
     Ok(Node { running, http })
 }
@@ -319,8 +321,13 @@ fn not_started(error: &StartError, hints: &Hints) -> Fault {
             };
             (exit, hint.to_owned())
         }
-        StartError::Protocol { .. }
+        StartError::Tls { .. } => {
+            return Fault::new("E1802", Exit::Usage, "the broker did not start")
+                .why(error.to_string());
+        }
+        StartError::AuditFile(..)
         | StartError::NoListener
+        | StartError::SigningKeys(..)
         | StartError::NoLogDir
         | StartError::MetadataElsewhere { .. }
         | StartError::SameDirectory { .. } => (Exit::Usage, CHECK_HINT.to_owned()),

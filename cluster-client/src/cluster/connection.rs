@@ -8,7 +8,9 @@ use std::time::Duration;
 use ottla_client::blocking::{CallError, Client};
 use ottla_client::{ClientError, Software};
 use ottla_protocol::messages::{Request, Response};
+use ottla_security::tls;
 
+use super::ClientOptions;
 use crate::fault::{Exit, Fault, Outcome};
 
 const SOFTWARE: Software = Software {
@@ -18,40 +20,48 @@ const SOFTWARE: Software = Software {
 
 pub struct Connection {
     client: Client,
+    to: Remote,
+}
+
+/// What an error says of the other side.
+struct Remote {
     address: String,
     timeout: Duration,
+    protocol: &'static str,
 }
 
 impl Connection {
-    /// Connects to `host:port` and asks which versions it speaks. `timeout` bounds each step.
-    pub fn open(address: &str, client_id: &str, timeout: Duration) -> Outcome<Self> {
-        let client = Client::connect(address, client_id, timeout).map_err(|error| {
-            let what = format!("cannot connect to {address}");
-            Fault::new("E1101", Exit::Unreachable, what)
-                .why(error.to_string())
-                .hint(how_to_start(address))
-        })?;
-        let mut connection = Self {
-            client,
+    /// Connects to `host:port` and asks which versions it speaks.
+    pub fn open(address: &str, options: &ClientOptions) -> Outcome<Self> {
+        let (access, timeout) = (&options.access, options.timeout);
+        let to = Remote {
             address: address.to_owned(),
             timeout,
+            protocol: match (&access.tls, &access.login) {
+                (None, None) => "PLAINTEXT",
+                (Some(_), None) => "SSL",
+                (None, Some(_)) => "SASL_PLAINTEXT",
+                (Some(_), Some(_)) => "SASL_SSL",
+            },
         };
-        let learnt = connection.client.learn_versions(SOFTWARE);
-        learnt.map_err(|error| connection.fault("ApiVersions", error))?;
-        Ok(connection)
+        let opened = Client::open(address, &options.client_id, timeout, access);
+        let mut client = opened.map_err(|error| to.fault("a login", error))?;
+        let learnt = client.learn_versions(SOFTWARE);
+        learnt.map_err(|error| to.fault("ApiVersions", error))?;
+        Ok(Self { client, to })
     }
 
     /// The highest version of `R` that this client, the broker and `highest` allow.
     pub fn version_of<R: Request>(&self, highest: i16) -> Outcome<i16> {
         let version = self.client.connection().version_of::<R>(highest);
-        version.map_err(|error| self.fault(name_of::<R>(), error.into()))
+        version.map_err(|error| self.to.fault(name_of::<R>(), error.into()))
     }
 
     /// How long an answer may take.
     pub fn set_patience(&mut self, timeout: Duration) -> Outcome {
         let set = self.client.set_patience(timeout);
-        set.map_err(|error| self.lost(&error))?;
-        self.timeout = timeout;
+        set.map_err(|error| self.to.lost(&error))?;
+        self.to.timeout = timeout;
         Ok(())
     }
 
@@ -66,17 +76,29 @@ impl Connection {
         R::Response: Response,
     {
         let answer = self.client.call(version, request);
-        answer.map_err(|error| self.fault(name_of::<R>(), error))
+        answer.map_err(|error| self.to.fault(name_of::<R>(), error))
     }
 
     /// Sends a request that has no reply (Produce with acks=0).
     pub fn tell<R: Request>(&mut self, version: i16, request: &R) -> Outcome {
         let told = self.client.tell(version, request);
-        told.map_err(|error| self.fault(name_of::<R>(), error))
+        told.map_err(|error| self.to.fault(name_of::<R>(), error))
     }
+}
 
+impl Remote {
     fn fault(&self, api: &str, error: CallError) -> Fault {
         let error = match error {
+            CallError::Unreachable(error) => {
+                let what = format!("cannot connect to {}", self.address);
+                return Fault::new("E1101", Exit::Unreachable, what)
+                    .why(error.to_string())
+                    .hint(how_to_start(&self.address));
+            }
+            CallError::Login(why) => {
+                let what = format!("cannot log in to {}", self.address);
+                return Fault::new("E1810", Exit::Auth, what).why(why);
+            }
             CallError::Io(error) => return self.lost(&error),
             CallError::Client(error) => error,
         };
@@ -91,15 +113,21 @@ impl Connection {
             }
             ClientError::Garbled(_) => {
                 let what = format!("{} sent an unreadable reply", self.address);
-                Fault::new("E1104", Exit::Failed, what)
-                    .why(why)
-                    .hint("is this a Kafka listener without TLS? HTTP and TLS ports look like this")
+                Fault::new("E1104", Exit::Failed, what).why(why).hint(
+                    "ports of HTTP look like this, and those of TLS without security.protocol",
+                )
             }
             ClientError::Refused(code) => Fault::broker("asking for API versions", code, None),
         }
     }
 
     fn lost(&self, error: &io::Error) -> Fault {
+        if let Some(cause) = tls::cause(error) {
+            let what = format!("TLS with {} failed", self.address);
+            return Fault::new("E1801", Exit::Auth, what)
+                .why(cause.to_string())
+                .hint(tls::advice(cause));
+        }
         let waited = matches!(
             error.kind(),
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
@@ -115,7 +143,10 @@ impl Connection {
             format!("lost the connection to {}", self.address),
         )
         .why(why)
-        .hint("the broker may have stopped, or speaks TLS or SASL on this port")
+        .hint(format!(
+            "the broker may have stopped, or this port wants another security.protocol than {}",
+            self.protocol
+        ))
     }
 }
 

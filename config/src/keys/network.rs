@@ -21,7 +21,7 @@ pub(super) const KEYS: &[Key] = &[
         "Pause before a connection is closed whose authentication failed.",
     )
     .at_least(0)
-    .without_effect(why::SASL),
+    .sets(|config, value| config.sasl.failure_delay_ms = value.u32().into()),
     long(
         "connections.max.idle.ms",
         "600000",
@@ -33,7 +33,7 @@ pub(super) const KEYS: &[Key] = &[
         "0",
         "Longest time until a SASL connection must authenticate again; 0 for never.",
     )
-    .without_effect(why::SASL),
+    .combined(),
     unset(
         "early.start.listeners",
         KeyType::List,
@@ -75,7 +75,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide()
-    .sets(|c, v| c.max_connection_creation_rate = v.u32()),
+    .sets(|c, v| c.max_connections.creation_rate = v.u32()),
     int(
         "max.connections",
         "2147483647",
@@ -83,7 +83,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide()
-    .sets(|c, v| c.max_connections = v.u32()),
+    .sets(|c, v| c.max_connections.in_all = v.u32()),
     int(
         "max.connections.per.ip",
         "2147483647",
@@ -91,7 +91,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide()
-    .sets(|c, v| c.max_connections_per_ip = v.u32()),
+    .sets(|c, v| c.max_connections.per_ip = v.u32()),
     text(
         "max.connections.per.ip.overrides",
         "",

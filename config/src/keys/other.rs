@@ -62,5 +62,5 @@ pub(super) const KEYS: &[Key] = &[
         "Largest push of client metrics.",
     )
     .at_least(1)
-    .sets(|c, v| c.telemetry_max_bytes = v.i32()),
+    .sets(|c, v| c.monitoring.telemetry_max_bytes = v.i32()),
 ];

@@ -33,6 +33,19 @@ fn traces_url(text: &str) -> Result<Option<String>, GrammarError> {
 }
 
 pub(super) const KEYS: &[Key] = &[
+    text(
+        "ottla.audit.file",
+        "",
+        "File to which logins and decisions of the authorizer are appended as JSON lines.",
+    )
+    .sets(|c, v| c.rights.audit_file = (!v.text().is_empty()).then(|| v.text().into())),
+    text(
+        "ottla.audit.topic",
+        "",
+        "Topic that gets the lines of the audit log as records. It is created if it is missing.",
+    )
+    .grammar(crate::rights::check_audit_topic)
+    .sets(|c, v| c.rights.audit_topic = (!v.text().is_empty()).then(|| v.text().into())),
     unset(
         "ottla.cluster.id",
         KeyType::String,
@@ -107,6 +120,12 @@ pub(super) const KEYS: &[Key] = &[
     .at_least(1)
     .cluster_wide()
     .sets(|c, v| c.durability_interval_ms = v.integer().unsigned_abs()),
+    boolean(
+        "ottla.http.anonymous",
+        "false",
+        "Serve HTTP requests without a login as User:ANONYMOUS, although a listener asks for one.",
+    )
+    .sets(|c, v| c.http_anonymous = v.boolean()),
     list(
         "ottla.http.hosts",
         "",
@@ -156,7 +175,7 @@ pub(super) const KEYS: &[Key] = &[
         "Most groups that /metrics shows one by one; ottla_metrics_left_out tells how many are not.",
     )
     .at_least(0)
-    .sets(|c, v| c.metrics_group_limit = v.usize()),
+    .sets(|c, v| c.monitoring.metrics_group_limit = v.usize()),
     int(
         "ottla.metrics.partition.limit",
         "1000",
@@ -165,7 +184,13 @@ pub(super) const KEYS: &[Key] = &[
          answers per partition.",
     )
     .at_least(0)
-    .sets(|c, v| c.metrics_partition_limit = v.usize()),
+    .sets(|c, v| c.monitoring.metrics_partition_limit = v.usize()),
+    unset(
+        "ottla.sasl.jaas.file",
+        KeyType::String,
+        "JAAS file whose KafkaServer section stands in for a missing sasl.jaas.config.",
+    )
+    .combined(),
     long(
         "ottla.scrub.interval.ms",
         "604800000",
@@ -233,14 +258,14 @@ pub(super) const KEYS: &[Key] = &[
          added unless it has a path. Empty for no traces.",
     )
     .grammar(|text| traces_url(text).map(drop))
-    .sets(|c, v| c.traces_endpoint = traces_url(v.text()).unwrap_or_default()),
+    .sets(|c, v| c.monitoring.traces_endpoint = traces_url(v.text()).unwrap_or_default()),
     double(
         "ottla.traces.sample.ratio",
         "0.01",
         "Share of the Produce and Fetch requests that are traced.",
     )
     .between_doubles(0.0, 1.0)
-    .sets(|c, v| c.traces_sample_ratio = v.double()),
+    .sets(|c, v| c.monitoring.traces_sample_ratio = v.double()),
     text(
         "ottla.unauthenticated.listeners",
         "warn",

@@ -10,14 +10,14 @@ pub(super) const KEYS: &[Key] = &[
         "Windows over which moves between log directories are measured.",
     )
     .at_least(1)
-    .without_effect(why::QUOTAS),
+    .without_effect("moves keep to their rate without windows"),
     int(
         "alter.log.dirs.replication.quota.window.size.seconds",
         "1",
         "Length of a window over which moves between log directories are measured.",
     )
     .at_least(1)
-    .without_effect(why::QUOTAS),
+    .without_effect("moves keep to their rate without windows"),
     unset(
         "client.quota.callback.class",
         KeyType::Class,
@@ -30,14 +30,14 @@ pub(super) const KEYS: &[Key] = &[
         "Windows over which changes of topics and partitions are measured.",
     )
     .at_least(1)
-    .without_effect(why::QUOTAS),
+    .sets(|c, v| c.quotas.mutations.count = v.u32()),
     int(
         "controller.quota.window.size.seconds",
         "1",
         "Length of a window over which changes of topics and partitions are measured.",
     )
     .at_least(1)
-    .without_effect(why::QUOTAS),
+    .sets(|c, v| c.quotas.mutations.size_seconds = v.u32()),
     long(
         "follower.replication.throttled.rate",
         "9223372036854775807",
@@ -62,14 +62,14 @@ pub(super) const KEYS: &[Key] = &[
         "Windows over which clients are measured.",
     )
     .at_least(1)
-    .without_effect(why::QUOTAS),
+    .sets(|c, v| c.quotas.clients.count = v.u32()),
     int(
         "quota.window.size.seconds",
         "1",
         "Length of a window over which clients are measured.",
     )
     .at_least(1)
-    .without_effect(why::QUOTAS),
+    .sets(|c, v| c.quotas.clients.size_seconds = v.u32()),
     long(
         "replica.alter.log.dirs.io.max.bytes.per.second",
         "9223372036854775807",

@@ -5,6 +5,8 @@ use ottla_protocol::error::DecodeError;
 use ottla_protocol::types::{ProducerId, TopicId};
 use ottla_protocol::wire::Reader;
 
+use super::security;
+
 pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 pub(super) const GROUP: i8 = 32;
@@ -23,6 +25,8 @@ pub enum KafkaRecordError {
     Version { key: u32, version: u32 },
     #[error("record {0} is not known; only a newer Kafka writes it")]
     Unknown(u32),
+    #[error("an ACL or a credential has the code {0}, which only a newer Kafka writes")]
+    Code(i8),
 }
 
 /// One partition as Kafka assigns it.
@@ -116,10 +120,7 @@ pub(super) enum KafkaRecord {
     BeginTransaction,
     EndTransaction,
     AbortTransaction,
-    /// Something that we do not have; what it is about.
-    Other(&'static str),
-    /// One of these is gone again.
-    NoOther(&'static str),
+    Security(security::Change),
     /// Of no consequence here.
     Nothing,
 }
@@ -180,13 +181,9 @@ fn decode_body(
         25 => KafkaRecord::AbortTransaction,
         27 => KafkaRecord::Controller { id: body.i32()? },
         29 => KafkaRecord::UnregisterController { id: body.i32()? },
-        10 => KafkaRecord::Other("delegation tokens"),
-        11 => KafkaRecord::Other("SCRAM credentials"),
-        14 => KafkaRecord::Other("client quotas"),
-        18 => KafkaRecord::Other("access control lists"),
-        19 => KafkaRecord::NoOther("access control lists"),
-        22 => KafkaRecord::NoOther("SCRAM credentials"),
-        26 => KafkaRecord::NoOther("delegation tokens"),
+        10 | 11 | 14 | 18 | 19 | 22 | 26 => {
+            KafkaRecord::Security(security::decode(key, version, body)?)
+        }
         7 | 8 | 17 | 20 | 21 | 28 => KafkaRecord::Nothing,
         unknown => return Err(KafkaRecordError::Unknown(unknown)),
     })
@@ -249,7 +246,7 @@ fn uuids(body: &mut Reader<'_>) -> Result<Option<Vec<TopicId>>, DecodeError> {
     list(body, 16, Reader::topic_id)
 }
 
-fn list<'a, T>(
+pub(super) fn list<'a, T>(
     body: &mut Reader<'a>,
     size_bytes: usize,
     mut read: impl FnMut(&mut Reader<'a>) -> Result<T, DecodeError>,

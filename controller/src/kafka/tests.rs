@@ -74,6 +74,18 @@ fn config(kind: i8, resource: &str, name: &str, value: &str) -> Vec<u8> {
     })
 }
 
+fn quota_of_a_host_name() -> Vec<u8> {
+    framed(14, 0, |out| {
+        out.push(2);
+        put_string(out, "ip");
+        put_string(out, "localhost");
+        out.push(0);
+        put_string(out, "connection_creation_rate");
+        out.extend(5f64.to_be_bytes());
+        out.push(0);
+    })
+}
+
 fn broker(id: i32) -> Vec<u8> {
     framed(0, 4, |out| out.extend_from_slice(&id.to_be_bytes()))
 }
@@ -234,7 +246,7 @@ fn what_cannot_be_served_is_refused_by_name() {
             ],
             "remote storage",
         ),
-        (vec![framed(18, 0, |_| {})], "access control lists"),
+        (vec![quota_of_a_host_name()], "no IP address"),
         (vec![framed(23, 0, |_| {})], "half done"),
         (
             vec![framed(12, 0, |out| {

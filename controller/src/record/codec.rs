@@ -7,6 +7,8 @@
 //! bytes stay readable for ever (`tests/golden`): a change of a body is a new version of that type
 //! and a new arm in `decode_record`.
 
+mod security;
+
 use std::sync::Arc;
 
 use ottla_protocol::types::{BrokerId, LeaderEpoch, ProducerId, TopicId};
@@ -34,6 +36,11 @@ const PARTITION_CHANGE: u8 = 9;
 const CONFIG: u8 = 10;
 const PRODUCER_IDS: u8 = 11;
 const BROKER_FENCING: u8 = 12;
+const ACL: u8 = 13;
+const REMOVE_ACL: u8 = 14;
+const SCRAM: u8 = 15;
+const TOKEN: u8 = 16;
+const QUOTA: u8 = 17;
 
 const RESOURCE_TOPIC: u8 = 2;
 const RESOURCE_BROKER: u8 = 4;
@@ -123,10 +130,7 @@ fn encode_record(out: &mut Vec<u8>, record: &MetadataRecord) {
             out.push(REMOVE_TOPIC);
             out.extend_from_slice(topic_id.0.as_bytes());
         }
-        MetadataRecord::Partition(r) => {
-            out.push(PARTITION);
-            encode_partition(out, r);
-        }
+        MetadataRecord::Partition(r) => encode_partition(out, r),
         MetadataRecord::PartitionChange(r) => {
             out.push(PARTITION_CHANGE);
             encode_partition_change(out, r);
@@ -145,6 +149,7 @@ fn encode_record(out: &mut Vec<u8>, record: &MetadataRecord) {
             out.push(PRODUCER_IDS);
             out.extend_from_slice(&next_producer_id.0.to_be_bytes());
         }
+        MetadataRecord::Security(record) => security::encode(out, record),
     }
 }
 
@@ -213,12 +218,7 @@ fn decode_record(bytes: &[u8]) -> Result<MetadataRecord, RecordError> {
         PRODUCER_IDS => MetadataRecord::ProducerIds {
             next_producer_id: ProducerId(r.i64()?),
         },
-        _ => {
-            return Err(RecordError::UnknownRecord {
-                record_type,
-                version,
-            });
-        }
+        _ => MetadataRecord::Security(security::decode(r, record_type)?),
     };
     reader.end()?;
     Ok(record)
@@ -292,6 +292,7 @@ fn decode_registration(r: &mut Reader<'_>) -> Result<BrokerRegistrationRecord, R
 }
 
 fn encode_partition(out: &mut Vec<u8>, r: &PartitionRecord) {
+    out.push(PARTITION);
     out.extend_from_slice(r.topic_id.0.as_bytes());
     out.extend_from_slice(&r.partition.to_be_bytes());
     put_brokers(out, &r.replicas);

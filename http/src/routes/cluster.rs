@@ -1,7 +1,5 @@
 //! The cluster at a glance: a verdict with its reasons, the brokers, and this broker's clients.
 
-use std::sync::Arc;
-
 use axum::Json;
 use ottla_broker::observe::clients::{self, ClientReport};
 use ottla_cluster_client::health::troubles;
@@ -10,7 +8,7 @@ use serde::Serialize;
 
 use super::health::own_worries;
 use crate::problem::Answer;
-use crate::state::{Node, This};
+use crate::visit::Visit;
 
 /// So many brokers or partitions are named for each reason.
 const NAMED_MAX: usize = 10;
@@ -59,8 +57,8 @@ struct Traffic {
     bytes_out: u64,
 }
 
-pub(crate) async fn overview(node: This) -> Answer<Json<Overview>> {
-    let shared = Arc::clone(&node);
+pub(crate) async fn overview(node: Visit) -> Answer<Json<Overview>> {
+    let shared = node.clone();
     node.ask(move |cluster| {
         let reasons = troubles(cluster)?.0.into_iter().map(|(what, mut of)| {
             if of.len() > NAMED_MAX {
@@ -74,7 +72,7 @@ pub(crate) async fn overview(node: This) -> Answer<Json<Overview>> {
     .await
 }
 
-fn look(node: &Node, mut reasons: Vec<String>) -> Answer<Overview> {
+fn look(node: &Visit, mut reasons: Vec<String>) -> Answer<Overview> {
     let (broker, observation) = (node.broker()?, node.observation());
     let (image, quorum) = (broker.metadata.image(), broker.controller.quorum());
     if quorum.leader.is_none() {
@@ -134,7 +132,7 @@ pub(crate) struct Clients {
     clients: Vec<ClientReport>,
 }
 
-pub(crate) async fn connected(node: This) -> Answer<Json<Clients>> {
+pub(crate) async fn connected(node: Visit) -> Answer<Json<Clients>> {
     let broker = node.broker()?;
     Ok(Json(Clients {
         node_id: broker.node_id.0,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::input::{Body, Path};
 use crate::problem::Answer;
-use crate::state::This;
+use crate::visit::Visit;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(untagged, expecting = "a setting is a text, a number, true or false")]
@@ -58,12 +58,12 @@ struct Key {
     documentation: String,
 }
 
-pub(crate) async fn of_topic(node: This, topic: Path<String>) -> Answer<Json<Configuration>> {
+pub(crate) async fn of_topic(node: Visit, topic: Path<String>) -> Answer<Json<Configuration>> {
     change_topic(node, topic, Body(Settings::default())).await
 }
 
 pub(crate) async fn change_topic(
-    node: This,
+    node: Visit,
     Path(topic): Path<String>,
     Body(settings): Body<Settings>,
 ) -> Answer<Json<Configuration>> {
@@ -78,7 +78,7 @@ pub(crate) async fn change_topic(
     .await
 }
 
-pub(crate) async fn of_broker(node: This, Path(id): Path<i32>) -> Answer<Json<Configuration>> {
+pub(crate) async fn of_broker(node: Visit, Path(id): Path<i32>) -> Answer<Json<Configuration>> {
     node.ask(move |cluster| {
         cluster.broker_ids()?;
         let exists = cluster.existing_broker(id);

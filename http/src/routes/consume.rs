@@ -20,7 +20,8 @@ use crate::members::{Consumer, Seat, Subscription, enrol};
 use crate::message::RecordSchema;
 use crate::problem::{Answer, Problem};
 use crate::scan::{Isolation, PORTION};
-use crate::state::{Node, TIMEOUT, This};
+use crate::state::TIMEOUT;
+use crate::visit::Visit;
 
 /// The name of a consumer that was given none.
 const UNNAMED: &str = "http";
@@ -43,7 +44,7 @@ pub(crate) struct Join {
 }
 
 impl Join {
-    async fn subscription(&self, node: &Arc<Node>) -> Answer<Subscription> {
+    async fn subscription(&self, node: &Visit) -> Answer<Subscription> {
         check_name("consumer_id", &self.consumer_id)?;
         if self.topics.is_empty() {
             return Err(Problem::usage("topics names no topic"));
@@ -100,7 +101,7 @@ pub(crate) struct Joined {
 }
 
 pub(crate) async fn join(
-    node: This,
+    node: Visit,
     Path(group): Path<String>,
     Body(join): Body<Join>,
 ) -> Answer<Json<Joined>> {
@@ -120,10 +121,10 @@ pub(crate) async fn join(
 }
 
 pub(crate) async fn leave(
-    node: This,
+    node: Visit,
     Path((group, id)): Path<(String, String)>,
 ) -> Answer<StatusCode> {
-    let consumer = node.members.get(&group, &id)?;
+    let consumer = node.members.get(&node, &group, &id)?;
     node.members.dismiss(&consumer);
     let _it_leaves_later = tokio::time::timeout(TIMEOUT, consumer.left()).await;
     Ok(StatusCode::NO_CONTENT)
@@ -154,7 +155,7 @@ pub(crate) struct Consumed {
 }
 
 pub(crate) async fn consume(
-    node: This,
+    node: Visit,
     Path(topic): Path<String>,
     Query(poll): Query<Poll>,
 ) -> Answer<Json<Consumed>> {
@@ -204,9 +205,12 @@ pub(crate) async fn consume(
 }
 
 /// The consumer that a poll means, which joins if it is not there.
-async fn meant(node: &Arc<Node>, topic: &str, poll: &Poll) -> Answer<Arc<Consumer>> {
+async fn meant(node: &Visit, topic: &str, poll: &Poll) -> Answer<Arc<Consumer>> {
     check_name("group", &poll.group)?;
-    let id = match (&poll.consumer, &node.members.of_group(&poll.group)[..]) {
+    let id = match (
+        &poll.consumer,
+        &node.members.of_group(node, &poll.group)[..],
+    ) {
         (Some(named), _) => named,
         (None, []) => UNNAMED,
         (None, [only]) => return Ok(Arc::clone(only)),
@@ -219,7 +223,7 @@ async fn meant(node: &Arc<Node>, topic: &str, poll: &Poll) -> Answer<Arc<Consume
             return Err(Problem::new(StatusCode::BAD_REQUEST, "E1606", detail, hint));
         }
     };
-    if let Ok(there) = node.members.get(&poll.group, id) {
+    if let Ok(there) = node.members.get(node, &poll.group, id) {
         return Ok(there);
     }
     let join = Join {
@@ -230,7 +234,7 @@ async fn meant(node: &Arc<Node>, topic: &str, poll: &Poll) -> Answer<Arc<Consume
     let subscription = join.subscription(node).await?;
     // Another request may have made it meanwhile.
     node.members
-        .get(&poll.group, id)
+        .get(node, &poll.group, id)
         .or_else(|_| enrol(node, &poll.group, id, subscription))
 }
 
@@ -248,11 +252,11 @@ pub(crate) struct Committed {
 }
 
 pub(crate) async fn commit(
-    node: This,
+    node: Visit,
     Path((group, id)): Path<(String, String)>,
     Body(commit): Body<Commit>,
 ) -> Answer<Json<Committed>> {
-    let consumer = node.members.get(&group, &id)?;
+    let consumer = node.members.get(&node, &group, &id)?;
     let topics = &consumer.subscription.topics;
     let named = commit
         .offsets

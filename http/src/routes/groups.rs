@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::input::{Body, Path, Query, check_topic};
 use crate::problem::{Answer, Problem};
-use crate::state::This;
+use crate::visit::Visit;
 
 /// The lag of each costs a few requests.
 const GROUPS_PER_PAGE: usize = 100;
@@ -48,7 +48,7 @@ struct GroupRow {
     lag_seconds: Option<f64>,
 }
 
-pub(crate) async fn list(node: This, Query(listing): Query<Listing>) -> Answer<Json<Groups>> {
+pub(crate) async fn list(node: Visit, Query(listing): Query<Listing>) -> Answer<Json<Groups>> {
     node.ask(move |cluster| {
         let mut listed = cluster.list_groups(&[], &[])?;
         listed.retain(|one| {
@@ -145,7 +145,7 @@ struct Rebalance {
     reason: String,
 }
 
-pub(crate) async fn describe(node: This, Path(group): Path<String>) -> Answer<Json<Group>> {
+pub(crate) async fn describe(node: Visit, Path(group): Path<String>) -> Answer<Json<Group>> {
     let cluster_id = node.broker()?.metadata.image().cluster_id.to_string();
     let (last, here) = (
         node.metrics.groups.last_rebalance(&group),
@@ -228,7 +228,7 @@ struct Move {
 }
 
 pub(crate) async fn reset(
-    node: This,
+    node: Visit,
     Path(group): Path<String>,
     Body(reset): Body<Reset>,
 ) -> Answer<Json<Moves>> {

@@ -47,7 +47,7 @@ pub(crate) async fn scrape(
     let format = TextFormat::accepted(accepted(&headers));
     let detail = match query.detail {
         Some(Depth::Partition) => Detail::Partition,
-        None => Detail::UpTo(node.config.metrics_partition_limit),
+        None => Detail::UpTo(node.config.monitoring.metrics_partition_limit),
     };
     let shared = Arc::clone(&node);
     let text = in_turn(&node.scrapes, move || Ok(render(&shared, detail, format))).await?;
@@ -66,7 +66,7 @@ fn render(node: &Node, detail: Detail, format: TextFormat) -> Bytes {
     let mut observation = node.observation();
     let (groups, offsets) = match detail {
         Detail::Partition => (usize::MAX, usize::MAX),
-        Detail::UpTo(partitions) => (node.config.metrics_group_limit, partitions),
+        Detail::UpTo(partitions) => (node.config.monitoring.metrics_group_limit, partitions),
     };
     if let Ok(broker) = node.broker() {
         observation.groups = groups::sample(&broker, GroupBounds { groups, offsets });
@@ -76,7 +76,7 @@ fn render(node: &Node, detail: Detail, format: TextFormat) -> Bytes {
         TextFormat::Plain => metrics::plain(&text),
         _ => text,
     });
-    let is_dear = observation.partitions.len() > node.config.metrics_partition_limit;
+    let is_dear = observation.partitions.len() > node.config.monitoring.metrics_partition_limit;
     *last = is_dear.then(|| LastScrape {
         at,
         asked,

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_cluster_client::fault::Fault;
@@ -16,7 +16,7 @@ use crate::input::{LARGE_BODY_BYTES_MAX, Path, Query, Text, check_name};
 use crate::message::Order;
 use crate::problem::{Answer, PROBLEM_JSON, Problem};
 use crate::producers;
-use crate::state::{Node, This};
+use crate::visit::Visit;
 
 pub(crate) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 
@@ -47,7 +47,7 @@ enum Placed {
 }
 
 pub(crate) async fn produce(
-    State(node): This,
+    node: Visit,
     Path(topic): Path<String>,
     Query(manner): Query<Manner>,
     request: Request,
@@ -66,7 +66,8 @@ pub(crate) async fn produce(
             "?transactional=true and a transaction_id in the body go together",
         ));
     }
-    let key = key.map(|key| (key, node.keys.fingerprint((&topic, utf8))));
+    let own = |key| Arc::from(format!("{:?} {key}", node.principal()));
+    let key = key.map(|key| (own(key), node.keys.fingerprint((&topic, utf8))));
     let place = node.producers.admit()?;
     // A task of its own goes on when the client has gone, so that a repetition finds its receipt.
     let stored = tokio::spawn(async move {
@@ -97,7 +98,7 @@ pub(crate) async fn produce(
     Ok(response)
 }
 
-async fn store(node: &Arc<Node>, topic: &str, order: Order) -> Answer<Receipt> {
+async fn store(node: &Visit, topic: &str, order: Order) -> Answer<Receipt> {
     let fates = match order.transaction_id {
         None => producers::send(node, topic, order.records).await?,
         Some(id) => {

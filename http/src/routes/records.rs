@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use ottla_cluster_client::consumer::place::Place;
@@ -19,7 +18,8 @@ use crate::input::{Path, Query, accepted, within};
 use crate::message::RecordSchema;
 use crate::problem::{Answer, Problem};
 use crate::scan::{Cursor, Scan, Selection};
-use crate::state::{Node, STREAMS_MAX, This};
+use crate::state::STREAMS_MAX;
+use crate::visit::Visit;
 
 pub(crate) const EVENTS: &str = "text/event-stream";
 pub(crate) const NDJSON: &str = "application/x-ndjson";
@@ -46,7 +46,7 @@ pub(crate) struct Page {
 }
 
 pub(crate) async fn page(
-    node: This,
+    node: Visit,
     Path(topic): Path<String>,
     Query(selection): Query<Selection>,
 ) -> Answer<Json<Page>> {
@@ -74,7 +74,7 @@ pub(crate) async fn page(
 }
 
 pub(crate) async fn stream(
-    State(node): This,
+    node: Visit,
     Path(topic): Path<String>,
     Query(mut selection): Query<Selection>,
     headers: HeaderMap,
@@ -121,7 +121,7 @@ impl Stream {
         self.send(format!("id: {cursor}\n\n"));
     }
 
-    fn follow(&self, node: &Node, mut scan: Scan, mut left: usize) -> Answer<()> {
+    fn follow(&self, node: &Visit, mut scan: Scan, mut left: usize) -> Answer<()> {
         if self.has_events {
             self.mark(&scan.cursor());
         }

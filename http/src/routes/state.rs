@@ -22,8 +22,8 @@ use super::records::NDJSON;
 use crate::input::{Path, Query, within};
 use crate::problem::{Answer, Problem};
 use crate::rebuilds::{Rebuild, Step};
-use crate::state::This;
 use crate::table::JSON;
+use crate::visit::Visit;
 
 const PIECE_BYTES: usize = 256 << 10;
 
@@ -60,7 +60,7 @@ impl Head {
 }
 
 pub(crate) async fn list(
-    node: This,
+    node: Visit,
     Path(topic): Path<String>,
     Query(asked): Query<Listing>,
 ) -> Answer<Response> {
@@ -84,7 +84,7 @@ pub(crate) async fn list(
         .with("ottla-shadowed", state.shadowed)
         .with_any("ottla-next", last.map(|last| asked::after(last, &moment)));
     if last.is_some() {
-        node.rebuilds.keep(prefix, state);
+        node.rebuilds.keep((node.principal(), prefix), state);
     }
     let lines = rebuild.lines(move |brokers, piece| {
         while piece.len() < PIECE_BYTES
@@ -101,7 +101,7 @@ pub(crate) async fn list(
     Ok(head.above(NDJSON, lines))
 }
 
-pub(crate) async fn key(node: This, uri: Uri, Query(asked): Query<OfKey>) -> Answer<Response> {
+pub(crate) async fn key(node: Visit, uri: Uri, Query(asked): Query<OfKey>) -> Answer<Response> {
     let (topic, key) = asked.topic_and_key(&uri)?;
     let mut rebuild = Rebuild::begin(&node)?;
     let moment = rebuild.moment(&topic, asked.when.parse()?).await?;
@@ -130,7 +130,7 @@ pub(crate) async fn key(node: This, uri: Uri, Query(asked): Query<OfKey>) -> Ans
     Ok(head.above(JSON, line))
 }
 
-pub(crate) async fn history(node: This, uri: Uri, Query(asked): Query<OfKey>) -> Answer<Response> {
+pub(crate) async fn history(node: Visit, uri: Uri, Query(asked): Query<OfKey>) -> Answer<Response> {
     let (topic, key) = asked.topic_and_key(&uri)?;
     let mut rebuild = Rebuild::begin(&node)?;
     let moment = rebuild.moment(&topic, asked.when.parse()?).await?;
@@ -150,7 +150,7 @@ pub(crate) async fn history(node: This, uri: Uri, Query(asked): Query<OfKey>) ->
 }
 
 pub(crate) async fn diff(
-    node: This,
+    node: Visit,
     Path(topic): Path<String>,
     Query(asked): Query<Between>,
 ) -> Answer<Response> {
@@ -229,7 +229,7 @@ pub(crate) struct Digests {
 }
 
 pub(crate) async fn digest(
-    node: This,
+    node: Visit,
     Path(topic): Path<String>,
     Query(when): Query<When>,
 ) -> Answer<Response> {
@@ -272,7 +272,7 @@ pub(crate) struct Window {
     to_time: String,
 }
 
-pub(crate) async fn window(node: This, Path(topic): Path<String>) -> Answer<Json<Window>> {
+pub(crate) async fn window(node: Visit, Path(topic): Path<String>) -> Answer<Json<Window>> {
     let mut rebuild = Rebuild::begin(&node)?;
     let window = rebuild
         .step(Step::Short, move |brokers| topic::window(brokers, &topic))
@@ -301,16 +301,16 @@ pub(crate) struct Snapshots {
     snapshots: Vec<Snapshot>,
 }
 
-pub(crate) async fn take_snapshots(node: This, topic: Path<String>) -> Answer<Json<Snapshots>> {
+pub(crate) async fn take_snapshots(node: Visit, topic: Path<String>) -> Answer<Json<Snapshots>> {
     on_snapshots(node, topic.0, Step::Pass, topic::take_snapshots).await
 }
 
-pub(crate) async fn snapshots(node: This, topic: Path<String>) -> Answer<Json<Snapshots>> {
+pub(crate) async fn snapshots(node: Visit, topic: Path<String>) -> Answer<Json<Snapshots>> {
     on_snapshots(node, topic.0, Step::Short, topic::snapshots).await
 }
 
 async fn on_snapshots(
-    node: This,
+    node: Visit,
     topic: String,
     step: Step,
     act: fn(&mut dyn Brokers, &str) -> Result<Vec<SnapshotOn>, StateError>,

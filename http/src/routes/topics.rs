@@ -11,6 +11,7 @@ use ottla_cluster_client::topics::{accepted, create_all, delete_all, new_topic};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_replica::cleaner::CompactRefused;
+use ottla_security::acl::{Operation, ResourceType};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 use super::configs::Settings;
 use crate::input::{Body, Path, check_topic};
 use crate::problem::{Answer, Problem};
-use crate::state::This;
+use crate::visit::Visit;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -46,7 +47,7 @@ pub(crate) struct Created {
 }
 
 pub(crate) async fn create(
-    node: This,
+    node: Visit,
     Body(new): Body<NewTopic>,
 ) -> Answer<(StatusCode, Json<Created>)> {
     check_topic(&new.name)?;
@@ -82,7 +83,7 @@ pub(crate) async fn create(
     .await
 }
 
-pub(crate) async fn delete(node: This, Path(topic): Path<String>) -> Answer<StatusCode> {
+pub(crate) async fn delete(node: Visit, Path(topic): Path<String>) -> Answer<StatusCode> {
     node.ask(move |cluster| {
         let told = cluster.existing_topics(std::slice::from_ref(&topic))?;
         if told.iter().any(|told| told.is_internal) {
@@ -138,7 +139,7 @@ struct PartitionRow {
     size_bytes: Option<i64>,
 }
 
-pub(crate) async fn list(node: This) -> Answer<Json<Topics>> {
+pub(crate) async fn list(node: Visit) -> Answer<Json<Topics>> {
     node.ask(|cluster| {
         let told = cluster.metadata(None, false)?.topics;
         let rows = described(cluster, &told).into_iter().map(|topic| {
@@ -164,7 +165,7 @@ pub(crate) async fn list(node: This) -> Answer<Json<Topics>> {
     .await
 }
 
-pub(crate) async fn describe(node: This, Path(topic): Path<String>) -> Answer<Json<Topic>> {
+pub(crate) async fn describe(node: Visit, Path(topic): Path<String>) -> Answer<Json<Topic>> {
     node.ask(move |cluster| {
         let told = cluster.existing_topics(&[topic])?;
         described(cluster, &told)
@@ -248,10 +249,11 @@ impl Marks {
 
 /// Each broker compacts its own copies. The body is ignored.
 pub(crate) async fn compact(
-    node: This,
+    node: Visit,
     Path(topic): Path<String>,
 ) -> Answer<(StatusCode, Json<Value>)> {
     node.must_be_ready()?;
+    node.must_be_allowed(Operation::AlterConfigs, ResourceType::Topic, &topic)?;
     let replicas = &node.broker()?.replicas;
     let partitions = replicas
         .cleaner

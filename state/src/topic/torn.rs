@@ -16,13 +16,16 @@ use crate::{Brokers, Refusal, StateError, TopicLayout};
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// Notes their markers in `bases`.
-pub(super) fn find(
+pub fn find(
     brokers: &mut dyn Brokers,
     topic: &TopicLayout,
     time_ms: Option<i64>,
     bases: &mut [Basis],
 ) -> Result<(), StateError> {
     if time_ms.is_none() && bases.len() == 1 {
+        return Ok(());
+    }
+    if brokers.may_hide_topics() && by_broker(brokers, topic, time_ms, bases)? {
         return Ok(());
     }
     let (mut leaders, mut patience) = (Leaders::of(brokers, None)?, Patience::default());
@@ -40,6 +43,34 @@ pub(super) fn find(
         if !patience.wait(brokers)? {
             return Err(StateError::Unreachable("leaders keep changing".to_owned()));
         }
+    }
+}
+
+/// A broker sees all topics, so that a cut has one state whoever asks. False: it has no authorizer.
+fn by_broker(
+    brokers: &mut dyn Brokers,
+    topic: &TopicLayout,
+    time_ms: Option<i64>,
+    bases: &mut [Basis],
+) -> Result<bool, StateError> {
+    let question = Question {
+        topic_id: topic.id,
+        partition: 0,
+        ask: Ask::Torn(time_ms, bases.to_vec()),
+    };
+    let leaders = Leaders::of(brokers, Some(&topic.name))?;
+    match leaders.ask::<Vec<Basis>>(brokers, &[(None, question)]) {
+        Ok(told) => {
+            for (basis, told) in bases.iter_mut().zip(told.into_iter().flatten()) {
+                basis.torn = told.torn;
+            }
+            Ok(true)
+        }
+        Err(StateError::Refused {
+            refusal: Refusal::NoShortcut,
+            ..
+        }) => Ok(false),
+        Err(error) => Err(error),
     }
 }
 

@@ -47,7 +47,8 @@ impl Log {
             let file = segment.file(&*self.disk, &self.dir)?;
             let found = segment.locate(&**file, self.index(self.segment_of(offset))?, offset);
             let found = found.map_err(|error| self.fault(segment, error))?;
-            headers.position = found.map_or(u64::from(segment.size_bytes), |found| found.position);
+            headers.position =
+                found.map_or_else(|| u64::from(segment.size_bytes), |found| found.position);
         }
         Ok(headers)
     }

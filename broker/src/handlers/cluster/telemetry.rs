@@ -41,7 +41,7 @@ pub fn subscriptions(
         .with_client_instance_id(instance)
         .with_subscription_id(asked.id)
         .with_push_interval_ms(asked.interval_ms)
-        .with_telemetry_max_bytes(cluster.config.telemetry_max_bytes)
+        .with_telemetry_max_bytes(cluster.config.monitoring.telemetry_max_bytes)
         // Only the last push is kept, so it must have the totals.
         .with_delta_temporality(false)
         .with_requested_metrics(asked.metrics.iter().map(text).collect());
@@ -78,7 +78,7 @@ fn take(
     if request.compression_type != 0 {
         return Err(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE);
     }
-    if request.metrics.len() > cluster.config.telemetry_max_bytes as usize {
+    if request.metrics.len() > cluster.config.monitoring.telemetry_max_bytes as usize {
         return Err(ErrorCode::TELEMETRY_TOO_LARGE);
     }
     if !asked.metrics.is_empty() {

@@ -11,7 +11,7 @@ use crate::telemetry;
 
 /// Kafka's numbers for the types.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum ResourceType {
+pub(crate) enum ResourceType {
     Topic,
     Broker,
     BrokerLogger,
@@ -20,7 +20,7 @@ pub(super) enum ResourceType {
 }
 
 impl ResourceType {
-    pub(super) fn from_wire(number: i8) -> Option<ResourceType> {
+    pub(crate) fn from_wire(number: i8) -> Option<ResourceType> {
         match number {
             2 => Some(ResourceType::Topic),
             4 => Some(ResourceType::Broker),

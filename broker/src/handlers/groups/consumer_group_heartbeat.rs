@@ -9,6 +9,8 @@ use ottla_protocol::messages::consumer_group_heartbeat_response::{
 use ottla_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use ottla_protocol::types::TopicId;
 
+use crate::authorize::Asker;
+use crate::authorize::groups::with_listed_topics;
 use crate::broker::Groups;
 use crate::context::RequestContext;
 use crate::coordinators::when_committed;
@@ -29,7 +31,12 @@ pub fn handle(
     }
     let command = command(ctx, &request);
     let heard = turn(ctx, &request.group_id.0, |machine, turn| {
-        machine.consumer_heartbeat(turn, command)
+        match Asker::of(ctx) {
+            Some(asker) => with_listed_topics(&asker, turn, |turn| {
+                machine.consumer_heartbeat(turn, command)
+            }),
+            None => machine.consumer_heartbeat(turn, command),
+        }
     });
     match heard {
         Ok((shard, turned)) => {

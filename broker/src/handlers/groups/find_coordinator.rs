@@ -21,11 +21,11 @@ use crate::handlers::topics::metadata::default_shape;
 use crate::handlers::wire::{Address, address, broker_id, owned, text};
 use crate::reply::Reply;
 
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
+pub(crate) const GROUP: i8 = 0;
+pub(crate) const TRANSACTION: i8 = 1;
 const SHARE_PARTITION: i8 = 2;
 /// From here one request asks for many keys.
-const BATCHED_FROM: i16 = 4;
+pub(crate) const BATCHED_FROM: i16 = 4;
 /// From here share partitions have coordinators.
 const SHARE_PARTITION_FROM: i16 = 6;
 const NO_PORT: i32 = -1;

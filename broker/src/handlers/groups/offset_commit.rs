@@ -21,7 +21,7 @@ use crate::views::{Named, Views};
 /// From here the generation may be the epoch of a consumer group's member.
 const MEMBER_EPOCH_FROM: i16 = 9;
 /// From here topics have ids and no names.
-const TOPIC_IDS_FROM: i16 = 10;
+pub(crate) const TOPIC_IDS_FROM: i16 = 10;
 
 pub fn handle(
     groups: Groups<'_>,

@@ -24,11 +24,11 @@ use crate::reply::Reply;
 use crate::views::Views;
 
 /// From here one request asks for several groups.
-const GROUPS_FROM: i16 = 8;
+pub(crate) const GROUPS_FROM: i16 = 8;
 /// From here a null list of topics means all; before it means none, as an empty list does.
 const ALL_TOPICS_FROM: i16 = 2;
 /// From here there is an error for the whole group; before only for each partition.
-const GROUP_ERROR_FROM: i16 = 2;
+pub(crate) const GROUP_ERROR_FROM: i16 = 2;
 /// From here topics have ids and no names.
 const TOPIC_IDS_FROM: i16 = 10;
 

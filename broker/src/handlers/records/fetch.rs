@@ -19,6 +19,7 @@ use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::{Follower, Isolation};
 use rand::Rng;
 
+use crate::authorize::{self, Asker};
 use crate::context::RequestContext;
 use crate::fetch_session::Target;
 use crate::reply::{Answer, CloseReason, Reply};
@@ -34,13 +35,20 @@ const MAX_WAIT_MS_MAX: i32 = 10 * 60 * 1000;
 const COMPARES_REPLICAS: BrokerId = BrokerId(-2);
 
 pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
-    let request = match FetchRequest::parse(&body, ctx.version) {
+    let mut request = match FetchRequest::parse(&body, ctx.version) {
         Ok(request) => request,
         Err(error) => {
             tracing::debug!(version = ctx.version, peer = %ctx.peer, %error, "bad fetch request");
             return Reply::Close(CloseReason::BadRequest);
         }
     };
+    let guard = Asker::of(ctx).map(|asker| {
+        let as_replica = request.replica_id.0 >= 0 || request.replica_id == COMPARES_REPLICAS;
+        (
+            authorize::records::fetch(&asker, &mut request, as_replica),
+            asker,
+        )
+    });
     let writer = Writer::new(ctx, &request);
     let follower = match follower(ctx, &request) {
         Ok(follower) => follower,
@@ -57,12 +65,16 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         Err(error) => return Reply::Now(writer.refuse(error)),
     };
     let max_bytes = limit(request.max_bytes).min(logs.config.fetch_max_bytes);
+    let max_bytes = max_bytes.min(crate::quotas::fetch_bytes_max(ctx, follower.is_some()));
     let isolation = match follower {
         Some(follower) => Isolation::Follower(follower),
         None if request.replica_id == COMPARES_REPLICAS => Isolation::Copy,
         None => isolation(request.isolation_level),
     };
     let mut pass = Pass::new(plan, max_bytes, isolation);
+    if let Some((readable, asker)) = guard {
+        pass.refuse(authorize::records::unreadable(&asker, readable, &pass.plan));
+    }
     let cold = pass.read_unread(&logs);
     let min_bytes = u64::from(limit(request.min_bytes).min(max_bytes));
     let max_wait_ms = request.max_wait_ms.min(MAX_WAIT_MS_MAX);

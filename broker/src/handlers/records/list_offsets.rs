@@ -50,6 +50,9 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: ListOffsetsRequest,
 ) -> Reply<ListOffsetsResponse> {
+    if let Some(response) = crate::proxy::handle(ctx, &request) {
+        return Reply::Now(response);
+    }
     if let Some(reply) = crate::state::jobs::handle(ctx, &request) {
         return reply;
     }

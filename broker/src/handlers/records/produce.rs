@@ -31,6 +31,7 @@ use ottla_replica::partition::{Appended, Partition, PartitionError, Promise};
 use ottla_replica::purgatory::LazyWait;
 use ottla_storage::log::{AppendError, Sender};
 
+use crate::authorize::{self, Asker};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
@@ -175,14 +176,19 @@ fn append_all(
             (key, hosted)
         })
         .collect();
+    let keys = topics.iter().map(|(key, _)| key);
+    let refusals =
+        Asker::of(ctx).map(|asker| authorize::records::produce(&asker, view, &body, keys));
+    let mut refusals = refusals.into_iter().flatten();
     let mut records = Records { body, consumed: 0 };
     let now_ms = logs.clock.wall_ms();
     for (topic, (key, hosted)) in view.topics().iter().zip(topics) {
         let name = hosted.as_ref().map_or("", |hosted| &hosted.name);
-        let refused = is_internal(name) && ctx.client_id != Some(ADMIN_CLIENT);
+        let is_closed = is_internal(name) && ctx.client_id != Some(ADMIN_CLIENT);
+        let refusal = refusals.next().flatten();
+        let refusal = refusal.or_else(|| is_closed.then_some(ErrorCode::INVALID_TOPIC_EXCEPTION));
         for asked in view.partitions(topic) {
-            if refused {
-                let error = ErrorCode::INVALID_TOPIC_EXCEPTION;
+            if let Some(error) = refusal {
                 produce.partitions.push(Outcome::failed(asked.index, error));
                 continue;
             }

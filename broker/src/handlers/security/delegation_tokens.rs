@@ -1,64 +1,247 @@
-//! Create-, Renew-, Expire- and DescribeDelegationToken: whoever comes without having proved who
-//! they are gets no token, and no listener here asks for such a proof.
+//! Create-, Renew-, Expire- and DescribeDelegationToken. A token's HMAC is its password: it is
+//! computed from the id whenever it is needed, and never reaches the controller.
+//! Who may create and see the tokens of others is decided around these handlers, in `authorize.rs`.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use bytes::Bytes;
+use ottla_controller::command::SecurityChange;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::describe_delegation_token_response::{
+    DescribedDelegationToken, DescribedDelegationTokenRenewer,
+};
 use ottla_protocol::messages::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
-    RenewDelegationTokenRequest, RenewDelegationTokenResponse,
+    RenewDelegationTokenRequest, RenewDelegationTokenResponse, StrBytes,
 };
+use ottla_security::credential::{DelegationToken, token_hmac};
+use ottla_security::{Principal, Secret};
+use rand::Rng as _;
 
+use super::change::submit;
 use crate::broker::Cluster;
 use crate::context::RequestContext;
+use crate::handlers::wire::text;
 use crate::reply::Reply;
 
-const CODE: i16 = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
 const NO_TIME: i64 = -1;
+/// From here answers name who has asked for a token.
+const REQUESTER_FROM: i16 = 3;
+/// Of a token's owner and renewers together.
+const PRINCIPALS_BYTES_MAX: usize = 4096;
+
+/// The key that signs tokens, for those who may deal with them. Who has only a token gets no other:
+/// it would outlive the first.
+fn secret_key<'a>(ctx: &RequestContext<'a>) -> Result<&'a Secret, ErrorCode> {
+    let identity = ctx.client.identity();
+    if identity.by_token || identity.principal == Principal::anonymous() {
+        return Err(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
+    }
+    let key = ctx.broker.config.tokens.secret_key.as_ref();
+    key.ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
+}
+
+fn user(principal_type: &str, name: &str) -> Result<Principal, ErrorCode> {
+    match principal_type {
+        "User" => Ok(Principal::user(name)),
+        _ => Err(ErrorCode::INVALID_PRINCIPAL_TYPE),
+    }
+}
+
+fn type_and_name(principal: &Principal) -> (StrBytes, StrBytes) {
+    let (principal_type, name) = principal.0.split_once(':').unwrap_or_default();
+    (text(principal_type), text(name))
+}
+
+/// Who asks for no time gets the most.
+fn at_most(asked_ms: i64, max_ms: i64) -> i64 {
+    if asked_ms > 0 {
+        asked_ms.min(max_ms)
+    } else {
+        max_ms
+    }
+}
+
+/// Answers with the expiry, where the change has one to tell.
+fn submit_one(ctx: &RequestContext<'_>, change: SecurityChange) -> Reply<(ErrorCode, i64)> {
+    submit(ctx, [Ok(change)]).map(|mut outcomes| match outcomes.pop() {
+        Some(Ok(changed)) => (ErrorCode::NONE, changed.expiry_ms.unwrap_or(NO_TIME)),
+        Some(Err(failure)) => (failure.code, NO_TIME),
+        None => (ErrorCode::UNKNOWN_SERVER_ERROR, NO_TIME),
+    })
+}
 
 pub fn create(
     _cluster: Cluster<'_>,
-    _ctx: &RequestContext<'_>,
-    _request: CreateDelegationTokenRequest,
+    ctx: &RequestContext<'_>,
+    request: CreateDelegationTokenRequest,
 ) -> Reply<CreateDelegationTokenResponse> {
-    Reply::Now(
+    let refused = |code: ErrorCode| {
         CreateDelegationTokenResponse::default()
-            .with_error_code(CODE)
+            .with_error_code(code.0)
             .with_issue_timestamp_ms(NO_TIME)
             .with_expiry_timestamp_ms(NO_TIME)
-            .with_max_timestamp_ms(NO_TIME),
-    )
+            .with_max_timestamp_ms(NO_TIME)
+    };
+    let (key, token) = match secret_key(ctx).and_then(|key| Ok((key, new_token(ctx, &request)?))) {
+        Ok(made) => made,
+        Err(code) => return Reply::Now(refused(code)),
+    };
+    // Without the first bit its text cannot begin with a dash, which would be taken for a flag.
+    let random = ctx.broker.rng.lock().random::<u128>() >> 1;
+    let id: Arc<str> = BASE64_URL_SAFE_NO_PAD.encode(random.to_be_bytes()).into();
+    let told = described(key, &id, &token, ctx.version);
+    submit_one(ctx, SecurityChange::CreateToken { id, token }).map(move |(code, _)| match code {
+        ErrorCode::NONE => CreateDelegationTokenResponse::default()
+            .with_principal_type(told.principal_type)
+            .with_principal_name(told.principal_name)
+            .with_token_requester_principal_type(told.token_requester_principal_type)
+            .with_token_requester_principal_name(told.token_requester_principal_name)
+            .with_issue_timestamp_ms(told.issue_timestamp)
+            .with_expiry_timestamp_ms(told.expiry_timestamp)
+            .with_max_timestamp_ms(told.max_timestamp)
+            .with_token_id(told.token_id)
+            .with_hmac(told.hmac),
+        code => refused(code),
+    })
+}
+
+fn new_token(
+    ctx: &RequestContext<'_>,
+    request: &CreateDelegationTokenRequest,
+) -> Result<DelegationToken, ErrorCode> {
+    let (identity, config) = (ctx.client.identity(), &ctx.broker.config.tokens);
+    let owner = match request.owner_principal_name.as_deref() {
+        None | Some("") => identity.principal.clone(),
+        Some(name) => user(request.owner_principal_type.as_deref().unwrap_or(""), name)?,
+    };
+    let renewers = request
+        .renewers
+        .iter()
+        .map(|one| user(&one.principal_type, &one.principal_name));
+    let renewers = renewers.collect::<Result<Vec<_>, _>>()?;
+    let sizes = renewers.iter().chain([&owner]).map(|one| one.0.len());
+    if sizes.sum::<usize>() > PRINCIPALS_BYTES_MAX {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    let issued_ms = ctx.broker.clock.wall_ms();
+    let max_ms = issued_ms.saturating_add(at_most(request.max_lifetime_ms, config.max_lifetime_ms));
+    Ok(DelegationToken {
+        owner,
+        requester: identity.principal.clone(),
+        renewers,
+        issued_ms,
+        expiry_ms: issued_ms.saturating_add(config.expiry_time_ms).min(max_ms),
+        max_ms,
+    })
 }
 
 pub fn renew(
-    _cluster: Cluster<'_>,
-    _ctx: &RequestContext<'_>,
-    _request: RenewDelegationTokenRequest,
+    cluster: Cluster<'_>,
+    ctx: &RequestContext<'_>,
+    request: RenewDelegationTokenRequest,
 ) -> Reply<RenewDelegationTokenResponse> {
-    let response = RenewDelegationTokenResponse::default();
-    Reply::Now(
-        response
-            .with_error_code(CODE)
-            .with_expiry_timestamp_ms(NO_TIME),
-    )
+    let period_ms = at_most(
+        request.renew_period_ms,
+        cluster.config.tokens.expiry_time_ms,
+    );
+    end_after(ctx, &request.hmac, period_ms).map(|(code, expiry_ms)| {
+        RenewDelegationTokenResponse::default()
+            .with_error_code(code.0)
+            .with_expiry_timestamp_ms(expiry_ms)
+    })
 }
 
 pub fn expire(
     _cluster: Cluster<'_>,
-    _ctx: &RequestContext<'_>,
-    _request: ExpireDelegationTokenRequest,
+    ctx: &RequestContext<'_>,
+    request: ExpireDelegationTokenRequest,
 ) -> Reply<ExpireDelegationTokenResponse> {
-    let response = ExpireDelegationTokenResponse::default();
-    Reply::Now(
-        response
-            .with_error_code(CODE)
-            .with_expiry_timestamp_ms(NO_TIME),
-    )
+    end_after(ctx, &request.hmac, request.expiry_time_period_ms).map(|(code, expiry_ms)| {
+        ExpireDelegationTokenResponse::default()
+            .with_error_code(code.0)
+            .with_expiry_timestamp_ms(expiry_ms)
+    })
+}
+
+fn end_after(ctx: &RequestContext<'_>, hmac: &[u8], period_ms: i64) -> Reply<(ErrorCode, i64)> {
+    let by = ctx.client.identity().principal.clone();
+    let found = secret_key(ctx).and_then(|key| {
+        let (image, given) = (ctx.broker.metadata.image(), Secret::new(hmac));
+        let mut ids = image.credentials.tokens.keys();
+        // The length first: a comparison hashes all that was sent.
+        let is_given = |own: Secret| own.expose().len() == hmac.len() && own == given;
+        let id = ids.find(|id| is_given(token_hmac(key, id))).cloned();
+        id.ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)
+    });
+    match found {
+        Ok(id) => submit_one(ctx, SecurityChange::ExpireToken { id, by, period_ms }),
+        Err(code) => Reply::Now((code, NO_TIME)),
+    }
 }
 
 pub fn describe(
-    _cluster: Cluster<'_>,
-    _ctx: &RequestContext<'_>,
-    _request: DescribeDelegationTokenRequest,
+    cluster: Cluster<'_>,
+    ctx: &RequestContext<'_>,
+    request: DescribeDelegationTokenRequest,
 ) -> Reply<DescribeDelegationTokenResponse> {
-    Reply::Now(DescribeDelegationTokenResponse::default().with_error_code(CODE))
+    let response = DescribeDelegationTokenResponse::default();
+    let key = match secret_key(ctx) {
+        Ok(key) => key,
+        Err(code) => return Reply::Now(response.with_error_code(code.0)),
+    };
+    let owners: Option<BTreeSet<Principal>> = request.owners.map(|owners| {
+        owners
+            .iter()
+            .filter_map(|one| user(&one.principal_type, &one.principal_name).ok())
+            .collect()
+    });
+    let is_asked = |token: &DelegationToken| {
+        let mut named = token
+            .renewers
+            .iter()
+            .chain([&token.owner, &token.requester]);
+        owners
+            .as_ref()
+            .is_none_or(|owners| named.any(|one| owners.contains(one)))
+    };
+    let (image, now_ms) = (cluster.metadata.image(), ctx.broker.clock.wall_ms());
+    let tokens = image
+        .credentials
+        .tokens
+        .iter()
+        .filter(|(_, token)| !token.is_expired(now_ms) && is_asked(token))
+        .map(|(id, token)| described(key, id, token, ctx.version));
+    Reply::Now(response.with_tokens(tokens.collect()))
+}
+
+fn described(
+    key: &Secret,
+    id: &str,
+    token: &DelegationToken,
+    version: i16,
+) -> DescribedDelegationToken {
+    let renewers = token.renewers.iter().map(|renewer| {
+        let mut told = DescribedDelegationTokenRenewer::default();
+        (told.principal_type, told.principal_name) = type_and_name(renewer);
+        told
+    });
+    let mut told = DescribedDelegationToken::default()
+        .with_issue_timestamp(token.issued_ms)
+        .with_expiry_timestamp(token.expiry_ms)
+        .with_max_timestamp(token.max_ms)
+        .with_token_id(text(id))
+        .with_hmac(Bytes::copy_from_slice(token_hmac(key, id).expose()))
+        .with_renewers(renewers.collect());
+    (told.principal_type, told.principal_name) = type_and_name(&token.owner);
+    if version >= REQUESTER_FROM {
+        (
+            told.token_requester_principal_type,
+            told.token_requester_principal_name,
+        ) = type_and_name(&token.requester);
+    }
+    told
 }

@@ -1,5 +1,5 @@
-//! SaslHandshake and SaslAuthenticate: no listener here asks who its clients are, and a client that
-//! means to tell is told so, rather than cut off without a reason.
+//! SaslHandshake and SaslAuthenticate on a listener without SASL: the client is told so, rather
+//! than cut off without a reason. With SASL, `broker/src/connection/gate.rs` answers both.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{
@@ -30,7 +30,7 @@ pub fn authenticate(
     _ctx: &RequestContext<'_>,
     _request: SaslAuthenticateRequest,
 ) -> Reply<SaslAuthenticateResponse> {
-    let why = "this listener has no SASL; set security.protocol=PLAINTEXT in the client";
+    let why = "this listener has no SASL; set security.protocol to PLAINTEXT or SSL in the client";
     Reply::Now(
         SaslAuthenticateResponse::default()
             .with_error_code(CODE)

@@ -1,75 +1,145 @@
-//! DescribeUserScramCredentials and AlterUserScramCredentials: no user has credentials here, and
-//! none can be given any.
+//! DescribeUserScramCredentials and AlterUserScramCredentials. Clients salt passwords themselves;
+//! of a credential only its mechanism and iterations are ever told.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use ottla_controller::command::{SecurityChange, SecurityError};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use ottla_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, StrBytes,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     alter_user_scram_credentials_response as altered,
     describe_user_scram_credentials_response as described,
 };
+use ottla_security::credential::{ITERATIONS, ScramCredential, ScramMechanism};
 
+use super::change::{code_and_message, storable, submit};
 use crate::broker::Cluster;
 use crate::context::RequestContext;
+use crate::errors::Failure;
 use crate::handlers::wire::text;
 use crate::reply::Reply;
 
-const NO_CREDENTIAL: &str = "the user has no such credential";
-const TWICE: &str = "the user is named twice in the request";
+/// The salt is sent to anybody who claims the user's name.
+const SALT_BYTES_MAX: usize = 1024;
+
+/// One answer for each user; who is named twice is refused.
+fn by_user<'a, T>(
+    all: impl Iterator<Item = (&'a str, Result<T, Failure>)>,
+) -> BTreeMap<&'a str, Result<T, Failure>> {
+    let twice = Failure::new(
+        ErrorCode::DUPLICATE_RESOURCE,
+        "the user is named twice in the request",
+    );
+    let mut users = BTreeMap::new();
+    for (user, result) in all {
+        users
+            .entry(user)
+            .and_modify(|first| *first = Err(twice.clone()))
+            .or_insert(result);
+    }
+    users
+}
 
 pub fn describe(
-    _cluster: Cluster<'_>,
+    cluster: Cluster<'_>,
     _ctx: &RequestContext<'_>,
     request: DescribeUserScramCredentialsRequest,
 ) -> Reply<DescribeUserScramCredentialsResponse> {
-    let mut users: BTreeMap<String, u32> = BTreeMap::new();
-    for user in request.users.unwrap_or_default() {
-        *users.entry(user.name.to_string()).or_default() += 1;
+    let image = cluster.metadata.image();
+    let known = &image.credentials.scram;
+    let mut names = Vec::from_iter(request.users.iter().flatten().map(|user| &*user.name));
+    if names.is_empty() {
+        names.extend(known.keys().map(|name| &**name));
     }
-    let results = users.into_iter().map(|(user, times)| {
-        let (code, message) = match times {
-            1 => (ErrorCode::RESOURCE_NOT_FOUND, NO_CREDENTIAL),
-            _ => (ErrorCode::DUPLICATE_RESOURCE, TWICE),
-        };
-        described::DescribeUserScramCredentialsResult::default()
+    let find = |name: &str| {
+        known
+            .get(name)
+            .ok_or_else(|| SecurityError::NoCredential.into())
+    };
+    let users = by_user(names.into_iter().map(|name| (name, find(name))));
+    let results = users.into_iter().map(|(user, found)| {
+        let mut result = described::DescribeUserScramCredentialsResult::default();
+        (result.error_code, result.error_message) = code_and_message(&found);
+        let infos = found.into_iter().flatten().map(|(mechanism, credential)| {
+            described::CredentialInfo::default()
+                .with_mechanism(*mechanism as i8)
+                .with_iterations(credential.iterations.cast_signed())
+        });
+        result
             .with_user(text(user))
-            .with_error_code(code.0)
-            .with_error_message(Some(StrBytes::from_static_str(message)))
+            .with_credential_infos(infos.collect())
     });
     let response = DescribeUserScramCredentialsResponse::default().with_error_message(None);
     Reply::Now(response.with_results(results.collect()))
 }
 
-/// A user of whom something is deleted does not exist; one who gets something cannot.
 pub fn alter(
     _cluster: Cluster<'_>,
-    _ctx: &RequestContext<'_>,
+    ctx: &RequestContext<'_>,
     request: AlterUserScramCredentialsRequest,
 ) -> Reply<AlterUserScramCredentialsResponse> {
-    let given: BTreeSet<String> = request
-        .upsertions
-        .iter()
-        .map(|upsertion| upsertion.name.to_string())
-        .collect();
-    let deleted = request
+    let deletions = request
         .deletions
         .iter()
-        .map(|deletion| deletion.name.to_string());
-    let all: BTreeSet<String> = given.iter().cloned().chain(deleted).collect();
-    let results = all.into_iter().map(|user| {
-        let (code, message) = match given.contains(&user) {
-            true => (
-                ErrorCode::UNSUPPORTED_VERSION,
-                "this broker keeps no SCRAM credentials",
-            ),
-            false => (ErrorCode::RESOURCE_NOT_FOUND, NO_CREDENTIAL),
-        };
-        altered::AlterUserScramCredentialsResult::default()
-            .with_user(text(user))
-            .with_error_code(code.0)
-            .with_error_message(Some(StrBytes::from_static_str(message)))
-    });
-    Reply::Now(AlterUserScramCredentialsResponse::default().with_results(results.collect()))
+        .map(|one| (&*one.name, change(&one.name, one.mechanism, None)));
+    let upsertions = request
+        .upsertions
+        .iter()
+        .map(|one| (&*one.name, change(&one.name, one.mechanism, Some(one))));
+    let changes = by_user(deletions.chain(upsertions));
+    let users = Vec::from_iter(changes.keys().map(text));
+    submit(ctx, changes.into_values()).map(|outcomes| {
+        let results = users.into_iter().zip(outcomes).map(|(user, outcome)| {
+            let mut result = altered::AlterUserScramCredentialsResult::default();
+            (result.error_code, result.error_message) = code_and_message(&outcome);
+            result.with_user(user)
+        });
+        AlterUserScramCredentialsResponse::default().with_results(results.collect())
+    })
+}
+
+fn unacceptable(message: impl Into<String>) -> Failure {
+    Failure::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, message)
+}
+
+fn change(
+    user: &str,
+    mechanism: i8,
+    given: Option<&ScramCredentialUpsertion>,
+) -> Result<SecurityChange, Failure> {
+    if user.is_empty() {
+        return Err(unacceptable("the name of a user is not empty"));
+    }
+    let mechanism = ScramMechanism::from_code(mechanism).ok_or_else(|| {
+        let message = "the mechanism is neither SCRAM-SHA-256 nor SCRAM-SHA-512";
+        Failure::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, message)
+    })?;
+    Ok(SecurityChange::Scram {
+        user: storable(user)?.into(),
+        mechanism,
+        credential: given.map(|one| credential(mechanism, one)).transpose()?,
+    })
+}
+
+fn credential(
+    mechanism: ScramMechanism,
+    given: &ScramCredentialUpsertion,
+) -> Result<ScramCredential, Failure> {
+    let (salt, salted) = (&given.salt, &given.salted_password);
+    let iterations = given.iterations.cast_unsigned();
+    if !ITERATIONS.contains(&iterations) {
+        let (min, max) = ITERATIONS.into_inner();
+        return Err(unacceptable(format!("iterations are from {min} to {max}")));
+    }
+    // With an empty salted password anybody could log in.
+    if salted.is_empty() || !(1..=SALT_BYTES_MAX).contains(&salt.len()) {
+        return Err(unacceptable(format!(
+            "a credential has a salted password, and a salt of 1 to {SALT_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(ScramCredential::from_salted(
+        mechanism, salted, salt, iterations,
+    ))
 }

@@ -37,7 +37,7 @@ pub fn handle(
         topics: placed.into_iter().map(more_partitions).collect(),
         validate_only: request.validate_only,
     };
-    ctx.submit(command, request.timeout_ms, move |reply| {
+    ctx.mutate(command, request.timeout_ms, move |reply| {
         response(&names, reply, &placeless, cordoned)
     })
 }

@@ -62,7 +62,7 @@ pub fn handle(
         defaults: default_shape(&topics),
         validate_only: request.validate_only,
     });
-    ctx.submit(command, request.timeout_ms, move |reply| {
+    ctx.mutate(command, request.timeout_ms, move |reply| {
         merge(&mut outcomes, &order, reply);
         response(&broker, version, &order, outcomes)
     })

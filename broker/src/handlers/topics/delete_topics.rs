@@ -47,7 +47,7 @@ pub fn handle(
         return Reply::Now(response(&entries, &BTreeMap::new()));
     }
     let asked = targets.clone();
-    ctx.submit(
+    ctx.mutate(
         Command::DeleteTopics { topics: targets },
         request.timeout_ms,
         move |reply| response(&entries, &outcomes(&asked, reply)),

@@ -3,8 +3,7 @@
 //!
 //! An answer is made from one image. A topic that is created on the way is awaited for a moment, so
 //! that the client usually gets it in the first answer; if that takes too long it is told to ask
-//! again, which clients do by themselves. Authorization has no place here yet: everybody may
-//! describe everything.
+//! again, which clients do by themselves.
 //!
 //! A view is told only to who names it, and only after its cut was looked at: this is where clients
 //! take an error as final.
@@ -27,6 +26,7 @@ use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_replica::metadata::TopicKey;
 use ottla_state::view_name;
 
+use crate::authorize::{self, Asker};
 use crate::broker::{Broker, Topics};
 use crate::context::{RequestContext, TimedOut};
 use crate::errors::ToErrorCode;
@@ -79,12 +79,19 @@ pub fn handle(
     let telling = Telling::new(&topics, ctx, request);
     let may_create = topics.config.auto_create_topics
         && (request.allow_auto_topic_creation || ctx.version < AUTO_CREATION_CHOICE_FROM);
-    let asked = asked(request, ctx.version);
+    let mut asked = asked(request, ctx.version);
     let image = topics.metadata.image();
-    let missing = if may_create {
+    let mut missing = if may_create {
         creatable(&topics, &asked, &image)
     } else {
         Vec::new()
+    };
+    let asker = Asker::of(ctx);
+    let refused = match (&asker, &mut asked) {
+        (Some(asker), Asked::These(wanted)) => {
+            authorize::topics::metadata(asker, wanted, &mut missing)
+        }
+        _ => Vec::new(),
     };
     let asked = Arc::new(asked);
     let suspects = topics.controller.suspects();
@@ -102,8 +109,15 @@ pub fn handle(
     let signal = Arc::clone(ctx.signal);
     why_missing.then(ctx.now, move |why_missing, now| {
         let checked = telling.broker.views.when_checked(views, &signal, now);
-        checked
-            .map(move |()| telling.response(&telling.broker.metadata.image(), &asked, &why_missing))
+        checked.map(move |()| {
+            let image = telling.broker.metadata.image();
+            let mut response = telling.response(&image, &asked, &why_missing);
+            if let Some(asker) = asker {
+                authorize::topics::amend_metadata(&asker, &mut response);
+                response.topics.extend(refused);
+            }
+            response
+        })
     })
 }
 
@@ -193,7 +207,7 @@ fn creatable(topics: &Topics<'_>, asked: &Asked, image: &MetadataImage) -> Vec<A
         .collect()
 }
 
-fn creation(topics: &Topics<'_>, names: Vec<Arc<str>>) -> Command {
+pub(crate) fn creation(topics: &Topics<'_>, names: Vec<Arc<str>>) -> Command {
     let new_topic = |name| NewTopic {
         name,
         partitions: -1,

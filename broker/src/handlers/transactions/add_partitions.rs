@@ -23,7 +23,7 @@ use crate::reply::{Parked, Reply};
 use crate::transactions::command::{Until, carry_out};
 
 /// From here the leaders of partitions ask.
-const BATCHED_FROM: i16 = 4;
+pub(crate) const BATCHED_FROM: i16 = 4;
 
 type Added = Result<(), ErrorCode>;
 
@@ -81,7 +81,7 @@ fn add(
     })
 }
 
-fn exists(image: &MetadataImage, topic: &str, index: i32) -> bool {
+pub(crate) fn exists(image: &MetadataImage, topic: &str, index: i32) -> bool {
     let topic = image.topics.by_name(topic);
     topic.is_some_and(|topic| topic.partition(index).is_some())
 }
@@ -100,7 +100,7 @@ fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Partitions {
     all
 }
 
-fn results(
+pub(crate) fn results(
     topics: &[AddPartitionsToTxnTopic],
     of: &dyn Fn(&str, i32) -> ErrorCode,
 ) -> Vec<AddPartitionsToTxnTopicResult> {

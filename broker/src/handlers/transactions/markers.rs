@@ -45,7 +45,7 @@ pub fn handle(
     })
 }
 
-fn answer(
+pub(crate) fn answer(
     wire: &WritableTxnMarker,
     mut of: impl FnMut(&str, i32) -> ErrorCode,
 ) -> WritableTxnMarkerResult {

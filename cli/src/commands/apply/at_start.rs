@@ -7,7 +7,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use ottla_cluster_client::cluster::{ClientOptions, Cluster};
+use ottla_cluster_client::cluster::{Access, ClientOptions, Cluster};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_config::Config;
 
@@ -51,7 +51,7 @@ impl TopicsFile {
     }
 
     /// Through the listener at `address`. A single broker has tried every topic when this returns.
-    pub(crate) fn make_true(mut self, mut address: SocketAddr) {
+    pub(crate) fn make_true(mut self, mut address: SocketAddr, access: Access) {
         if address.ip().is_unspecified() {
             address.set_ip(match address {
                 SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
@@ -64,6 +64,7 @@ impl TopicsFile {
                 bootstrap: vec![address.to_string()],
                 client_id: "ottla-topics-file".to_owned(),
                 timeout: TIMEOUT,
+                access,
                 say: |remark| tracing::info!("{remark}"),
             },
         );

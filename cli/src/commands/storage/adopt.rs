@@ -35,7 +35,7 @@ pub(crate) struct AdoptArgs {
     /// Say what would be taken over, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Take over the rest although access control lists, quotas, credentials or tokens are lost
+    /// Take over the rest although quotas that Ottla cannot have are lost, as those of host names
     #[arg(long)]
     leave_out: bool,
     /// Bytes between two entries of an index that is written anew (log.index.interval.bytes)

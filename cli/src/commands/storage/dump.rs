@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_controller::kafka;
+use ottla_controller::record::{ConfigResource, MetadataRecord, SecurityRecord, decode_batch};
 use ottla_protocol::batch::{BatchHeader, TimestampType};
 use ottla_protocol::types::Offset;
 use ottla_storage::checkpoint::{LEADER_EPOCHS, parse_leader_epochs, parse_offsets};
@@ -253,6 +255,20 @@ fn segment(
     failed.map_or(Ok(damaged), Err)
 }
 
+/// Dumps get pasted into reports, and a metadata log has hashes of passwords and keys of brokers.
+fn holds_secret(value: &[u8]) -> bool {
+    let is_secret = |record: &MetadataRecord| match record {
+        MetadataRecord::Security(SecurityRecord::Scram(..)) => true,
+        MetadataRecord::Config {
+            resource: ConfigResource::Broker(_) | ConfigResource::BrokerDefault,
+            name,
+            ..
+        } => ottla_config::broker_key(name).is_none_or(ottla_config::Key::is_sensitive),
+        _ => false,
+    };
+    decode_batch(value).is_ok_and(|all| all.iter().any(is_secret)) || kafka::holds_credential(value)
+}
+
 const BATCH: &[&str] = &[
     "position",
     "base_offset",
@@ -367,7 +383,11 @@ fn records(
             json!(record.timestamp),
             json!(header.is_control()),
             json_text(record.key.as_deref()),
-            json_text(record.value.as_deref()),
+            if record.value.as_deref().is_some_and(holds_secret) {
+                json!("(secret)")
+            } else {
+                json_text(record.value.as_deref())
+            },
             json!(headers.collect::<Vec<_>>()),
         ];
         printer.row(RECORD, cells);

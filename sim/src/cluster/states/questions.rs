@@ -51,7 +51,7 @@ impl States {
                 self.count("refusals", true);
                 self.may_refuse(topic, &at)
                     .then_some(())
-                    .ok_or(format!("{refusal:?}"))
+                    .ok_or_else(|| format!("{refusal:?}"))
             }
             Err(error) if self.is_passing(&error) => {
                 self.count("without an answer", true);
@@ -216,7 +216,7 @@ impl States {
                 0 => Some(&self.truth.began_ms),
                 start => self.truth.of((topic, index)).starts.get(&start),
             };
-            let since_ms = since_ms.ok_or(format!("no leader began at {}", basis.start))?;
+            let since_ms = since_ms.ok_or_else(|| format!("no leader began at {}", basis.start))?;
             if let At::Time(time_ms) = at {
                 let (least, most) = self.truth.cuts_at((topic, index), *time_ms);
                 if time_ms + self.truth.skew_ms < *since_ms {

@@ -98,7 +98,7 @@ impl Truth {
         let next = times().position(|at| at > Some(time_ms));
         (
             last.map_or(0, |last| last as i64 + 1),
-            next.map_or(self.end(home), |next| next as i64),
+            next.map_or_else(|| self.end(home), |next| next as i64),
         )
     }
 

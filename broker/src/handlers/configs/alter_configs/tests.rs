@@ -485,7 +485,7 @@ fn a_changed_topic_refuses_what_it_took_before() {
 #[test]
 fn a_changed_broker_key_is_in_force_at_once() {
     let broker = TestBroker::with_config(&[("max.connections", "100")]);
-    let max = || broker.broker.live_config().max_connections;
+    let max = || broker.broker.live_config().max_connections.in_all;
     assert_eq!(max(), 100);
     broker.set_config(BROKER, "", "max.connections", "70");
     assert_eq!(max(), 70);

@@ -68,6 +68,15 @@ impl Pass {
         }
     }
 
+    /// The targets at these places are never read.
+    pub(super) fn refuse(&mut self, refused: Vec<(usize, ErrorCode)>) {
+        for (index, error) in refused {
+            // A partition that the session remembers would be read again when it changes.
+            self.plan.targets[index].hosted = None;
+            self.keep(index, Found::Failed(error, None));
+        }
+    }
+
     /// Reads every target that is not read yet, up to one that has to wait for the disk; the first
     /// one with data gives at least one batch.
     pub(super) fn read_unread(&mut self, logs: &Logs<'_>) -> Option<ColdTarget> {

@@ -17,6 +17,7 @@ use ottla_replica::partition::{Partition, PartitionError};
 use ottla_replica::purgatory::{ConnectionSignal, LazyWait};
 
 use super::{ALL_IN_SYNC, Produce, Records, reply, sender, topic_key};
+use crate::authorize::{self, Asker};
 use crate::context::RequestContext;
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_internal;
@@ -142,7 +143,8 @@ fn simple(
     // The coordinator of a transaction may have to be asked.
     let is_special =
         header.is_ok_and(|header| header.is_transactional() || work.is_long(&header, sender(ctx)));
-    (!is_special).then_some((view, key, partition))
+    let is_allowed = |asker| authorize::records::may_gather(&asker, &hosted.name);
+    (!is_special && Asker::of(ctx).is_none_or(is_allowed)).then_some((view, key, partition))
 }
 
 impl Single {

@@ -1,0 +1,65 @@
+//! Produce and fetch over TLS and without it, on the same process of each broker. Both use TLS 1.3
+//! with AES-256-GCM, which each would choose by itself.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_client::blocking::Access;
+use ottla_security::tls::Settings;
+
+use crate::peer::{Kind, Peer, free_port};
+use crate::report::Report;
+use crate::side_by_side::{Plan, Way, both_sizes};
+
+pub fn run(plan: &Plan) -> Result<Report> {
+    let folder = tempfile::tempdir()?;
+    let store = folder.path().join("broker.pem");
+    let pem = self_signed()?;
+    std::fs::write(&store, &pem)?;
+    let settings = Settings::new(|key| (key == "ssl.ca.pem").then_some(&*pem));
+    let access = Access {
+        tls: Some(settings.with_files(|path| Err(path.to_owned()))?.client()?),
+        ..Access::default()
+    };
+    Report::of_pairs(plan.pairs, &plan.kinds, |kind, report| {
+        let secure = Way {
+            name: " over TLS",
+            address: format!("127.0.0.1:{}", free_port()?),
+            access: access.clone(),
+        };
+        let mut peer = start(plan, kind, &secure.address, &store)?;
+        both_sizes(plan, (&peer, &Way::plain(&peer)), report)?;
+        both_sizes(plan, (&peer, &secure), report)?;
+        peer.stop().map(drop)
+    })
+}
+
+/// A key and its certificate.
+fn self_signed() -> Result<String> {
+    let words = "req -x509 -newkey rsa:2048 -nodes -keyout - -subj /CN=broker -addext \
+                 subjectAltName=IP:127.0.0.1";
+    let made = Command::new("openssl").args(words.split(' ')).output();
+    let made = made.context("cannot run openssl")?;
+    ensure!(made.status.success(), "{}", made.stderr.escape_ascii());
+    Ok(String::from_utf8(made.stdout)?)
+}
+
+fn start(plan: &Plan, kind: Kind, secure: &str, store: &Path) -> Result<Peer> {
+    let (port, second_port) = (free_port()?, free_port()?);
+    let clients = format!("PLAINTEXT://127.0.0.1:{port},SSL://{secure}");
+    let settings = vec![
+        match kind {
+            Kind::Ottla => format!("listeners={clients}"),
+            Kind::ApacheKafka => {
+                format!("listeners={clients},CONTROLLER://127.0.0.1:{second_port}")
+            }
+        },
+        format!("advertised.listeners={clients}"),
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL".into(),
+        "ssl.cipher.suites=TLS_AES_256_GCM_SHA384".into(),
+        "ssl.keystore.type=PEM".into(),
+        format!("ssl.keystore.location={}", store.display()),
+    ];
+    Peer::start_at(kind, &plan.places, (port, second_port), settings)
+}

@@ -1,0 +1,199 @@
+//! The audit log before it is written: logins and decisions wait here, in bounded memory, for the
+//! threads of `start/audit.rs`.
+//!
+//! An allowed change always has a line of its own. Anything else has one when it first happens, and
+//! one with the count of its repeats when the minute ends.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_config::Config;
+use ottla_replica::clock::Clock;
+use ottla_security::Identity;
+use ottla_security::acl::{CLUSTER, Operation};
+use ottla_state::time_text;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use crate::authorize::Right;
+
+/// Of each [`Kind`]: lines that wait, and events whose repeats are counted.
+const EVENTS_MAX: usize = 10_000;
+/// Of a name that a client has chosen.
+const NAME_BYTES_MAX: usize = 256;
+
+/// Each has its own room, so that a flood of refusals cannot hide what was done.
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Change,
+    Use,
+    Refusal,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Event {
+    /// Of the resource, or of a login's mechanism.
+    name: String,
+    who: Identity,
+    request: &'static str,
+    /// `None`: a login.
+    right: Option<Right>,
+    is_allowed: bool,
+    /// What a change of the cluster is about.
+    detail: Option<String>,
+}
+
+#[derive(Default)]
+struct Room {
+    waiting: Vec<(Event, Seen)>,
+    repeats: BTreeMap<Event, Seen>,
+    lost: usize,
+}
+
+#[derive(Clone, Copy)]
+struct Seen {
+    count: u64,
+    last_ms: i64,
+}
+
+pub struct Audit {
+    is_on: bool,
+    node_id: i32,
+    clock: Arc<dyn Clock>,
+    rooms: [Mutex<Room>; 3],
+}
+
+impl Audit {
+    pub(crate) fn new(config: &Config, clock: Arc<dyn Clock>) -> Audit {
+        Audit {
+            is_on: config.rights.audit_file.is_some() || config.rights.audit_topic.is_some(),
+            node_id: config.node_id,
+            clock,
+            rooms: Default::default(),
+        }
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    /// Of a login that failed, `who` is what the client has claimed.
+    pub fn login(&self, who: &Identity, mechanism: &str, succeeded: bool) {
+        self.note(who, "Login", None, (mechanism, None), succeeded);
+    }
+
+    pub(crate) fn decision(
+        &self,
+        who: &Identity,
+        request: &'static str,
+        right: Right,
+        name: &str,
+        is_allowed: bool,
+    ) {
+        self.note(who, request, Some(right), (name, None), is_allowed);
+    }
+
+    /// An allowed change of the cluster. The names in `detail` are [`bounded`].
+    pub(crate) fn change(&self, who: &Identity, request: &'static str, right: Right, detail: &str) {
+        self.note(who, request, Some(right), (CLUSTER, Some(detail)), true);
+    }
+
+    fn note(
+        &self,
+        who: &Identity,
+        request: &'static str,
+        right: Option<Right>,
+        (name, detail): (&str, Option<&str>),
+        is_allowed: bool,
+    ) {
+        use Operation::{Alter, AlterConfigs, Create, CreateTokens, Delete};
+        if !self.is_on {
+            return;
+        }
+        let kind = match right {
+            _ if !is_allowed => Kind::Refusal,
+            Some(Right(Create | Delete | Alter | AlterConfigs | CreateTokens, _)) => Kind::Change,
+            _ => Kind::Use,
+        };
+        let (mut who, name) = (who.clone(), bounded(name).to_owned());
+        if who.principal.0.len() > NAME_BYTES_MAX {
+            who.principal.0 = bounded(&who.principal.0).into();
+        }
+        let event = Event {
+            name,
+            who,
+            request,
+            right,
+            is_allowed,
+            detail: detail.map(str::to_owned),
+        };
+        let last_ms = self.clock.wall_ms();
+        let mut room = self.rooms[kind as usize].lock();
+        if let Some(seen) = room.repeats.get_mut(&event) {
+            (seen.count, seen.last_ms) = (seen.count + 1, last_ms);
+        } else if room.waiting.len() >= EVENTS_MAX {
+            room.lost += 1;
+        } else {
+            if kind != Kind::Change && room.repeats.len() < EVENTS_MAX {
+                room.repeats
+                    .insert(event.clone(), Seen { count: 0, last_ms });
+            }
+            room.waiting.push((event, Seen { count: 1, last_ms }));
+        }
+    }
+
+    /// The lines that wait, and how many events found no room since the last call.
+    pub(crate) fn take(&self, with_repeats: bool) -> (Vec<String>, usize) {
+        let (mut events, mut lost) = (Vec::new(), 0);
+        for room in &self.rooms {
+            let mut room = room.lock();
+            let taken = std::mem::take(&mut *room);
+            let mut repeats = taken.repeats;
+            if !with_repeats {
+                std::mem::swap(&mut room.repeats, &mut repeats);
+            }
+            drop(room);
+            events.extend(taken.waiting);
+            events.extend(repeats.into_iter().filter(|(_, seen)| seen.count > 0));
+            lost += taken.lost;
+        }
+        events.sort_by_key(|(_, seen)| seen.last_ms);
+        let lines = events.iter().map(|(event, seen)| self.line(event, *seen));
+        let gap = (lost > 0).then(|| {
+            let time = time_text(self.clock.wall_ms());
+            json!({"time": time, "broker": self.node_id, "lost": lost})
+        });
+        (
+            lines.chain(gap).map(|line| line.to_string()).collect(),
+            lost,
+        )
+    }
+
+    fn line(&self, event: &Event, seen: Seen) -> Value {
+        let mut line = json!({
+            "time": time_text(seen.last_ms),
+            "broker": self.node_id,
+            "principal": &*event.who.principal.0,
+            "host": event.who.host,
+            "request": event.request,
+            "allowed": event.is_allowed,
+            "count": seen.count,
+        });
+        match event.right {
+            Some(Right(operation, resource_type)) => {
+                line["operation"] = json!(operation.name());
+                line["resource_type"] = json!(resource_type.name());
+                line["resource"] = json!(event.name);
+            }
+            None => line["mechanism"] = json!(event.name),
+        }
+        if let Some(detail) = &event.detail {
+            line["detail"] = json!(detail);
+        }
+        line
+    }
+}
+
+pub(crate) fn bounded(name: &str) -> &str {
+    &name[..name.floor_char_boundary(NAME_BYTES_MAX)]
+}

@@ -1,0 +1,312 @@
+//! The guards of requests about the cluster: its configurations, replicas, ACLs, users and tokens.
+
+use std::collections::BTreeSet;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages as api;
+use ottla_security::acl::{self, CLUSTER, Operation, PatternType, Permission};
+
+use super::{Asker, Right, Verdict, each, take_refused};
+use crate::audit::bounded;
+use crate::handlers::configs::resource::ResourceType;
+
+/// Everybody is told the brokers.
+pub(super) fn describe(
+    _: &Asker,
+    [describe]: [Right; 1],
+    _: &mut api::DescribeClusterRequest,
+) -> Verdict<api::DescribeClusterResponse> {
+    Verdict::amend(move |response: &mut api::DescribeClusterResponse, asker| {
+        asker.narrow_cluster(&mut response.cluster_authorized_operations, describe);
+    })
+}
+
+/// The right that the asker lacks for a configuration.
+fn lacking(
+    asker: &Asker,
+    [topic, group, cluster]: [Right; 3],
+    resource_type: i8,
+    name: &str,
+) -> Option<Right> {
+    let (right, name) = match ResourceType::from_wire(resource_type) {
+        Some(ResourceType::Topic) => (topic, name),
+        Some(ResourceType::Group) => (group, name),
+        _ => (cluster, CLUSTER),
+    };
+    (!asker.may(right, name)).then_some(right)
+}
+
+/// The three APIs have the same fields in different types.
+macro_rules! take_refused_configs {
+    ($asker:ident, $rights:ident, $request:ident, $result:ty) => {
+        take_refused(&mut $request.resources, |one| {
+            let right = lacking($asker, $rights, one.resource_type, &one.resource_name)?;
+            let result = <$result>::default()
+                .with_resource_type(one.resource_type)
+                .with_resource_name(one.resource_name.clone())
+                .with_error_code(right.code());
+            Some(result.with_error_message(Some(right.message())))
+        })
+    };
+}
+
+pub(super) fn describe_configs(
+    asker: &Asker,
+    rights: [Right; 3],
+    request: &mut api::DescribeConfigsRequest,
+) -> Verdict<api::DescribeConfigsResponse> {
+    use api::describe_configs_response as told;
+    let refused = take_refused_configs!(asker, rights, request, told::DescribeConfigsResult);
+    Verdict::adding(refused, |response| &mut response.results)
+}
+
+pub(super) fn replace_configs(
+    asker: &Asker,
+    rights: [Right; 3],
+    request: &mut api::AlterConfigsRequest,
+) -> Verdict<api::AlterConfigsResponse> {
+    use api::alter_configs_response as told;
+    let refused = take_refused_configs!(asker, rights, request, told::AlterConfigsResourceResponse);
+    Verdict::adding(refused, |response| &mut response.responses)
+}
+
+pub(super) fn alter_configs(
+    asker: &Asker,
+    rights: [Right; 3],
+    request: &mut api::IncrementalAlterConfigsRequest,
+) -> Verdict<api::IncrementalAlterConfigsResponse> {
+    use api::incremental_alter_configs_response as told;
+    let refused = take_refused_configs!(asker, rights, request, told::AlterConfigsResourceResponse);
+    Verdict::adding(refused, |response| &mut response.responses)
+}
+
+pub(super) fn move_replicas(
+    asker: &Asker,
+    [alter]: [Right; 1],
+    request: &mut api::AlterReplicaLogDirsRequest,
+) -> Verdict<api::AlterReplicaLogDirsResponse> {
+    use api::alter_replica_log_dirs_response as told;
+    Verdict::unless(asker.refusal(alter, CLUSTER), |code| {
+        let topics = request.dirs.iter().flat_map(|dir| &dir.topics);
+        let results = topics.map(|topic| {
+            let partitions = each(&topic.partitions, |index| {
+                told::AlterReplicaLogDirPartitionResult::default()
+                    .with_partition_index(*index)
+                    .with_error_code(code)
+            });
+            told::AlterReplicaLogDirTopicResult::default()
+                .with_topic_name(topic.name.clone())
+                .with_partitions(partitions)
+        });
+        api::AlterReplicaLogDirsResponse::default().with_results(results.collect())
+    })
+}
+
+pub(super) fn elect_leaders(
+    asker: &Asker,
+    [alter]: [Right; 1],
+    request: &mut api::ElectLeadersRequest,
+) -> Verdict<api::ElectLeadersResponse> {
+    use api::elect_leaders_response as told;
+    Verdict::unless(asker.refusal(alter, CLUSTER), |code| {
+        let results = request.topic_partitions.iter().flatten().map(|topic| {
+            let partitions = each(&topic.partitions, |index| {
+                told::PartitionResult::default()
+                    .with_partition_id(*index)
+                    .with_error_code(code)
+                    .with_error_message(None)
+            });
+            told::ReplicaElectionResult::default()
+                .with_topic(topic.topic.clone())
+                .with_partition_result(partitions)
+        });
+        // Version 0 has no code for the whole.
+        api::ElectLeadersResponse::default()
+            .with_error_code(if asker.version > 0 { code } else { 0 })
+            .with_replica_election_results(results.collect())
+    })
+}
+
+/// "Altered the cluster" would not tell the audit log who was let in.
+fn refusal_of_changes(
+    asker: &Asker,
+    right: Right,
+    details: impl Iterator<Item = String>,
+) -> Option<ErrorCode> {
+    if !asker.has(right, CLUSTER) {
+        return asker.refusal(right, CLUSTER);
+    }
+    let audit = &asker.broker.audit;
+    details.for_each(|detail| audit.change(&asker.who, asker.api, right, &detail));
+    None
+}
+
+/// Of an ACL or a filter.
+fn acl_text(
+    [permission, operation, resource, pattern]: [i8; 4],
+    texts: [Option<&api::StrBytes>; 3],
+) -> String {
+    let words = [
+        Permission::from_code(permission).map(Permission::name),
+        Operation::from_code(operation).map(Operation::name),
+        acl::ResourceType::from_code(resource).map(acl::ResourceType::name),
+        PatternType::from_code(pattern).map(PatternType::name),
+    ];
+    let [permission, operation, resource, pattern] =
+        words.map(|word| word.unwrap_or_else(|| "ANY".to_owned()));
+    let [user, name, host] = texts.map(|text| text.map_or("ANY", |text| bounded(text)));
+    format!("{permission} {user} {operation} on {resource} {pattern} {name} from {host}")
+}
+
+pub(super) fn create_acls(
+    asker: &Asker,
+    [alter]: [Right; 1],
+    request: &mut api::CreateAclsRequest,
+) -> Verdict<api::CreateAclsResponse> {
+    use api::create_acls_response as told;
+    let details = request.creations.iter().map(|one| {
+        acl_text(
+            [
+                one.permission_type,
+                one.operation,
+                one.resource_type,
+                one.resource_pattern_type,
+            ],
+            [&one.principal, &one.resource_name, &one.host].map(Some),
+        )
+    });
+    Verdict::unless(refusal_of_changes(asker, alter, details), |code| {
+        let result = told::AclCreationResult::default()
+            .with_error_code(code)
+            .with_error_message(Some(alter.message()));
+        api::CreateAclsResponse::default().with_results(vec![result; request.creations.len()])
+    })
+}
+
+pub(super) fn delete_acls(
+    asker: &Asker,
+    [alter]: [Right; 1],
+    request: &mut api::DeleteAclsRequest,
+) -> Verdict<api::DeleteAclsResponse> {
+    use api::delete_acls_response as told;
+    let details = request.filters.iter().map(|one| {
+        acl_text(
+            [
+                one.permission_type,
+                one.operation,
+                one.resource_type_filter,
+                one.pattern_type_filter,
+            ],
+            [
+                &one.principal_filter,
+                &one.resource_name_filter,
+                &one.host_filter,
+            ]
+            .map(Option::as_ref),
+        )
+    });
+    Verdict::unless(refusal_of_changes(asker, alter, details), |code| {
+        let result = told::DeleteAclsFilterResult::default()
+            .with_error_code(code)
+            .with_error_message(Some(alter.message()));
+        api::DeleteAclsResponse::default().with_filter_results(vec![result; request.filters.len()])
+    })
+}
+
+pub(super) fn alter_quotas(
+    asker: &Asker,
+    [alter]: [Right; 1],
+    request: &mut api::AlterClientQuotasRequest,
+) -> Verdict<api::AlterClientQuotasResponse> {
+    use api::alter_client_quotas_response as told;
+    Verdict::unless(asker.refusal(alter, CLUSTER), |code| {
+        let entries = each(&request.entries, |entry| {
+            let entity = each(&entry.entity, |part| {
+                told::EntityData::default()
+                    .with_entity_type(part.entity_type.clone())
+                    .with_entity_name(part.entity_name.clone())
+            });
+            told::EntryData::default()
+                .with_entity(entity)
+                .with_error_code(code)
+                .with_error_message(Some(alter.message()))
+        });
+        api::AlterClientQuotasResponse::default().with_entries(entries)
+    })
+}
+
+pub(super) fn alter_users(
+    asker: &Asker,
+    [alter]: [Right; 1],
+    request: &mut api::AlterUserScramCredentialsRequest,
+) -> Verdict<api::AlterUserScramCredentialsResponse> {
+    use api::alter_user_scram_credentials_response as told;
+    let deleted = request.deletions.iter().map(|one| ("delete", &one.name));
+    let set = request.upsertions.iter().map(|one| ("set", &one.name));
+    let details = deleted
+        .chain(set)
+        .map(|(verb, name)| format!("{verb} a password of {}", bounded(name)));
+    Verdict::unless(refusal_of_changes(asker, alter, details), |code| {
+        let mut users = BTreeSet::from_iter(request.deletions.iter().map(|one| &one.name));
+        users.extend(request.upsertions.iter().map(|one| &one.name));
+        let results = users.into_iter().map(|user| {
+            told::AlterUserScramCredentialsResult::default()
+                .with_user(user.clone())
+                .with_error_code(code)
+                .with_error_message(Some(alter.message()))
+        });
+        api::AlterUserScramCredentialsResponse::default().with_results(results.collect())
+    })
+}
+
+/// A token for oneself needs no right.
+pub(super) fn create_token(
+    asker: &Asker,
+    [create]: [Right; 1],
+    request: &mut api::CreateDelegationTokenRequest,
+) -> Verdict<api::CreateDelegationTokenResponse> {
+    let own = &*asker.who.principal.0;
+    let kind = request.owner_principal_type.as_deref().unwrap_or_default();
+    let owner = match request.owner_principal_name.as_deref() {
+        None | Some("") => own.to_owned(),
+        Some(name) => format!("{kind}:{name}"),
+    };
+    match asker.record(create, &owner, owner == own || asker.has(create, &owner)) {
+        true => Verdict::Pass,
+        false => Verdict::Refuse(
+            api::CreateDelegationTokenResponse::default()
+                .with_error_code(create.code())
+                .with_principal_type(request.owner_principal_type.take().unwrap_or_default())
+                .with_principal_name(request.owner_principal_name.take().unwrap_or_default()),
+        ),
+    }
+}
+
+/// Whom a token names needs no right to see it.
+pub(super) fn describe_tokens(
+    _: &Asker,
+    [of_token, of_owner]: [Right; 2],
+    _: &mut api::DescribeDelegationTokenRequest,
+) -> Verdict<api::DescribeDelegationTokenResponse> {
+    Verdict::amend(
+        move |response: &mut api::DescribeDelegationTokenResponse, asker| {
+            let is_own = |kind: &str, name: &str| {
+                asker.who.principal.0.split_once(':') == Some((kind, name))
+            };
+            response.tokens.retain(|token| {
+                let (kind, name) = (&*token.principal_type, &*token.principal_name);
+                is_own(kind, name)
+                    || is_own(
+                        &token.token_requester_principal_type,
+                        &token.token_requester_principal_name,
+                    )
+                    || token
+                        .renewers
+                        .iter()
+                        .any(|one| is_own(&one.principal_type, &one.principal_name))
+                    || asker.may_already(of_token, &token.token_id)
+                    || asker.may_already(of_owner, &format!("{kind}:{name}"))
+            });
+        },
+    )
+}

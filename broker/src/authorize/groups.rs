@@ -1,0 +1,350 @@
+//! The guards of requests about groups and their offsets.
+
+use ottla_coordinator::Turn;
+use ottla_coordinator::topics::{Topic, Topics};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages as api;
+use ottla_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic,
+};
+use ottla_protocol::types::TopicId;
+use ottla_security::acl::{CLUSTER, ResourceType};
+
+use super::table::METADATA;
+use super::{Asker, Right, Verdict, each, take_refused};
+use crate::handlers::groups::find_coordinator::{BATCHED_FROM, GROUP, TRANSACTION};
+use crate::handlers::groups::{offset_commit, offset_fetch};
+
+pub(super) fn commit(
+    asker: &Asker,
+    [group, read]: [Right; 2],
+    request: &mut api::OffsetCommitRequest,
+) -> Verdict<api::OffsetCommitResponse> {
+    use api::offset_commit_response as told;
+    let of_all = asker.refusal(group, &request.group_id);
+    let refused = take_refused(&mut request.topics, |topic| {
+        let error = of_all.or_else(|| match asker.version {
+            offset_commit::TOPIC_IDS_FROM.. => asker.refusal_by_id(read, TopicId(topic.topic_id)),
+            _ => asker.refusal(read, &topic.name),
+        })?;
+        let partitions = each(&topic.partitions, |one| {
+            told::OffsetCommitResponsePartition::default()
+                .with_partition_index(one.partition_index)
+                .with_error_code(error.0)
+        });
+        Some(
+            told::OffsetCommitResponseTopic::default()
+                .with_name(topic.name.clone())
+                .with_topic_id(topic.topic_id)
+                .with_partitions(partitions),
+        )
+    });
+    if request.topics.is_empty() {
+        return Verdict::Refuse(api::OffsetCommitResponse::default().with_topics(refused));
+    }
+    Verdict::adding(refused, |response| &mut response.topics)
+}
+
+/// Which topics a group has offsets of, only the answer says.
+pub(super) fn fetch_offsets(
+    asker: &Asker,
+    [group, describe]: [Right; 2],
+    request: &mut api::OffsetFetchRequest,
+) -> Verdict<api::OffsetFetchResponse> {
+    if asker.version < offset_fetch::GROUPS_FROM {
+        return fetch_offsets_of_one(asker, [group, describe], request);
+    }
+    let refused = take_refused(&mut request.groups, |one| {
+        let error = asker.refusal(group, &one.group_id)?;
+        Some(
+            OffsetFetchResponseGroup::default()
+                .with_group_id(one.group_id.clone())
+                .with_error_code(error.0),
+        )
+    });
+    let are_for_all = each(&request.groups, |one| one.topics.is_none());
+    Verdict::amend(move |response: &mut api::OffsetFetchResponse, asker| {
+        for (one, is_for_all) in response.groups.iter_mut().zip(are_for_all) {
+            one.topics
+                .retain(|topic| !is_for_all || asker.has(describe, &topic.name));
+            // Without a name it is an unknown id.
+            for topic in one.topics.iter_mut().filter(|topic| !topic.name.is_empty()) {
+                if let Some(error) = asker.refusal(describe, &topic.name) {
+                    topic.partitions = each(&topic.partitions, |one| {
+                        OffsetFetchResponsePartitions::default()
+                            .with_partition_index(one.partition_index)
+                            .with_committed_offset(-1)
+                            .with_error_code(error.0)
+                    });
+                }
+            }
+        }
+        response.groups.extend(refused);
+    })
+}
+
+fn fetch_offsets_of_one(
+    asker: &Asker,
+    [group, describe]: [Right; 2],
+    request: &mut api::OffsetFetchRequest,
+) -> Verdict<api::OffsetFetchResponse> {
+    let of_all = asker.refusal(group, &request.group_id);
+    if let (Some(error), offset_fetch::GROUP_ERROR_FROM..) = (of_all, asker.version) {
+        return Verdict::Refuse(api::OffsetFetchResponse::default().with_error_code(error.0));
+    }
+    let refused = take_refused(
+        request.topics.as_mut().unwrap_or(&mut Vec::new()),
+        |topic| {
+            let error = of_all.or_else(|| asker.refusal(describe, &topic.name))?;
+            let partitions = each(&topic.partition_indexes, |index| {
+                OffsetFetchResponsePartition::default()
+                    .with_partition_index(*index)
+                    .with_committed_offset(-1)
+                    .with_error_code(error.0)
+            });
+            Some(
+                OffsetFetchResponseTopic::default()
+                    .with_name(topic.name.clone())
+                    .with_partitions(partitions),
+            )
+        },
+    );
+    if of_all.is_some() {
+        return Verdict::Refuse(api::OffsetFetchResponse::default().with_topics(refused));
+    }
+    Verdict::amend(move |response: &mut api::OffsetFetchResponse, asker| {
+        response
+            .topics
+            .retain(|topic| asker.has(describe, &topic.name));
+        response.topics.extend(refused);
+    })
+}
+
+pub(super) fn delete_offsets(
+    asker: &Asker,
+    [group, read]: [Right; 2],
+    request: &mut api::OffsetDeleteRequest,
+) -> Verdict<api::OffsetDeleteResponse> {
+    use api::offset_delete_response as told;
+    if let Some(error) = asker.refusal(group, &request.group_id) {
+        return Verdict::Refuse(api::OffsetDeleteResponse::default().with_error_code(error.0));
+    }
+    let refused = take_refused(&mut request.topics, |topic| {
+        let error = asker.refusal(read, &topic.name)?;
+        let partitions = each(&topic.partitions, |one| {
+            told::OffsetDeleteResponsePartition::default()
+                .with_partition_index(one.partition_index)
+                .with_error_code(error.0)
+        });
+        Some(
+            told::OffsetDeleteResponseTopic::default()
+                .with_name(topic.name.clone())
+                .with_partitions(partitions),
+        )
+    });
+    Verdict::amend(move |response: &mut api::OffsetDeleteResponse, _| {
+        if response.error_code == ErrorCode::NONE.0 {
+            response.topics.extend(refused);
+        }
+    })
+}
+
+pub(super) fn find_coordinator(
+    asker: &Asker,
+    [group, transaction, as_broker]: [Right; 3],
+    request: &mut api::FindCoordinatorRequest,
+) -> Verdict<api::FindCoordinatorResponse> {
+    use api::find_coordinator_response as told;
+    let refusal = |key: &str| match request.key_type {
+        GROUP => asker.refusal(group, key),
+        TRANSACTION => asker.refusal(transaction, key),
+        _ => asker.refusal(as_broker, CLUSTER),
+    };
+    let nobody = api::BrokerId(-1);
+    if asker.version < BATCHED_FROM {
+        return Verdict::unless(refusal(&request.key), |code| {
+            api::FindCoordinatorResponse::default()
+                .with_error_code(code)
+                .with_error_message(None)
+                .with_node_id(nobody)
+                .with_port(-1)
+        });
+    }
+    let refused = take_refused(&mut request.coordinator_keys, |key| {
+        let error = refusal(key)?;
+        Some(
+            told::Coordinator::default()
+                .with_key(key.clone())
+                .with_error_code(error.0)
+                .with_error_message(None)
+                .with_node_id(nobody)
+                .with_port(-1),
+        )
+    });
+    if request.coordinator_keys.is_empty() {
+        return Verdict::Refuse(api::FindCoordinatorResponse::default().with_coordinators(refused));
+    }
+    Verdict::adding(refused, |response| &mut response.coordinators)
+}
+
+pub(super) fn list(
+    asker: &Asker,
+    [describe, describe_all]: [Right; 2],
+    _: &mut api::ListGroupsRequest,
+) -> Verdict<api::ListGroupsResponse> {
+    if asker.may_already(describe_all, CLUSTER) {
+        return Verdict::Pass;
+    }
+    Verdict::amend(move |response: &mut api::ListGroupsResponse, asker| {
+        response
+            .groups
+            .retain(|group| asker.has(describe, &group.group_id));
+    })
+}
+
+pub(super) fn describe(
+    asker: &Asker,
+    [describe]: [Right; 1],
+    request: &mut api::DescribeGroupsRequest,
+) -> Verdict<api::DescribeGroupsResponse> {
+    use api::describe_groups_response as told;
+    let refused = take_refused(&mut request.groups, |id| {
+        let error = asker.refusal(describe, id)?;
+        Some(
+            told::DescribedGroup::default()
+                .with_group_id(id.clone())
+                .with_error_code(error.0),
+        )
+    });
+    Verdict::amend(move |response: &mut api::DescribeGroupsResponse, asker| {
+        for group in &mut response.groups {
+            asker.narrow(
+                &mut group.authorized_operations,
+                ResourceType::Group,
+                &group.group_id,
+            );
+        }
+        response.groups.extend(refused);
+    })
+}
+
+pub(super) fn describe_consumers(
+    asker: &Asker,
+    [describe, topic]: [Right; 2],
+    request: &mut api::ConsumerGroupDescribeRequest,
+) -> Verdict<api::ConsumerGroupDescribeResponse> {
+    use api::consumer_group_describe_response as told;
+    let lacking = |right: Right, id: &api::GroupId| {
+        told::DescribedGroup::default()
+            .with_group_id(id.clone())
+            .with_error_code(right.code())
+            .with_error_message(Some(right.message()))
+    };
+    let refused = take_refused(&mut request.group_ids, |id| {
+        (!asker.may(describe, id)).then(|| lacking(describe, id))
+    });
+    Verdict::amend(
+        move |response: &mut api::ConsumerGroupDescribeResponse, asker| {
+            for group in &mut response.groups {
+                let assignments = group
+                    .members
+                    .iter()
+                    .flat_map(|one| [&one.assignment, &one.target_assignment]);
+                if assignments
+                    .flat_map(|one| &one.topic_partitions)
+                    .any(|one| !asker.has(topic, &one.topic_name))
+                {
+                    *group = lacking(topic, &group.group_id);
+                }
+                asker.narrow(
+                    &mut group.authorized_operations,
+                    ResourceType::Group,
+                    &group.group_id,
+                );
+            }
+            response.groups.extend(refused);
+        },
+    )
+}
+
+pub(super) fn delete(
+    asker: &Asker,
+    [delete]: [Right; 1],
+    request: &mut api::DeleteGroupsRequest,
+) -> Verdict<api::DeleteGroupsResponse> {
+    use api::delete_groups_response as told;
+    let refused = take_refused(&mut request.groups_names, |id| {
+        let error = asker.refusal(delete, id)?;
+        Some(
+            told::DeletableGroupResult::default()
+                .with_group_id(id.clone())
+                .with_error_code(error.0),
+        )
+    });
+    Verdict::adding(refused, |response| &mut response.results)
+}
+
+pub(super) fn heartbeat(
+    asker: &Asker,
+    [group, describe]: [Right; 2],
+    request: &mut api::ConsumerGroupHeartbeatRequest,
+) -> Verdict<api::ConsumerGroupHeartbeatResponse> {
+    let mut names = request.subscribed_topic_names.iter().flatten();
+    let refusal = asker
+        .refusal(group, &request.group_id)
+        .or_else(|| names.find_map(|name| asker.refusal(describe, name)));
+    Verdict::unless(refusal, |code| {
+        api::ConsumerGroupHeartbeatResponse::default().with_error_code(code)
+    })
+}
+
+/// Runs `command` so that regular expressions match only the topics that Metadata lists.
+pub(crate) fn with_listed_topics<T>(
+    asker: &Asker,
+    turn: &mut Turn<'_>,
+    command: impl FnOnce(&mut Turn<'_>) -> T,
+) -> T {
+    let listed = Listed(turn.topics, asker);
+    let mut inner = Turn::new(
+        turn.now_ms,
+        turn.limits,
+        &mut *turn.journal,
+        &mut *turn.new_id,
+    )
+    .with_topics(&listed)
+    .with_configs(turn.configs);
+    let result = command(&mut inner);
+    turn.answers.append(&mut inner.answers);
+    turn.events.append(&mut inner.events);
+    result
+}
+
+struct Listed<'a>(&'a dyn Topics, &'a Asker);
+
+impl Topics for Listed<'_> {
+    fn version(&self) -> u64 {
+        self.0.version()
+    }
+
+    fn by_name(&self, name: &str) -> Option<Topic<'_>> {
+        self.0.by_name(name)
+    }
+
+    fn by_id(&self, id: TopicId) -> Option<Topic<'_>> {
+        self.0.by_id(id)
+    }
+
+    fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
+        let [describe, ..] = METADATA;
+        Box::new(
+            self.0
+                .names()
+                .filter(move |name| self.1.has(describe, name)),
+        )
+    }
+
+    fn racks(&self, id: TopicId, partition: i32) -> Vec<String> {
+        self.0.racks(id, partition)
+    }
+}

@@ -1,0 +1,129 @@
+//! API, operation, resource: the rights that each request is checked for, and the guard that is
+//! given them. `docs/reference/apis.md` is made from it.
+
+use ottla_protocol::messages;
+use ottla_security::acl::{CLUSTER, Operation, ResourceType};
+
+use super::{Asker, Guarded, Right, Verdict, cluster, groups, records, topics, transactions};
+
+macro_rules! rights {
+    ($($operation:ident $resource:ident),*) => {
+        [$(Right(Operation::$operation, ResourceType::$resource)),*]
+    };
+}
+
+macro_rules! table {
+    ($($request:ident [$($rights:tt)*] $guard:expr;)*) => {$(
+        impl Guarded for messages::$request {
+            const RIGHTS: &[Right] = &rights![$($rights)*];
+
+            fn guard(&mut self, asker: &Asker) -> Verdict<Self::Response> {
+                let guard: fn(&Asker, _, &mut Self) -> Verdict<Self::Response> = $guard;
+                guard(asker, rights![$($rights)*], self)
+            }
+        }
+    )*};
+}
+
+/// The guard of a request about the cluster, or about what one field names, whose answer has one
+/// error code for all of it.
+macro_rules! whole {
+    () => {
+        |asker, [right]: [Right; 1], _| whole!(asker, right, CLUSTER)
+    };
+    (with message) => {
+        |asker, [right]: [Right; 1], _| whole!(asker, right, CLUSTER, Some(right.message()))
+    };
+    ($field:ident) => {
+        |asker, [right]: [Right; 1], request| whole!(asker, right, &request.$field)
+    };
+    ($asker:ident, $right:ident, $name:expr $(, $message:expr)?) => {
+        Verdict::unless($asker.refusal($right, $name), |code| {
+            Self::Response::default().with_error_code(code)$(.with_error_message($message))?
+        })
+    };
+}
+
+fn anybody<R, T>(_: &Asker, _: [Right; 0], _: &mut R) -> Verdict<T> {
+    Verdict::Pass
+}
+
+pub(crate) const PRODUCE: [Right; 2] = rights![Write Topic, Write TransactionalId];
+pub(crate) const FETCH: [Right; 2] = rights![Read Topic, ClusterAction Cluster];
+pub(crate) const METADATA: [Right; 4] =
+    rights![Describe Topic, Create Topic, Create Cluster, Describe Cluster];
+/// Our own questions in tagged fields of ListOffsets.
+pub(super) const STATES: [Right; 3] = rights![Describe Topic, Read Topic, Alter Topic];
+pub(super) const PAST: [Right; 3] =
+    rights![DescribeConfigs Topic, DescribeConfigs Group, DescribeConfigs Cluster];
+
+table! {
+    ListOffsetsRequest [Describe Topic, ClusterAction Cluster] records::list_offsets;
+    OffsetCommitRequest [Read Group, Read Topic] groups::commit;
+    OffsetFetchRequest [Describe Group, Describe Topic] groups::fetch_offsets;
+    FindCoordinatorRequest [Describe Group, Describe TransactionalId, ClusterAction Cluster]
+        groups::find_coordinator;
+    JoinGroupRequest [Read Group] whole!(group_id);
+    HeartbeatRequest [Read Group] whole!(group_id);
+    LeaveGroupRequest [Read Group] whole!(group_id);
+    SyncGroupRequest [Read Group] whole!(group_id);
+    DescribeGroupsRequest [Describe Group] groups::describe;
+    ListGroupsRequest [Describe Group, Describe Cluster] groups::list;
+    SaslHandshakeRequest [] anybody;
+    ApiVersionsRequest [] anybody;
+    CreateTopicsRequest [Create Topic, Create Cluster, DescribeConfigs Topic] topics::create;
+    DeleteTopicsRequest [Delete Topic, Delete Cluster, Describe Topic] topics::delete;
+    DeleteRecordsRequest [Delete Topic] records::delete;
+    InitProducerIdRequest [Write TransactionalId, Write Topic, IdempotentWrite Cluster]
+        transactions::init_producer;
+    OffsetForLeaderEpochRequest [Describe Topic, ClusterAction Cluster] records::epochs;
+    AddPartitionsToTxnRequest [Write TransactionalId, Write Topic, ClusterAction Cluster]
+        transactions::add_partitions;
+    AddOffsetsToTxnRequest [Write TransactionalId, Read Group] transactions::add_offsets;
+    EndTxnRequest [Write TransactionalId] whole!(transactional_id);
+    WriteTxnMarkersRequest [ClusterAction Cluster, Alter Cluster] transactions::markers;
+    TxnOffsetCommitRequest [Write TransactionalId, Read Group, Read Topic] transactions::commit;
+    DescribeAclsRequest [Describe Cluster] whole!(with message);
+    CreateAclsRequest [Alter Cluster] cluster::create_acls;
+    DeleteAclsRequest [Alter Cluster] cluster::delete_acls;
+    DescribeConfigsRequest [DescribeConfigs Topic, DescribeConfigs Group, DescribeConfigs Cluster]
+        cluster::describe_configs;
+    AlterConfigsRequest [AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster]
+        cluster::replace_configs;
+    AlterReplicaLogDirsRequest [Alter Cluster] cluster::move_replicas;
+    DescribeLogDirsRequest [Describe Cluster] whole!();
+    SaslAuthenticateRequest [] anybody;
+    CreatePartitionsRequest [Alter Topic] topics::create_partitions;
+    CreateDelegationTokenRequest [CreateTokens User] cluster::create_token;
+    // A token names who may renew and end it.
+    RenewDelegationTokenRequest [] anybody;
+    ExpireDelegationTokenRequest [] anybody;
+    DescribeDelegationTokenRequest [Describe DelegationToken, DescribeTokens User]
+        cluster::describe_tokens;
+    DeleteGroupsRequest [Delete Group] groups::delete;
+    ElectLeadersRequest [Alter Cluster] cluster::elect_leaders;
+    IncrementalAlterConfigsRequest [AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster]
+        cluster::alter_configs;
+    AlterPartitionReassignmentsRequest [Alter Cluster] whole!(with message);
+    ListPartitionReassignmentsRequest [Describe Cluster] whole!(with message);
+    OffsetDeleteRequest [Delete Group, Read Topic] groups::delete_offsets;
+    DescribeClientQuotasRequest [DescribeConfigs Cluster] whole!(with message);
+    AlterClientQuotasRequest [AlterConfigs Cluster] cluster::alter_quotas;
+    DescribeUserScramCredentialsRequest [Describe Cluster] whole!(with message);
+    AlterUserScramCredentialsRequest [Alter Cluster] cluster::alter_users;
+    DescribeQuorumRequest [Describe Cluster] whole!(with message);
+    UpdateFeaturesRequest [Alter Cluster] whole!(with message);
+    DescribeClusterRequest [Describe Cluster] cluster::describe;
+    DescribeProducersRequest [Read Topic] records::producers;
+    UnregisterBrokerRequest [Alter Cluster] whole!(with message);
+    DescribeTransactionsRequest [Describe TransactionalId, Describe Topic] transactions::describe;
+    ListTransactionsRequest [Describe TransactionalId] transactions::list;
+    ConsumerGroupHeartbeatRequest [Read Group, Describe Topic] groups::heartbeat;
+    ConsumerGroupDescribeRequest [Describe Group, Describe Topic] groups::describe_consumers;
+    GetTelemetrySubscriptionsRequest [] anybody;
+    PushTelemetryRequest [] anybody;
+    ListConfigResourcesRequest [DescribeConfigs Cluster] whole!();
+    DescribeTopicPartitionsRequest [Describe Topic] topics::describe;
+    AddRaftVoterRequest [Alter Cluster] whole!(with message);
+    RemoveRaftVoterRequest [Alter Cluster] whole!(with message);
+}

@@ -1,0 +1,291 @@
+//! The login of one connection on a SASL listener. Every frame passes here first, and without a
+//! session only ApiVersions gets on to a handler. A refusal is the connection's last answer.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::header::RequestHeader;
+use ottla_protocol::messages::{
+    ApiVersionsRequest, Request, SaslAuthenticateRequest, SaslAuthenticateResponse,
+    SaslHandshakeRequest, SaslHandshakeResponse, StrBytes, decode_request,
+};
+use ottla_replica::purgatory::Waiter;
+use ottla_security::sasl::{Exchange, Mechanism, Offer, Refusal, User, Why};
+use ottla_security::{Identity, Principal};
+
+use super::input::Input;
+use crate::api::{self, Api, Caller};
+use crate::login;
+use crate::reply::{Answer, CloseReason, Reply};
+use crate::strangers::Stranger;
+
+/// From the connection to its first session.
+const LOGIN_MAX: Duration = Duration::from_secs(10);
+/// Without a session. SCRAM after two tries of ApiVersions takes five.
+const FRAMES_MAX: u8 = 10;
+/// Clients count it in nanoseconds or put it into timers of 32 bits.
+const SESSION_MS_MAX: u64 = i32::MAX as u64;
+
+/// A frame's answer, or the frame back for its handler.
+type Taken = Result<(Option<&'static Api>, Reply<Answer>), BytesMut>;
+
+struct Session {
+    principal: Principal,
+    mechanism: Mechanism,
+    until: Option<Instant>,
+}
+
+pub(super) struct Gate {
+    offer: Arc<Offer>,
+    opened: Instant,
+    frames: u8,
+    exchange: Option<Exchange>,
+    /// After a handshake of version 0 the messages come without Kafka's headers.
+    is_bare: bool,
+    /// Holds until its end, also while the client logs in again.
+    session: Option<Session>,
+    shut: Option<CloseReason>,
+}
+
+impl Gate {
+    pub(super) fn new(offer: Arc<Offer>, now: Instant) -> Gate {
+        Gate {
+            offer,
+            opened: now,
+            frames: 0,
+            exchange: None,
+            is_bare: false,
+            session: None,
+            shut: None,
+        }
+    }
+
+    /// Nobody has logged in yet.
+    fn is_stranger(&self) -> bool {
+        self.session.is_none()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        (self.is_stranger() && self.shut.is_none()).then(|| self.opened + LOGIN_MAX)
+    }
+
+    /// Why the connection ends after the answers so far. No frame may be taken any more.
+    pub(super) fn shut(&self) -> Option<CloseReason> {
+        self.shut
+    }
+
+    /// With the first login, `input` gets the bounds of a user.
+    pub(super) fn pass(
+        &mut self,
+        caller: &Caller<'_>,
+        frame: BytesMut,
+        input: &mut Input,
+    ) -> Taken {
+        let (broker, was_stranger) = (caller.broker, self.is_stranger());
+        let taken = self.take(caller, frame);
+        if was_stranger && !self.is_stranger() {
+            input.bound(
+                broker.config.socket_request_max_bytes,
+                &broker.request_memory,
+            );
+        }
+        taken
+    }
+
+    fn take(&mut self, caller: &Caller<'_>, frame: BytesMut) -> Taken {
+        if self.is_bare {
+            return Ok((None, self.bare(caller, &frame)));
+        }
+        let lasts = |session: &Session| session.until.is_none_or(|end| caller.now < end);
+        let is_in = self.session.as_ref().is_some_and(lasts);
+        self.frames = if is_in { 0 } else { self.frames + 1 };
+        let key = RequestHeader::peek_key_version(&frame)
+            .ok()
+            .map(|(key, ..)| key);
+        let reply = match key.filter(|_| self.frames <= FRAMES_MAX) {
+            Some(SaslHandshakeRequest::KEY) => self.handshake(caller, frame),
+            Some(SaslAuthenticateRequest::KEY) => self.authenticate(caller, frame),
+            Some(ApiVersionsRequest::KEY) => return Err(frame),
+            _ if is_in => return Err(frame),
+            _ => {
+                self.turn_away(caller);
+                return Ok((None, Reply::NoReply));
+            }
+        };
+        Ok((
+            key.and_then(api::find),
+            reply.unwrap_or(Reply::Close(CloseReason::BadRequest)),
+        ))
+    }
+
+    fn turn_away(&mut self, caller: &Caller<'_>) {
+        self.shut = Some(if self.is_stranger() {
+            caller
+                .broker
+                .strangers
+                .note(Stranger::PlainToSasl, &caller.client.peer, caller.now);
+            CloseReason::NoLogin
+        } else {
+            CloseReason::SessionExpired
+        });
+    }
+
+    fn handshake(&mut self, caller: &Caller<'_>, frame: BytesMut) -> Option<Reply<Answer>> {
+        let (request, version, id) = decode::<SaslHandshakeRequest>(frame)?;
+        let is_misplaced = self.exchange.is_some() || (version == 0 && !self.is_stranger());
+        (self.exchange, self.is_bare) = (self.offer.begin(&request.mechanism), version == 0);
+        let code = match self.exchange {
+            _ if is_misplaced => ErrorCode::ILLEGAL_SASL_STATE,
+            None => ErrorCode::UNSUPPORTED_SASL_MECHANISM,
+            Some(_) => ErrorCode::NONE,
+        };
+        let offered = self.offer.mechanisms.iter();
+        let offered = offered.map(|(one, _)| StrBytes::from_static_str(one.name()));
+        let response = SaslHandshakeResponse::default()
+            .with_error_code(code.0)
+            .with_mechanisms(offered.collect());
+        Some(self.reply(caller, code.0, api::encode(id, version, &response)))
+    }
+
+    fn authenticate(&mut self, caller: &Caller<'_>, frame: BytesMut) -> Option<Reply<Answer>> {
+        let (request, version, id) = decode::<SaslAuthenticateRequest>(frame)?;
+        let response = self.step(caller, &request.auth_bytes);
+        Some(self.reply(
+            caller,
+            response.error_code,
+            api::encode(id, version, &response),
+        ))
+    }
+
+    fn bare(&mut self, caller: &Caller<'_>, message: &[u8]) -> Reply<Answer> {
+        let response = self.step(caller, message);
+        let answer = match (
+            response.error_code,
+            u32::try_from(response.auth_bytes.len()),
+        ) {
+            (0, Ok(len)) => {
+                Answer::Bytes([&len.to_be_bytes(), &*response.auth_bytes].concat().into())
+            }
+            // There is no place for an error code.
+            _ => Answer::Close(CloseReason::LoginFailed),
+        };
+        self.reply(caller, response.error_code, answer)
+    }
+
+    /// A refusal is parked for `connection.failed.authentication.delay.ms`.
+    fn reply(&mut self, caller: &Caller<'_>, code: i16, answer: Answer) -> Reply<Answer> {
+        if code == ErrorCode::NONE.0 {
+            return Reply::Now(answer);
+        }
+        self.shut = Some(CloseReason::LoginFailed);
+        let delay = Duration::from_millis(caller.broker.config.sasl.failure_delay_ms);
+        let mut answer = Some(answer);
+        Reply::when(
+            Waiter::new(caller.signal),
+            caller.now + delay,
+            move |late| answer.take_if(|_| late),
+        )
+    }
+
+    fn step(&mut self, caller: &Caller<'_>, message: &[u8]) -> SaslAuthenticateResponse {
+        let Some(mut exchange) = self.exchange.take() else {
+            return failure(
+                ErrorCode::ILLEGAL_SASL_STATE,
+                "SaslHandshake must come first".into(),
+            );
+        };
+        let mechanism = exchange.mechanism;
+        let step = login::with_known(
+            caller.broker,
+            &caller.client.listener,
+            &self.offer,
+            |known| exchange.step(message, known),
+        );
+        let response = step.and_then(|step| {
+            let mut response = SaslAuthenticateResponse::default().with_error_message(None);
+            match step.user {
+                Some(user) => response.session_lifetime_ms = self.admit(caller, mechanism, user)?,
+                None => self.exchange = Some(exchange),
+            }
+            Ok(response.with_auth_bytes(Bytes::from(step.answer)))
+        });
+        response.unwrap_or_else(|refusal| refuse(caller, mechanism, refusal))
+    }
+
+    /// How long the session lasts; 0 for ever.
+    fn admit(
+        &mut self,
+        caller: &Caller<'_>,
+        mechanism: Mechanism,
+        user: User,
+    ) -> Result<i64, Refusal> {
+        let User {
+            principal,
+            by_token,
+            until_ms,
+        } = user;
+        let differs = |old: &Session| old.principal != principal || old.mechanism != mechanism;
+        if self.session.as_ref().is_some_and(differs) {
+            return Err(Refusal {
+                claimed: principal,
+                why: Why::Changed,
+            });
+        }
+        let now_ms = caller.broker.clock.wall_ms();
+        let of_token = until_ms.map(|end| end.saturating_sub(now_ms).max(1).unsigned_abs());
+        let offered = self
+            .offer
+            .mechanisms
+            .iter()
+            .filter(|(one, _)| *one == mechanism);
+        let lifetime_ms = offered.filter_map(|(_, ms)| *ms).chain(of_token).min();
+        let lifetime_ms = lifetime_ms.map(|ms| ms.min(SESSION_MS_MAX));
+        let identity = Identity {
+            by_token,
+            ..Identity::new(principal.clone(), caller.client.peer.ip())
+        };
+        caller.broker.audit.login(&identity, mechanism.name(), true);
+        caller.client.set_identity(identity);
+        let until = lifetime_ms.map(|ms| caller.now + Duration::from_millis(ms));
+        self.session = Some(Session {
+            principal,
+            mechanism,
+            until,
+        });
+        (self.is_bare, self.frames) = (false, 0);
+        Ok(lifetime_ms.map_or(0, u64::cast_signed))
+    }
+}
+
+fn refuse(caller: &Caller<'_>, mechanism: Mechanism, refusal: Refusal) -> SaslAuthenticateResponse {
+    let (broker, peer, mechanism) = (caller.broker, caller.client.peer, mechanism.name());
+    let Refusal { claimed, why } = refusal;
+    broker.logins.note_refusal(&caller.client.listener, why);
+    if let Some(left_out) = broker.logins.failures.admit(caller.now) {
+        tracing::warn!(%peer, user = claimed.name(), mechanism, left_out, "a login failed: {why}");
+    }
+    broker
+        .audit
+        .login(&Identity::new(claimed, peer.ip()), mechanism, false);
+    failure(
+        ErrorCode::SASL_AUTHENTICATION_FAILED,
+        format!("Authentication failed: {why}"),
+    )
+}
+
+fn failure(code: ErrorCode, why: String) -> SaslAuthenticateResponse {
+    let response = SaslAuthenticateResponse::default().with_error_code(code.0);
+    response.with_error_message(Some(StrBytes::from_string(why)))
+}
+
+/// With its version and correlation id.
+fn decode<R: Request>(mut frame: BytesMut) -> Option<(R, i16, i32)> {
+    let (_, version, id) = RequestHeader::peek_key_version(&frame).ok()?;
+    api::find(R::KEY).filter(|api| api.serve.contains(version))?;
+    let flexible = version >= ottla_protocol::api::facts(R::KEY)?.flexible_from;
+    let (_, body_start) = RequestHeader::parse(&frame, flexible).ok()?;
+    let request = decode_request(frame.split_off(body_start).freeze(), version).ok()?;
+    Some((request, version, id))
+}

@@ -1,0 +1,67 @@
+//! The one way from these handlers to the controller.
+
+use ottla_controller::command::{SecurityChange, SecurityChanged};
+use ottla_controller::{Command, CommandReply};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::StrBytes;
+
+use crate::context::RequestContext;
+use crate::errors::Failure;
+use crate::handlers::wire::unexpected;
+use crate::reply::Reply;
+
+/// These requests have no timeout of their own.
+const TIMEOUT_MS: i32 = 30_000;
+/// A longer text could not be told to clients of older versions, which would spoil their listings.
+const NAME_BYTES_MAX: usize = i16::MAX as usize;
+
+pub(super) type Outcome = Result<SecurityChanged, Failure>;
+
+/// Submits those that passed their check, and answers for all in their order.
+pub(super) fn submit(
+    ctx: &RequestContext<'_>,
+    checked: impl IntoIterator<Item = Result<SecurityChange, Failure>>,
+) -> Reply<Vec<Outcome>> {
+    let mut changes = Vec::new();
+    let refusals = checked
+        .into_iter()
+        .map(|one| one.map(|change| changes.push(change)).err());
+    let refusals: Vec<Option<Failure>> = refusals.collect();
+    if changes.is_empty() {
+        return Reply::Now(refusals.into_iter().flatten().map(Err).collect());
+    }
+    ctx.submit(Command::AlterSecurity { changes }, TIMEOUT_MS, |reply| {
+        let (decided, otherwise) = match reply {
+            Ok(CommandReply::SecurityAltered(decided)) => (decided, Failure::unanswered()),
+            Ok(CommandReply::Refused(refusal)) => (Vec::new(), refusal.into()),
+            Ok(other) => (Vec::new(), unexpected(&other)),
+            Err(timed_out) => (Vec::new(), timed_out.into()),
+        };
+        let mut decided = decided.into_iter();
+        let outcomes = refusals.into_iter().map(|refusal| match refusal {
+            Some(failure) => Err(failure),
+            None => Ok(decided.next().ok_or_else(|| otherwise.clone())??),
+        });
+        outcomes.collect()
+    })
+}
+
+pub(super) fn code_and_message<T>(outcome: &Result<T, Failure>) -> (i16, Option<StrBytes>) {
+    match outcome {
+        Ok(_) => (ErrorCode::NONE.0, None),
+        Err(failure) => (failure.code.0, Some(failure.message.clone())),
+    }
+}
+
+pub(super) fn invalid(message: impl Into<String>) -> Failure {
+    Failure::new(ErrorCode::INVALID_REQUEST, message)
+}
+
+pub(super) fn storable(name: &str) -> Result<&str, Failure> {
+    match name.len() {
+        ..=NAME_BYTES_MAX => Ok(name),
+        _ => Err(invalid(format!(
+            "a name has at most {NAME_BYTES_MAX} bytes"
+        ))),
+    }
+}

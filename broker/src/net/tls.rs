@@ -1,0 +1,216 @@
+//! TLS on an accepted socket: the handshake, and then records in both directions.
+//!
+//! rustls alone would read 4 KiB a system call, and a buffer for each connection would cost idle
+//! ones their smallness. So sockets and files are read into one buffer for each thread.
+
+use std::cell::RefCell;
+use std::io::{self, BufRead as _, IoSlice, Write};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use ottla_security::Principal;
+use ottla_security::tls::{Server, subject};
+use ottla_storage::disk::FileRange;
+use rustls::ServerConnection;
+use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::net::tcp::ReadHalf;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+/// For the whole handshake, however its bytes trickle. rustls bounds a message to 64 KiB.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// For a refused client to read why.
+const LINGER_MAX: Duration = Duration::from_secs(1);
+/// Encrypted or decrypted at once: few system calls, and still in the processor's cache.
+const PIECE_BYTES: usize = 128 << 10;
+/// A whole record.
+const READ_BYTES_MIN: usize = 17 << 10;
+
+thread_local! {
+    static PIECE: RefCell<Vec<u8>> = RefCell::new(vec![0; PIECE_BYTES]);
+}
+
+pub(crate) async fn handshake(
+    server: &Server,
+    socket: TcpStream,
+) -> io::Result<TlsStream<TcpStream>> {
+    let accept = TlsAcceptor::from(Arc::clone(&server.config)).accept(socket);
+    match timeout(HANDSHAKE_MAX, accept.into_fallible()).await? {
+        Ok(stream) => Ok(stream),
+        Err((error, mut socket)) => {
+            // To close with bytes unread is a reset, which a client may see instead of the alert.
+            let _ = socket.shutdown().await;
+            let mut rest = socket.take(READ_BYTES_MIN as u64);
+            let _ = timeout(
+                LINGER_MAX,
+                tokio::io::copy(&mut rest, &mut tokio::io::sink()),
+            )
+            .await;
+            Err(error)
+        }
+    }
+}
+
+/// Whom the other side's certificate names, if it has shown one.
+pub(crate) fn certified(server: &Server, tls: &ServerConnection) -> io::Result<Option<Principal>> {
+    let Some([certificate, ..]) = tls.peer_certificates() else {
+        return Ok(None);
+    };
+    let refused = |why: &str| io::Error::new(io::ErrorKind::PermissionDenied, why);
+    let name = subject(certificate).ok_or_else(|| refused("its subject cannot be read"))?;
+    let unmapped = || {
+        refused(&format!(
+            "none of ssl.principal.mapping.rules fits {name:?}"
+        ))
+    };
+    server.rules.user(&name).map(Some).ok_or_else(unmapped)
+}
+
+/// A connection after its handshake.
+pub(super) struct Tls {
+    records: ServerConnection,
+    /// Read from the socket when there was no more room for what it says.
+    unread: Bytes,
+    /// Encrypted since the socket last took everything.
+    queued_bytes: usize,
+}
+
+impl Tls {
+    pub(super) fn new(mut records: ServerConnection) -> Box<Tls> {
+        records.set_buffer_limit(Some(2 * PIECE_BYTES));
+        Box::new(Tls {
+            records,
+            unread: Bytes::new(),
+            queued_bytes: 0,
+        })
+    }
+
+    /// Whether a read may find something although the socket has nothing.
+    pub(super) fn has_input(&self) -> bool {
+        !self.unread.is_empty() || !self.records.wants_read()
+    }
+
+    /// Fills no more than the room that `buffer` has, which is what the client is granted.
+    pub(super) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        socket: &mut ReadHalf<'_>,
+        buffer: &mut BytesMut,
+    ) -> Poll<io::Result<usize>> {
+        buffer.reserve(1);
+        let before = buffer.len();
+        let mut unread = std::mem::take(&mut self.unread);
+        let mut input = &unread[..];
+        let mut is_open = self.decrypt(&mut input, buffer)?;
+        if !input.is_empty() {
+            unread.advance(unread.len() - input.len());
+            self.unread = unread;
+        }
+        PIECE.with_borrow_mut(|piece| {
+            while is_open && buffer.len() == before {
+                let wanted = (buffer.capacity() - before).clamp(READ_BYTES_MIN, PIECE_BYTES);
+                let mut read = ReadBuf::new(&mut piece[..wanted]);
+                ready!(Pin::new(&mut *socket).poll_read(cx, &mut read))?;
+                let mut input = read.filled();
+                is_open = !input.is_empty() && self.decrypt(&mut input, buffer)?;
+                self.unread = Bytes::copy_from_slice(input);
+                // rustls may have an answer of its own, as the refusal to renegotiate. A full or
+                // broken socket is noticed when the next answer is sent.
+                let _ = self.flush(socket.as_ref());
+            }
+            Poll::Ready(Ok(buffer.len() - before))
+        })
+    }
+
+    /// Until `input` is used up or `buffer` is full; false when the client has said goodbye.
+    fn decrypt(&mut self, input: &mut &[u8], buffer: &mut BytesMut) -> io::Result<bool> {
+        while buffer.len() < buffer.capacity() {
+            let mut reader = self.records.reader();
+            match reader.fill_buf() {
+                Ok([]) => return Ok(false),
+                Ok(plain) => {
+                    let taken = plain.len().min(buffer.capacity() - buffer.len());
+                    buffer.extend_from_slice(&plain[..taken]);
+                    reader.consume(taken);
+                }
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+                Err(_) if input.is_empty() => break,
+                Err(_) => {
+                    self.records.read_tls(input)?;
+                    self.records
+                        .process_new_packets()
+                        .map_err(io::Error::other)?;
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Encrypts the first of these bytes, and says how many; the last leave by [`Tls::flush`].
+    pub(super) fn send(&mut self, socket: &TcpStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.make_room(socket)?;
+        let mut taken = self.records.writer().write_vectored(slices)?;
+        if taken == 0 {
+            // The heads of many small records have filled the buffer.
+            self.flush(socket)?;
+            taken = self.records.writer().write_vectored(slices)?;
+        }
+        self.queued_bytes += taken;
+        Ok(taken)
+    }
+
+    /// The same of a range that is in the page cache.
+    pub(super) fn send_file(&mut self, socket: &TcpStream, range: &FileRange) -> io::Result<usize> {
+        self.make_room(socket)?;
+        let file = range.fd().ok_or(io::ErrorKind::Unsupported)?;
+        PIECE.with_borrow_mut(|piece| {
+            let piece = &mut piece[..PIECE_BYTES.min(range.len_bytes as usize)];
+            let read = rustix::io::pread(file, &mut *piece, range.position)?;
+            self.send(socket, &[IoSlice::new(&piece[..read])])
+        })
+    }
+
+    fn make_room(&mut self, socket: &TcpStream) -> io::Result<()> {
+        match self.queued_bytes < PIECE_BYTES {
+            true => Ok(()),
+            false => self.flush(socket),
+        }
+    }
+
+    pub(super) fn flush(&mut self, socket: &TcpStream) -> io::Result<()> {
+        while self.records.wants_write() {
+            if self.records.write_tls(&mut Unwaiting(socket))? == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+        }
+        self.queued_bytes = 0;
+        Ok(())
+    }
+
+    /// OpenSSL reports an end without this as an error. Nobody waits for it.
+    pub(super) fn say_goodbye(&mut self, socket: &TcpStream) {
+        self.records.send_close_notify();
+        let _ = self.flush(socket);
+    }
+}
+
+struct Unwaiting<'a>(&'a TcpStream);
+
+impl Write for Unwaiting<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.try_write(bytes)
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.0.try_write_vectored(slices)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

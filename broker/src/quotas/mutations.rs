@@ -1,0 +1,81 @@
+//! `controller_mutation_rate`: partitions that a client creates and deletes. They are counted when
+//! the controller has answered, so that what it refuses costs nothing.
+
+use std::sync::Arc;
+
+use ottla_controller::{Command, CommandReply, MetadataImage, Refusal};
+use ottla_protocol::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, Request as _,
+};
+use ottla_security::quota::Kind;
+
+use super::{limit_of, spend};
+use crate::context::{RequestContext, TimedOut};
+use crate::reply::Reply;
+
+/// Of the APIs that mutate, the first version whose clients know THROTTLING_QUOTA_EXCEEDED. Older
+/// ones get their way and pause afterwards.
+pub(super) fn refused_from(key: i16) -> Option<i16> {
+    match key {
+        CreateTopicsRequest::KEY => Some(6),
+        DeleteTopicsRequest::KEY => Some(5),
+        CreatePartitionsRequest::KEY => Some(3),
+        _ => None,
+    }
+}
+
+impl RequestContext<'_> {
+    /// [`RequestContext::submit`] within the client's quota.
+    pub(crate) fn mutate<T: Send + 'static>(
+        &self,
+        command: Command,
+        timeout_ms: i32,
+        translate: impl FnOnce(Result<CommandReply, TimedOut>) -> T + Send + 'static,
+    ) -> Reply<T> {
+        let Some(limit) = limit_of(self, Kind::Mutations) else {
+            return self.submit(command, timeout_ms, translate);
+        };
+        let key = match command {
+            Command::CreateTopics(_) => CreateTopicsRequest::KEY,
+            Command::DeleteTopics { .. } => DeleteTopicsRequest::KEY,
+            _ => CreatePartitionsRequest::KEY,
+        };
+        let may_refuse = refused_from(key).is_some_and(|from| self.version >= from);
+        if may_refuse && !spend(self.broker, &limit, 0.0, self.now).is_zero() {
+            return Reply::Now(translate(Ok(CommandReply::Refused(Refusal::Throttled))));
+        }
+        let (broker, before) = (Arc::downgrade(self.broker), self.broker.metadata.image());
+        let count = move |reply: &CommandReply| {
+            if let Some(broker) = broker.upgrade() {
+                let partitions = mutated(reply, &before, &broker.metadata.image());
+                spend(&broker, &limit, partitions as f64, broker.clock.now());
+            }
+        };
+        self.submit_watched(command, timeout_ms, count, translate)
+    }
+}
+
+fn mutated(reply: &CommandReply, before: &MetadataImage, after: &MetadataImage) -> usize {
+    let difference = |name: &str| {
+        let count = |of: &MetadataImage| of.topics.by_name(name).map_or(0, |t| t.partitions.len());
+        count(before).abs_diff(count(after))
+    };
+    match reply {
+        CommandReply::TopicsCreated(all) => all
+            .iter()
+            .filter(|(_, result)| result.is_ok())
+            .map(|(name, _)| difference(name))
+            .sum(),
+        CommandReply::PartitionsCreated(all) => all
+            .iter()
+            .filter(|(_, result)| result.is_ok())
+            .map(|(name, _)| difference(name))
+            .sum(),
+        CommandReply::TopicsDeleted(all) => all
+            .iter()
+            .flat_map(|(_, result)| result)
+            .map(|topic| difference(&topic.name))
+            .sum(),
+        _ => 0,
+    }
+}

@@ -1,0 +1,53 @@
+//! Writes `throttle_time_ms` into an answer that is encoded already, so that no handler has to know
+//! of quotas. A test holds the places against the codec, for every API and version.
+
+use bytes::{Bytes, BytesMut};
+use ottla_protocol::api::response_header_is_flexible;
+use ottla_protocol::frame::FRAME_LEN_BYTES;
+use ottla_protocol::messages::{ApiKey, ProduceResponse, decode_response, encode_response};
+
+/// `frame` begins with its length; of a Fetch its first piece is enough. `None`: this answer has no
+/// such field.
+pub fn stamp(key: i16, version: i16, frame: &Bytes, pause_ms: i32) -> Option<Bytes> {
+    let no_tags = usize::from(response_header_is_flexible(key, version));
+    let body = FRAME_LEN_BYTES + size_of::<i32>() + no_tags;
+    let (at, from_version) = match ApiKey::try_from(key).ok()? {
+        ApiKey::Produce => return produce(version, frame, pause_ms),
+        ApiKey::ApiVersions
+        | ApiKey::SaslHandshake
+        | ApiKey::SaslAuthenticate
+        | ApiKey::WriteTxnMarkers
+        | ApiKey::DescribeQuorum => return None,
+        ApiKey::CreateDelegationToken
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
+        | ApiKey::DescribeDelegationToken => {
+            (frame.len().checked_sub(size_of::<i32>() + no_tags)?, 0)
+        }
+        ApiKey::OffsetDelete => (body + size_of::<i16>(), 0),
+        ApiKey::Metadata | ApiKey::OffsetCommit | ApiKey::OffsetFetch => (body, 3),
+        ApiKey::ListOffsets | ApiKey::JoinGroup => (body, 2),
+        ApiKey::FindCoordinator
+        | ApiKey::Heartbeat
+        | ApiKey::LeaveGroup
+        | ApiKey::SyncGroup
+        | ApiKey::DescribeGroups
+        | ApiKey::ListGroups => (body, 1),
+        _ => (body, 0),
+    };
+    let mut stamped = (version >= from_version).then(|| BytesMut::from(&frame[..]))?;
+    *stamped.get_mut(at..)?.first_chunk_mut()? = pause_ms.to_be_bytes();
+    Some(stamped.freeze())
+}
+
+/// Here the field lies between two parts of any length.
+fn produce(version: i16, frame: &Bytes, pause_ms: i32) -> Option<Bytes> {
+    let decoded = decode_response::<ProduceResponse>(frame.slice(FRAME_LEN_BYTES..), version);
+    let (correlation_id, response) = decoded.ok()?;
+    encode_response(
+        correlation_id,
+        version,
+        &response.with_throttle_time_ms(pause_ms),
+    )
+    .ok()
+}

@@ -1,0 +1,311 @@
+//! `ottla acl`: who may do what. `check` decides here, with the broker's own code, over the ACLs
+//! and the settings that the cluster tells.
+
+mod requests;
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use clap::{Args, Subcommand};
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_config::rights::super_users;
+use ottla_security::acl::{
+    Acl, Acls, CLUSTER, Decision, Operation, PatternType, Permission, Policy, ResourceType,
+};
+use ottla_security::filter::{AclFilter, Patterns, can_match};
+use ottla_security::{Identity, Principal};
+use serde_json::json;
+
+use crate::arguments::ClientArgs;
+use crate::commands::may_delete;
+use crate::output::{OutputFormat, Table, say};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum AclCommand {
+    /// List ACLs; of a resource all that apply to it, by prefix and * too
+    #[command(visible_alias = "ls")]
+    List(Rules),
+    /// Allow operations on a resource, or deny them
+    Create(Rules),
+    /// Delete the ACLs that have all that is named here
+    Delete {
+        #[command(flatten)]
+        rules: Rules,
+        /// Do not ask
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Say whether somebody may do something, and which rule decides; exit code 5 if not
+    Check(Question),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Rules {
+    /// A user's name, or a principal such as User:billing; * is everybody
+    principal: Option<String>,
+    /// Such as read, write, create, describe or all, separated by commas
+    #[arg(value_delimiter = ',', value_parser = operation)]
+    operations: Vec<Operation>,
+    #[command(flatten)]
+    resource: Resource,
+    /// The resource's name is the beginning of names
+    #[arg(long, requires = "Resource", conflicts_with = "cluster")]
+    prefixed: bool,
+    /// Rules that deny; they win over all that allow
+    #[arg(long)]
+    deny: bool,
+    /// Only from this address, or network such as 10.0.0.0/8
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Question {
+    /// A user's name, or a principal such as User:billing
+    principal: String,
+    /// Such as read, write, create or describe
+    #[arg(value_parser = operation)]
+    operation: Operation,
+    #[command(flatten)]
+    resource: Resource,
+    /// Where the client connects from; needed if one of its rules names a host
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<IpAddr>,
+}
+
+#[derive(Debug, Args)]
+#[group(multiple = false)]
+struct Resource {
+    /// This topic; * is all
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+    /// This group
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+    /// This transactional id
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
+    /// This delegation token
+    #[arg(long, value_name = "ID")]
+    delegation_token: Option<String>,
+    /// The delegation tokens of this user, written as User:billing
+    #[arg(long, value_name = "PRINCIPAL")]
+    tokens_of: Option<String>,
+    /// The cluster itself
+    #[arg(long)]
+    cluster: bool,
+}
+
+impl Resource {
+    fn named(&self) -> Outcome<(ResourceType, &str)> {
+        let all = [
+            (ResourceType::Topic, self.topic.as_deref()),
+            (ResourceType::Group, self.group.as_deref()),
+            (
+                ResourceType::TransactionalId,
+                self.transactional_id.as_deref(),
+            ),
+            (
+                ResourceType::DelegationToken,
+                self.delegation_token.as_deref(),
+            ),
+            (ResourceType::User, self.tokens_of.as_deref()),
+            (ResourceType::Cluster, self.cluster.then_some(CLUSTER)),
+        ];
+        let found = all
+            .into_iter()
+            .find_map(|(resource_type, name)| Some((resource_type, name?)));
+        found.ok_or_else(|| {
+            Fault::usage("no resource is named")
+                .hint("add --topic, --group, --transactional-id or --cluster")
+        })
+    }
+}
+
+fn operation(typed: &str) -> Result<Operation, String> {
+    Operation::from_name(typed).ok_or_else(|| {
+        let all = Vec::from_iter(Operation::ALL.iter().map(|one| one.name().to_lowercase()));
+        format!("the operations are {}", all.join(", "))
+    })
+}
+
+fn principal(typed: &str) -> Principal {
+    match typed.contains(':') {
+        true => Principal(typed.into()),
+        false => Principal::user(typed),
+    }
+}
+
+impl Rules {
+    /// `patterns`: how the name of a resource is meant without --prefixed.
+    fn find(&self, cluster: &mut Cluster, patterns: Patterns) -> Outcome<Vec<Acl>> {
+        let (resource_type, name) = self.resource.named().ok().unzip();
+        let filter = AclFilter {
+            resource_type,
+            patterns: match name {
+                _ if self.prefixed => Patterns::Only(PatternType::Prefixed),
+                Some(_) => patterns,
+                None => Patterns::Any,
+            },
+            name: name.map(Into::into),
+            principal: self.principal.as_deref().map(principal),
+            host: self.host.as_deref().map(Into::into),
+            operation: None,
+            permission: self.deny.then_some(Permission::Deny),
+        };
+        let mut acls = requests::describe(cluster)?;
+        acls.retain(|acl| filter.matches(acl));
+        acls.retain(|acl| self.operations.is_empty() || self.operations.contains(&acl.operation));
+        Ok(acls)
+    }
+
+    fn acls(&self) -> Outcome<Vec<Acl>> {
+        let (Some(who), [_, ..]) = (&self.principal, &self.operations[..]) else {
+            return Err(Fault::usage("an ACL needs a principal and an operation")
+                .hint("as in `ottla acl create billing read --topic orders`"));
+        };
+        let (resource_type, name) = self.resource.named()?;
+        if resource_type == ResourceType::Topic
+            && name.contains('*')
+            && (name != "*" || self.prefixed)
+        {
+            return Err(Fault::usage(format!("\"{name}\" would match no topic"))
+                .hint("write the beginning of the names without *, and add --prefixed"));
+        }
+        let host = self.host.as_deref().unwrap_or("*");
+        if !can_match(host) {
+            return Err(
+                Fault::usage(format!("\"{host}\" is neither an address nor a network"))
+                    .why("names of hosts are not looked up, so the rule would match nobody"),
+            );
+        }
+        let acls = self.operations.iter().map(|&operation| Acl {
+            resource_type,
+            pattern_type: if self.prefixed {
+                PatternType::Prefixed
+            } else {
+                PatternType::Literal
+            },
+            name: name.into(),
+            principal: principal(who),
+            host: host.into(),
+            operation,
+            permission: if self.deny {
+                Permission::Deny
+            } else {
+                Permission::Allow
+            },
+        });
+        Ok(acls.collect())
+    }
+}
+
+pub(crate) fn run(command: &AclCommand, client: &ClientArgs) -> Outcome {
+    let acls = match command {
+        AclCommand::Check(question) => return check(question, client),
+        AclCommand::Delete { rules, yes } => return delete(rules, *yes, client),
+        AclCommand::List(rules) => rules.find(&mut client.connect()?, Patterns::Covering)?,
+        AclCommand::Create(rules) => {
+            let acls = rules.acls()?;
+            requests::create(&mut client.connect()?, &acls)?;
+            acls
+        }
+    };
+    show(&acls, client.output);
+    Ok(())
+}
+
+fn words(acl: &Acl) -> [String; 7] {
+    [
+        acl.permission.name(),
+        acl.principal.to_string(),
+        acl.operation.name(),
+        acl.resource_type.name(),
+        acl.pattern_type.name(),
+        acl.name.to_string(),
+        acl.host.to_string(),
+    ]
+}
+
+fn show(acls: &[Acl], output: OutputFormat) {
+    let mut table = Table::new(&[
+        "permission",
+        "principal",
+        "operation",
+        "resource",
+        "pattern",
+        "name",
+        "host",
+    ]);
+    for acl in acls {
+        table.row(words(acl).map(Into::into).into());
+    }
+    table.print(output);
+}
+
+fn delete(rules: &Rules, yes: bool, client: &ClientArgs) -> Outcome {
+    if rules.principal.is_none() {
+        rules.resource.named()?;
+    }
+    let mut cluster = client.connect()?;
+    let acls = rules.find(&mut cluster, Patterns::Only(PatternType::Literal))?;
+    if acls.is_empty() {
+        return Err(Fault::new("E1821", Exit::NotFound, "there is no such ACL")
+            .hint("`ottla acl list` shows all; a prefix needs --prefixed"));
+    }
+    show(&acls, client.output);
+    may_delete("these ACLs", yes)?;
+    requests::delete(&mut cluster, &acls)?;
+    say("deleted");
+    Ok(())
+}
+
+fn check(question: &Question, client: &ClientArgs) -> Outcome {
+    let ((resource_type, name), who) = (question.resource.named()?, principal(&question.principal));
+    let (mut cluster, mut acls) = (client.connect()?, Acls::default());
+    for acl in requests::describe(&mut cluster)? {
+        let is_own = acl.principal == who || acl.principal == Principal::user("*");
+        if is_own
+            && acl.resource_type == resource_type
+            && &*acl.host != "*"
+            && question.host.is_none()
+        {
+            return Err(
+                Fault::usage(format!("the rights of {who} depend on its address"))
+                    .hint("add --host"),
+            );
+        }
+        acls.insert(acl);
+    }
+    let node = cluster.metadata(Some(&[]), false)?.controller_id.0;
+    let named = cluster.broker_config(node, "super.users")?;
+    let open = cluster.broker_config(node, "allow.everyone.if.no.acl.found")?;
+    if named.is_none() && open.is_none() {
+        say(
+            "the broker tells neither super.users nor allow.everyone.if.no.acl.found: \
+             they are taken as unset",
+        );
+    }
+    let policy = Policy {
+        super_users: super_users(&named.unwrap_or_default()).collect(),
+        allows_without_acl: open.is_some_and(|open| open.eq_ignore_ascii_case("true")),
+    };
+    let identity = Identity::new(
+        who,
+        question.host.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()),
+    );
+    let decision = policy.decide(&acls, &identity, question.operation, resource_type, name);
+    let rule = match decision {
+        Decision::SuperUser => "super.users".to_owned(),
+        Decision::By(acl) => words(acl).join(" "),
+        Decision::NoAcl { is_allowed } => format!("allow.everyone.if.no.acl.found={is_allowed}"),
+        Decision::NoneAllows => "the resource has ACLs, and none allows this".to_owned(),
+    };
+    let mut table = Table::new(&["allowed", "rule"]);
+    table.row(vec![json!(decision.is_allowed()), json!(rule)]);
+    table.print(client.output);
+    match decision.is_allowed() {
+        true => Ok(()),
+        false => Err(Fault::new("E1206", Exit::Auth, "not allowed").told()),
+    }
+}

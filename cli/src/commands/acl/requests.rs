@@ -1,0 +1,90 @@
+//! ACLs to and from the wire. A deletion names each ACL, so that exactly what was shown goes.
+
+use ottla_cluster_client::cluster::{Cluster, str_bytes};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_protocol::messages::create_acls_request::AclCreation;
+use ottla_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use ottla_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use ottla_security::Principal;
+use ottla_security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use ottla_security::filter::ANY;
+
+use crate::commands::accepted;
+
+/// The controller looks at every ACL for each filter, and does nothing else meanwhile.
+const FILTERS_MAX: usize = 100;
+
+/// All of the cluster's, sorted.
+pub(super) fn describe(cluster: &mut Cluster) -> Outcome<Vec<Acl>> {
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(ANY)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
+    let told = cluster.on_controller(|_| request)?;
+    accepted("cannot list ACLs", told.error_code, told.error_message)?;
+    let acls = told.resources.iter().flat_map(|resource| {
+        resource.acls.iter().map(|entry| {
+            Some(Acl {
+                resource_type: ResourceType::from_code(resource.resource_type)?,
+                pattern_type: PatternType::from_code(resource.pattern_type)?,
+                name: resource.resource_name.as_str().into(),
+                principal: Principal(entry.principal.as_str().into()),
+                host: entry.host.as_str().into(),
+                operation: Operation::from_code(entry.operation)?,
+                permission: Permission::from_code(entry.permission_type)?,
+            })
+        })
+    });
+    let mut acls = acls.collect::<Option<Vec<Acl>>>().ok_or_else(|| {
+        Fault::new(
+            "E1200",
+            Exit::Failed,
+            "the cluster has an ACL of an unknown kind",
+        )
+        .hint("use the tools of that cluster's release")
+    })?;
+    acls.sort();
+    Ok(acls)
+}
+
+pub(super) fn create(cluster: &mut Cluster, acls: &[Acl]) -> Outcome {
+    let creations = acls.iter().map(|acl| {
+        AclCreation::default()
+            .with_resource_type(acl.resource_type as i8)
+            .with_resource_pattern_type(acl.pattern_type as i8)
+            .with_resource_name(str_bytes(&acl.name))
+            .with_principal(str_bytes(&acl.principal.0))
+            .with_host(str_bytes(&acl.host))
+            .with_operation(acl.operation as i8)
+            .with_permission_type(acl.permission as i8)
+    });
+    let request = CreateAclsRequest::default().with_creations(creations.collect());
+    for one in cluster.on_controller(|_| request)?.results {
+        accepted("cannot create the ACL", one.error_code, one.error_message)?;
+    }
+    Ok(())
+}
+
+pub(super) fn delete(cluster: &mut Cluster, acls: &[Acl]) -> Outcome {
+    for some in acls.chunks(FILTERS_MAX) {
+        let filters = some.iter().map(|acl| {
+            DeleteAclsFilter::default()
+                .with_resource_type_filter(acl.resource_type as i8)
+                .with_pattern_type_filter(acl.pattern_type as i8)
+                .with_resource_name_filter(Some(str_bytes(&acl.name)))
+                .with_principal_filter(Some(str_bytes(&acl.principal.0)))
+                .with_host_filter(Some(str_bytes(&acl.host)))
+                .with_operation(acl.operation as i8)
+                .with_permission_type(acl.permission as i8)
+        });
+        let request = DeleteAclsRequest::default().with_filters(filters.collect());
+        for one in cluster.on_controller(|_| request)?.filter_results {
+            accepted("cannot delete the ACL", one.error_code, one.error_message)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,85 @@
+//! Which listeners of a broker let other machines in without a login, as its configuration tells.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::configuration::{Resource, describe};
+use ottla_cluster_client::fault::Outcome;
+
+pub(super) fn open_listeners(cluster: &mut Cluster, broker: i32) -> Outcome<Vec<String>> {
+    let described = describe(&Resource::Broker(broker), cluster)?;
+    let keys = described.iter().flat_map(|result| &result.configs);
+    Ok(open_among(
+        &keys
+            .filter_map(|one| Some((one.name.as_str(), one.value.as_deref()?)))
+            .collect(),
+    ))
+}
+
+fn open_among(keys: &BTreeMap<&str, &str>) -> Vec<String> {
+    let list = |key: &str| {
+        keys.get(key)
+            .into_iter()
+            .flat_map(|all| all.split(','))
+            .map(str::trim)
+    };
+    let authenticates = |listener: &str| {
+        let name = listener.split(':').next().unwrap_or_default();
+        let mut map = list("listener.security.protocol.map").filter_map(|one| one.split_once(':'));
+        let protocol = map
+            .find(|one| one.0.eq_ignore_ascii_case(name))
+            .map_or(name, |one| one.1);
+        let own = format!("listener.name.{}.ssl.client.auth", name.to_lowercase());
+        let client_auth = keys
+            .get(own.as_str())
+            .or_else(|| keys.get("ssl.client.auth"));
+        match protocol.trim().to_uppercase().as_str() {
+            "PLAINTEXT" => false,
+            "SSL" => client_auth == Some(&"required"),
+            _ => true,
+        }
+    };
+    let (closed, mut open): (Vec<_>, Vec<_>) =
+        list("listeners").partition(|one| authenticates(one));
+    if closed.is_empty() || keys.get("ottla.http.anonymous") == Some(&"true") {
+        open.extend(list("ottla.http.listeners"));
+    }
+    open.into_iter()
+        .filter(|one| is_for_others(one))
+        .map(str::to_owned)
+        .collect()
+}
+
+fn is_for_others(listener: &str) -> bool {
+    let address = listener
+        .split_once("://")
+        .and_then(|(_, rest)| rest.rsplit_once(':'));
+    address.is_some_and(
+        |(host, _)| match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+            Ok(address) => !address.is_loopback(),
+            Err(_) => !host.eq_ignore_ascii_case("localhost"),
+        },
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encryption_alone_keeps_nobody_out() {
+        let mut keys = BTreeMap::from([
+            (
+                "listeners",
+                "IN://:1, SSL://db:2,SASL_SSL://:3,PLAINTEXT://[::1]:4",
+            ),
+            ("listener.security.protocol.map", "IN:SSL"),
+            ("listener.name.in.ssl.client.auth", "required"),
+            ("ottla.http.listeners", "http://0.0.0.0:80"),
+        ]);
+        assert_eq!(open_among(&keys), ["SSL://db:2"]);
+        keys.insert("listeners", "PLAINTEXT://:1");
+        assert_eq!(open_among(&keys), ["PLAINTEXT://:1", "http://0.0.0.0:80"]);
+    }
+}

@@ -1,0 +1,206 @@
+//! `ottla quota`: how much users, client ids and addresses may ask of each broker.
+
+use clap::{Args, Subcommand};
+use ottla_cluster_client::cluster::{Cluster, str_bytes};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use ottla_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
+use ottla_security::quota::{ENTITY_TYPES, Entity, Part, QuotaError};
+use serde_json::{Value, json};
+
+use crate::arguments::ClientArgs;
+use crate::commands::accepted;
+use crate::output::{OutputFormat, Table, say};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum QuotaCommand {
+    /// List all quotas
+    #[command(visible_alias = "ls")]
+    List,
+    /// Set quotas; each broker grants so much
+    Set {
+        /// producer_byte_rate, consumer_byte_rate, request_percentage or controller_mutation_rate;
+        /// of addresses connection_creation_rate
+        #[arg(required = true, value_name = "KEY=VALUE")]
+        quotas: Vec<String>,
+        #[command(flatten)]
+        whose: Whose,
+    },
+    /// Delete quotas
+    Delete {
+        /// Only these
+        #[arg(value_name = "KEY")]
+        keys: Vec<String>,
+        #[command(flatten)]
+        whose: Whose,
+    },
+}
+
+#[derive(Debug, Args)]
+#[group(required = true)]
+pub(crate) struct Whose {
+    /// Of this user
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// Of this client id
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    /// Of this address
+    #[arg(long, value_name = "ADDRESS")]
+    ip: Option<String>,
+    /// The default: of each that has no quota of its own
+    #[arg(long, value_name = "TYPE", value_parser = ENTITY_TYPES, value_delimiter = ',')]
+    each: Vec<String>,
+}
+
+impl Whose {
+    fn entity(&self) -> Outcome<Entity> {
+        let names = [&self.user, &self.client_id, &self.ip].map(Option::as_deref);
+        let named = ENTITY_TYPES
+            .into_iter()
+            .zip(names)
+            .filter(|(_, name)| name.is_some());
+        let defaults = self.each.iter().map(|entity_type| (&**entity_type, None));
+        Entity::parse(named.chain(defaults)).map_err(|error| wrong(&error))
+    }
+}
+
+fn wrong(error: &QuotaError) -> Fault {
+    Fault::usage(error.to_string())
+}
+
+pub(crate) fn run(command: &QuotaCommand, client: &ClientArgs) -> Outcome {
+    match command {
+        QuotaCommand::List => list(client),
+        QuotaCommand::Set { quotas, whose } => set(&whose.entity()?, quotas, client),
+        QuotaCommand::Delete { keys, whose } => delete(&whose.entity()?, keys, client),
+    }
+}
+
+struct Quota {
+    entity: Entity,
+    key: String,
+    value: f64,
+}
+
+fn all(cluster: &mut Cluster) -> Outcome<Vec<Quota>> {
+    let told = cluster.on_controller(|_| DescribeClientQuotasRequest::default())?;
+    accepted("cannot list quotas", told.error_code, told.error_message)?;
+    let mut all = Vec::new();
+    for entry in told.entries.unwrap_or_default() {
+        // Not parsed: Kafka also has quotas of host names.
+        let [user, client_id, ip] = ENTITY_TYPES.map(|wanted| {
+            let part = entry
+                .entity
+                .iter()
+                .find(|part| &*part.entity_type == wanted);
+            match part.map(|part| part.entity_name.as_deref()) {
+                None => Part::Absent,
+                Some(None) => Part::Default,
+                Some(Some(name)) => Part::Named(name.into()),
+            }
+        });
+        let entity = Entity {
+            user,
+            client_id,
+            ip,
+        };
+        all.extend(entry.values.iter().map(|one| Quota {
+            entity: entity.clone(),
+            key: one.key.to_string(),
+            value: one.value,
+        }));
+    }
+    all.sort_by_key(|one| (one.entity.clone(), one.key.clone()));
+    Ok(all)
+}
+
+fn show(quotas: &[Quota], output: OutputFormat) {
+    let mut table = Table::new(&["user", "client_id", "ip", "key", "value"]);
+    for Quota { entity, key, value } in quotas {
+        let [user, client_id, ip] =
+            [&entity.user, &entity.client_id, &entity.ip].map(|part| match part {
+                Part::Absent => Value::Null,
+                Part::Default => json!("<default>"),
+                Part::Named(name) => json!(name),
+            });
+        let whole = *value as u64;
+        let value = if whole as f64 == *value {
+            json!(whole)
+        } else {
+            json!(value)
+        };
+        table.row(vec![user, client_id, ip, json!(key), value]);
+    }
+    table.print(output);
+}
+
+fn list(client: &ClientArgs) -> Outcome {
+    let quotas = all(&mut client.connect()?)?;
+    show(&quotas, client.output);
+    if quotas.is_empty() && client.output == OutputFormat::Table {
+        say("no quotas; `ottla quota set --help` says how to set one");
+    }
+    Ok(())
+}
+
+fn alter(cluster: &mut Cluster, entity: &Entity, quotas: &[Quota], remove: bool) -> Outcome {
+    let parts = entity.pairs().map(|(entity_type, name)| {
+        EntityData::default()
+            .with_entity_type(str_bytes(entity_type))
+            .with_entity_name(name.map(str_bytes))
+    });
+    let ops = quotas.iter().map(|one| {
+        OpData::default()
+            .with_key(str_bytes(&one.key))
+            .with_value(one.value)
+            .with_remove(remove)
+    });
+    let entry = EntryData::default()
+        .with_entity(parts.collect())
+        .with_ops(ops.collect());
+    let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
+    for one in cluster.on_controller(|_| request)?.entries {
+        accepted("cannot change quotas", one.error_code, one.error_message)?;
+    }
+    let keys = Vec::from_iter(quotas.iter().map(|one| &*one.key)).join(", ");
+    say(&format!(
+        "{} {keys}",
+        if remove { "deleted" } else { "set" }
+    ));
+    Ok(())
+}
+
+fn set(entity: &Entity, typed: &[String], client: &ClientArgs) -> Outcome {
+    let mut quotas = Vec::new();
+    for pair in typed {
+        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let value = value.parse().unwrap_or(f64::NAN);
+        entity
+            .kind(key)
+            .and_then(|kind| kind.rate(value))
+            .map_err(|error| wrong(&error))?;
+        quotas.push(Quota {
+            entity: entity.clone(),
+            key: key.to_owned(),
+            value,
+        });
+    }
+    alter(&mut client.connect()?, entity, &quotas, false)
+}
+
+fn delete(entity: &Entity, keys: &[String], client: &ClientArgs) -> Outcome {
+    for key in keys {
+        entity.kind(key).map_err(|error| wrong(&error))?;
+    }
+    let mut cluster = client.connect()?;
+    let mut quotas = all(&mut cluster)?;
+    quotas.retain(|one| one.entity == *entity && (keys.is_empty() || keys.contains(&one.key)));
+    if quotas.is_empty() {
+        return Err(
+            Fault::new("E1821", Exit::NotFound, "there is no such quota")
+                .hint("`ottla quota list` shows all"),
+        );
+    }
+    alter(&mut cluster, entity, &quotas, true)
+}

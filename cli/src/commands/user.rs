@@ -1,0 +1,188 @@
+//! `ottla user`: who can log in with SCRAM. A password is salted here and never sent; no flag takes
+//! one, since other users of a machine can read command lines.
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use ottla_cluster_client::cluster::{Cluster, str_bytes};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use ottla_protocol::messages::describe_user_scram_credentials_response::CredentialInfo;
+use ottla_protocol::messages::{
+    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
+};
+use ottla_security::Secret;
+use ottla_security::credential::{ITERATIONS, ScramMechanism};
+use rand::distr::{Alphanumeric, SampleString as _};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use serde_json::json;
+
+use crate::arguments::ClientArgs;
+use crate::commands::{accepted, may_delete};
+use crate::files::read_text;
+use crate::output::{OutputFormat, Table, put, say};
+
+const PASSWORD_LETTERS: usize = 24;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum UserCommand {
+    /// List the users that the cluster stores
+    #[command(visible_alias = "ls")]
+    List,
+    /// Create a user for SCRAM-SHA-256 and SCRAM-SHA-512, and print a random password
+    Create(CreateArgs),
+    /// Delete a user; its ACLs, quotas, tokens and open connections stay
+    Delete {
+        /// Name of the user
+        name: String,
+        /// Do not ask
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
+    /// Name of the user
+    name: String,
+    /// Take the new password from this file of one line; - is standard input
+    #[arg(long, value_name = "FILE")]
+    password_from: Option<PathBuf>,
+    /// Give a user that exists a new password
+    #[arg(long)]
+    replace: bool,
+    /// Rounds of hashing, up to 16384; a client computes them at each login
+    #[arg(long, value_name = "N", default_value_t = *ITERATIONS.start())]
+    iterations: u32,
+}
+
+pub(crate) fn run(command: &UserCommand, client: &ClientArgs) -> Outcome {
+    match command {
+        UserCommand::List => list(client),
+        UserCommand::Create(args) => create(args, client),
+        UserCommand::Delete { name, yes } => delete(name, *yes, client),
+    }
+}
+
+fn credentials(cluster: &mut Cluster) -> Outcome<Vec<(String, CredentialInfo)>> {
+    let told = cluster
+        .on_controller(|_| DescribeUserScramCredentialsRequest::default().with_users(None))?;
+    accepted("cannot list users", told.error_code, told.error_message)?;
+    let mut all = Vec::new();
+    for user in told.results {
+        all.extend(
+            user.credential_infos
+                .into_iter()
+                .map(|one| (user.user.to_string(), one)),
+        );
+    }
+    all.sort_by_key(|(name, one)| (name.clone(), one.mechanism));
+    Ok(all)
+}
+
+/// The protocol takes one mechanism of a user at a time.
+fn alter(cluster: &mut Cluster, request: AlterUserScramCredentialsRequest) -> Outcome {
+    for one in cluster.on_controller(|_| request)?.results {
+        let doing = format!("cannot change user \"{}\"", &*one.user);
+        accepted(&doing, one.error_code, one.error_message)?;
+    }
+    Ok(())
+}
+
+fn list(client: &ClientArgs) -> Outcome {
+    let mut table = Table::new(&["user", "mechanism", "iterations"]);
+    for (name, one) in credentials(&mut client.connect()?)? {
+        let mechanism = ScramMechanism::from_code(one.mechanism).map(ScramMechanism::name);
+        table.row(vec![json!(name), json!(mechanism), json!(one.iterations)]);
+    }
+    table.print(client.output);
+    if table.is_empty() && client.output == OutputFormat::Table {
+        say("no users yet; `ottla user create NAME` makes one");
+    }
+    Ok(())
+}
+
+fn read_password(path: &Path) -> Outcome<String> {
+    match Vec::from_iter(
+        read_text(path)?
+            .split(['\r', '\n'])
+            .filter(|line| !line.is_empty()),
+    )[..]
+    {
+        [line] => Ok(line.to_owned()),
+        _ => Err(
+            Fault::usage(format!("{} holds no password", path.display()))
+                .why("a password is exactly one line"),
+        ),
+    }
+}
+
+fn create(args: &CreateArgs, client: &ClientArgs) -> Outcome {
+    let (name, mut chance) = (&args.name, StdRng::from_os_rng());
+    if !ITERATIONS.contains(&args.iterations) {
+        let (min, max) = ITERATIONS.into_inner();
+        return Err(Fault::usage(format!("--iterations is from {min} to {max}")));
+    }
+    let password = match &args.password_from {
+        Some(path) => read_password(path)?,
+        None => Alphanumeric.sample_string(&mut chance, PASSWORD_LETTERS),
+    };
+    let mut cluster = client.connect()?;
+    if !args.replace && credentials(&mut cluster)?.iter().any(|one| one.0 == *name) {
+        let what = format!("user \"{name}\" exists already");
+        return Err(Fault::new("E1820", Exit::Conflict, what).hint("--replace sets a new password"));
+    }
+    for mechanism in ScramMechanism::ALL {
+        let salt: [u8; 24] = chance.random();
+        let salted = mechanism.salted(&Secret::new(&*password), &salt, args.iterations);
+        let given = ScramCredentialUpsertion::default()
+            .with_name(str_bytes(name))
+            .with_mechanism(mechanism as i8)
+            .with_iterations(args.iterations.cast_signed())
+            .with_salt(Bytes::copy_from_slice(&salt))
+            .with_salted_password(Bytes::copy_from_slice(salted.expose()));
+        alter(
+            &mut cluster,
+            AlterUserScramCredentialsRequest::default().with_upsertions(vec![given]),
+        )?;
+    }
+    if args.password_from.is_some() {
+        say(&format!("stored user \"{name}\""));
+    } else if client.output == OutputFormat::Table {
+        say(&format!(
+            "stored user \"{name}\"; its password is shown only this once"
+        ));
+        put(&format!("{password}\n"));
+    } else {
+        let mut table = Table::new(&["user", "password"]);
+        table.row(vec![json!(name), json!(password)]);
+        table.print(client.output);
+    }
+    Ok(())
+}
+
+fn delete(name: &str, yes: bool, client: &ClientArgs) -> Outcome {
+    let mut cluster = client.connect()?;
+    let mut own = credentials(&mut cluster)?;
+    own.retain(|one| one.0 == name);
+    if own.is_empty() {
+        let what = format!("user \"{name}\" does not exist");
+        return Err(Fault::new("E1821", Exit::NotFound, what).hint("`ottla user list` shows all"));
+    }
+    may_delete(&format!("user \"{name}\""), yes)?;
+    for (_, one) in own {
+        let gone = ScramCredentialDeletion::default()
+            .with_name(str_bytes(name))
+            .with_mechanism(one.mechanism);
+        alter(
+            &mut cluster,
+            AlterUserScramCredentialsRequest::default().with_deletions(vec![gone]),
+        )?;
+    }
+    say(&format!("deleted user \"{name}\""));
+    Ok(())
+}

@@ -1,0 +1,34 @@
+//! HTTP and the console of a secured broker: the users, ACLs and quotas of the Kafka listeners.
+
+#![allow(clippy::unwrap_used)]
+
+use std::process::Command;
+
+#[path = "running/mod.rs"]
+mod running;
+
+use running::{OTTLA, free_port};
+
+/// Each `is` names the status that a user must get; `has` and `lacks` look at the last body.
+const SCRIPT: &str = include_str!("http_login.sh");
+
+#[test]
+fn every_route_has_the_rights_of_its_user() {
+    let folder = tempfile::tempdir().unwrap();
+    let output = Command::new("timeout")
+        .args(["180", "bash", "-c", SCRIPT])
+        .envs([
+            ("OTTLA", OTTLA),
+            ("ROOT", concat!(env!("CARGO_MANIFEST_DIR"), "/..")),
+        ])
+        .envs(["KAFKA", "HTTP", "HTTPS"].map(|name| (name, free_port().to_string())))
+        .current_dir(folder.path())
+        .output()
+        .unwrap();
+    let said = [output.stdout, output.stderr].concat();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&said)
+    );
+}

@@ -1,0 +1,117 @@
+# shellcheck shell=bash
+# Run by http_login.rs in an empty folder, with the ports KAFKA, HTTP and HTTPS.
+set -eEo pipefail
+trap 'echo "line $LINENO: $BASH_COMMAND"; cat body; tail -n 20 broker.log' ERR
+trap 'kill $(jobs -p) 2>/dev/null || :' EXIT
+
+openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost \
+    -keyout key.pem -out certificate.pem 2>/dev/null
+cat key.pem certificate.pem >both.pem
+url64() { basenc -w0 --base64url | tr -d =; }
+modulus=$(openssl rsa -in key.pem -noout -modulus | cut -d= -f2 | basenc -d --base16 | url64)
+echo '{"keys": [{"kty": "RSA", "e": "AQAB", "n": "'"$modulus"'"}]}' >keys.json
+bearer() {
+    local end=$(($(date +%s) + $1)) text signature
+    text=$(echo '{"alg": "RS256"}' | url64)
+    text+=.$(echo '{"sub": "reader", "iss": "here", "aud": "ottla", "exp": '$end'}' | url64)
+    signature=$(printf %s "$text" | openssl dgst -sha256 -sign key.pem | url64)
+    echo "Authorization: Bearer $text.$signature"
+}
+
+cat >server.properties <<END
+log.dirs=data
+listeners=SASL_PLAINTEXT://localhost:$KAFKA
+inter.broker.listener.name=SASL_PLAINTEXT
+ottla.http.listeners=http://127.0.0.1:$HTTP,https://127.0.0.1:$HTTPS
+ssl.keystore.location=both.pem
+sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,OAUTHBEARER
+listener.name.sasl_plaintext.plain.sasl.jaas.config=\
+org.apache.kafka.common.security.plain.PlainLoginModule required \
+username="admin" password="admin-secret" user_admin="admin-secret" user_writer="writer-secret";
+sasl.oauthbearer.jwks.endpoint.url=file://$PWD/keys.json
+sasl.oauthbearer.expected.issuer=here
+sasl.oauthbearer.expected.audience=ottla
+connections.max.reauth.ms=1000
+group.initial.rebalance.delay.ms=0
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:admin
+ottla.audit.file=audit.log
+END
+"$OTTLA" server server.properties >broker.log 2>&1 &
+until curl -sf "localhost:$HTTP/ready" >body; do kill -0 $!; sleep 0.05; done
+
+admin() {
+    "$OTTLA" -b "localhost:$KAFKA" -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN \
+        -X sasl.username=admin -X sasl.password=admin-secret "$@" >body
+}
+is() {
+    local login=() got
+    [ "$2" = - ] || login=(-u "$2:$2-secret")
+    got=$(curl -s -m 30 -o body -w '%{http_code}' --cacert certificate.pem "${login[@]}" \
+        "https://localhost:$HTTPS$3" "${@:4}")
+    [ "$got" = "$1" ] || { echo "$got: $*" && false; }
+}
+has() { grep -q "$1" body; }
+lacks() { ! has "$1"; }
+
+echo reader-secret | admin user create reader --password-from -
+admin acl create reader read --topic shop- --prefixed
+admin acl create reader read --group shop
+admin acl create writer write --topic shop-orders --host 127.0.0.1
+is 200 admin /produce/salaries -d '{"key": "k", "value": "confidential"}'
+is 201 admin /admin/topics -d '{"name": "shop-orders", "partitions": 1}'
+
+# Without a login only probes, scrapers and the console's files are served.
+is 200 - /openapi.json
+routes=$(jq -r '.paths | to_entries[] | "\(.value | keys[] | ascii_upcase) \(.key)"' body |
+    grep -vE ' /(live|ready|health|metrics|console/.*|openapi.json|docs)?$' |
+    sed 's/{topic}/salaries/; s/{[a-z]*}/1/g')
+[ "$(wc -l <<<"$routes")" -gt 25 ]
+while read -r method path; do is 401 - "$path" -X "$method"; done <<<"$routes"
+is 200 - /metrics
+is 401 - /admin/topics -u reader:wrong
+is 401 nobody /admin/topics
+is 401 - /admin/topics -H "$(bearer -3600)"
+is 200 - /admin/topics -H "$(bearer 3600)"
+has shop-orders
+lacks salaries
+
+# A user gets nothing of a topic that is not theirs, and nothing of the node.
+while read -r method path; do
+    is 403 reader "$path" -X "$method"
+done < <(grep -E 'salaries|/api/v1|groups/1$' <<<"$routes" |
+    grep -vE '^PATCH|/(produce|consume)/|diff')
+is 403 reader '/consume/salaries?group=shop'
+is 403 reader '/state/salaries/diff?from=0:0'
+is 403 reader /admin/topics/shop-orders/config -X PATCH -d '{"retention.ms": "1"}'
+is 403 reader /admin/topics -d '{"name": "shop-more"}'
+
+# Users share no producer, no receipt, no consumer and no state.
+paid=(/produce/shop-orders -H 'Idempotency-Key: 1' -d '{"key": "a", "value": "paid"}')
+is 200 writer "${paid[@]}"
+is 403 reader "${paid[@]}"
+is 403 writer /produce/shop-orders -d '{"value": "from elsewhere"}' -4 --interface 127.0.0.2
+is 403 writer "${paid[@]}" -H 'Origin: https://other.test'
+is 200 writer /produce/shop-orders -d '{"key": "b", "value": "sent"}'
+is 200 reader '/consume/shop-orders?group=shop&consumer=c&timeout_ms=20000'
+has paid
+is 404 writer /consumers/shop/c -X DELETE
+is 403 writer '/consume/shop-orders?group=shop&consumer=c&timeout_ms=20000'
+is 200 reader '/state/shop-orders?limit=1'
+is 403 writer '/state/shop-orders?limit=1'
+
+# The broker's connection logs in again meanwhile, and goes on with the rights of the user.
+sleep 1.1
+is 403 writer /produce/salaries -d '{"value": "raise"}'
+admin quota set producer_byte_rate=1 --user writer
+is 200 writer /produce/shop-orders -d '{"value": "over its quota"}'
+is 200 - /metrics
+has '^ottla_throttled.*produce.* [1-9]'
+
+"$ROOT/scripts/console" login "http://127.0.0.1:$HTTP"
+
+jq -c 'select(.allowed | not) | [.principal, .host, .operation // .mechanism]' audit.log >body
+has '"User:writer","127.0.0.2","DESCRIBE"'
+has '"User:nobody","127.0.0.1","HTTP Basic"'
+cat audit.log broker.log >body
+lacks '[a-z]-secret'

@@ -1,0 +1,327 @@
+//! The same requests under the same ACLs to Ottla and to Apache Kafka. Compared are the refusals,
+//! the authorized operations, and which names an answer tells.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::sync::LazyLock;
+
+use ottla_broker::api::{APIS, find};
+use regex::Regex;
+
+use super::*;
+
+/// A user for each single right, and some with several. The first two ask in every version.
+fn users() -> Vec<(String, Vec<String>)> {
+    let several = [
+        ("nobody", ""),
+        (
+            "app",
+            "allow all topic open,allow all group open,allow all transactionalid open",
+        ),
+        (
+            "denied",
+            "allow all topic o,deny write topic op,deny describe topic open",
+        ),
+        (
+            "reader",
+            "allow read topic open,allow read group open,allow write transactionalid open",
+        ),
+        (
+            "viewer",
+            "allow describe topic open,allow all group open,allow all transactionalid open",
+        ),
+        ("creator", "allow describe topic open,allow create cluster"),
+    ];
+    let rules = |all: &str| all.split_terminator(',').map(str::to_owned).collect();
+    let mut users = Vec::from(several.map(|(user, all)| (user.to_owned(), rules(all))));
+    for (resource, operations) in [
+        (
+            "topic open",
+            "read write create delete alter describe describeconfigs alterconfigs",
+        ),
+        (
+            "group open",
+            "read delete describe describeconfigs alterconfigs",
+        ),
+        ("transactionalid open", "write describe"),
+        (
+            "cluster",
+            "create delete alter describe describeconfigs alterconfigs",
+        ),
+        ("cluster", "clusteraction idempotentwrite"),
+        ("user User:open", "createtokens describetokens"),
+    ] {
+        for operation in operations.split(' ') {
+            users.push((
+                format!("{operation}_{}", &resource[..4]),
+                vec![format!("allow {operation} {resource}")],
+            ));
+        }
+    }
+    users
+}
+
+struct Asking<'a> {
+    client: Client,
+    user: &'a str,
+    in_every_version: bool,
+    ids: [Uuid; 2],
+    /// By API and number of the request, version, user and the names that were asked for.
+    answers: &'a mut BTreeMap<(&'static str, String), Vec<String>>,
+}
+
+/// What a request is about.
+struct About {
+    version: i16,
+    name: &'static str,
+    id: Uuid,
+}
+
+impl Asking<'_> {
+    /// `add` puts one name into the request.
+    fn ask<R>(
+        &mut self,
+        number: u32,
+        versions: impl std::ops::RangeBounds<i16>,
+        add: impl Fn(&mut R, &About),
+    ) where
+        R: api::Request + Default,
+        R::Response: api::Response + Debug,
+    {
+        static TOLD: LazyLock<Regex> = LazyLock::new(|| {
+            Regex::new(r#"code: (29|30|31|53|65),|operations: [0-9]+|"(open|hidden)""#).unwrap()
+        });
+        let row = find(R::KEY).unwrap();
+        let versions = (row.serve.min..=row.serve.max)
+            .rev()
+            .filter(|one| versions.contains(one));
+        for version in versions.take(if self.in_every_version { 99 } else { 1 }) {
+            for count in [1, 2] {
+                let mut request = R::default();
+                for (name, id) in ["open", "hidden"].into_iter().zip(self.ids).take(count) {
+                    add(&mut request, &About { version, name, id });
+                }
+                let case = format!("request {number}, v{version}, {}, {count} names", self.user);
+                let response = self.client.call(version, &request);
+                let response = response.unwrap_or_else(|error| panic!("{row:?} {case}: {error}"));
+                let response = format!("{response:?}");
+                let mut told =
+                    Vec::from_iter(TOLD.find_iter(&response).map(|it| it.as_str().to_owned()));
+                told.sort();
+                told.dedup_by(|a, b| a == b && a.starts_with('"'));
+                self.answers.insert((row.name, case), told);
+            }
+        }
+    }
+}
+
+macro_rules! ask {
+    ($asking:ident, $it:ident; $($type:ident ($versions:expr) {$($fields:tt)*})*) => {
+        let mut number = 0;
+        $(
+            number += 1;
+            $asking.ask(number, $versions, |_request: &mut api::$type, $it| {
+                let _ = $it;
+                set!(_request: $($fields)*);
+            });
+        )*
+    };
+}
+
+fn of_records(asking: &mut Asking<'_>) {
+    ask! { asking, it;
+        ProduceRequest(..) { acks = 1, timeout_ms = 9000, topic_data[name = text(it.name),
+            topic_id = it.id, partition_data[records = batch("key", None)]] }
+        ProduceRequest(..) { acks = 1, transactional_id = Some(text(it.name)),
+            topic_data[name = text(it.name), topic_id = it.id,
+                partition_data[index = 7, records = batch("key", Some((9, 0)))]] }
+        ProduceRequest(..13) { acks = 1, transactional_id = Some(text("hidden")), topic_data[
+            name = text(&format!("{}-not", it.name)), partition_data[records = batch("", None)]] }
+        FetchRequest(..) { topics[topic = text(it.name), topic_id = it.id,
+            partitions[partition = 1]] }
+        ListOffsetsRequest(..) { replica_id = (-1).into(),
+            topics[name = text(it.name), partitions[timestamp = -1]] }
+        DeleteRecordsRequest(..) { topics[name = text(it.name), partitions[partition_index = 7]] }
+        OffsetForLeaderEpochRequest(..) { topics[topic = text(it.name), partitions[partition = 0]] }
+        DescribeProducersRequest(..) { topics[name = text(it.name), partition_indexes = vec![0]] }
+    }
+    // Who may replicate is refused here too, unless it is a broker of the cluster.
+    if !asking.user.starts_with("clusteraction") {
+        ask! { asking, it;
+            FetchRequest(..15) { replica_id = 2.into(),
+                topics[topic = text(it.name), topic_id = it.id, partitions[partition = 1]] }
+        }
+    }
+}
+
+fn of_topics(asking: &mut Asking<'_>) {
+    ask! { asking, it;
+        MetadataRequest(..) { topics[name = Some(text(it.name))],
+            include_topic_authorized_operations = it.version >= 8,
+            include_cluster_authorized_operations = (8..=10).contains(&it.version) }
+        MetadataRequest(12..) { topics[name = None, topic_id = it.id] }
+        MetadataRequest(1..) { topics = None }
+        DescribeTopicPartitionsRequest(..) { topics[name = text(it.name)] }
+        DescribeTopicPartitionsRequest(..) { response_partition_limit = 1 }
+        CreateTopicsRequest(..) { validate_only = true, topics[
+            name = text(&format!("{}-not", it.name)), num_partitions = 1, replication_factor = 1] }
+        DeleteTopicsRequest(..6) { timeout_ms = 60_000,
+            topic_names = vec![text(&format!("{}-not", it.name))] }
+        CreatePartitionsRequest(..) { validate_only = true, timeout_ms = 60_000,
+            topics[name = text(it.name), count = 3, assignments = None] }
+        DescribeConfigsRequest(..) { resources[resource_type = 2, resource_name = text(it.name)],
+            resources[resource_type = 32, resource_name = text(it.name)],
+            resources[resource_type = 4] }
+        AlterConfigsRequest(..) { validate_only = true,
+            resources[resource_type = 2, resource_name = text(it.name)] }
+        IncrementalAlterConfigsRequest(..) { validate_only = true,
+            resources[resource_type = 2, resource_name = text(it.name)],
+            resources[resource_type = 32, resource_name = text(it.name)],
+            resources[resource_type = 16, resource_name = text(it.name)] }
+    }
+    let user = asking.user;
+    asking.ask(0, 13.., |request: &mut api::MetadataRequest, it| {
+        set!(request: topics[name = Some(text(&format!("{}-of-{user}", it.name)))]);
+    });
+    if !["app", "denied", "delete_topi", "delete_clus"].contains(&user) {
+        ask! { asking, it;
+            DeleteTopicsRequest(6..) { timeout_ms = 60_000, topics[topic_id = it.id] }
+            DeleteTopicsRequest(6..) { timeout_ms = 60_000, topics[name = Some(text(it.name))] }
+        }
+    }
+}
+
+fn of_groups(asking: &mut Asking<'_>) {
+    ask! { asking, it;
+        FindCoordinatorRequest(..4) { key = text(it.name) }
+        FindCoordinatorRequest(4..) { key_type = 1, coordinator_keys = vec![text(it.name)] }
+        JoinGroupRequest(..) { group_id = text(it.name) }
+        HeartbeatRequest(..) { group_id = text(it.name) }
+        LeaveGroupRequest(..) { group_id = text(it.name) }
+        SyncGroupRequest(..) { group_id = text(it.name), protocol_type = Some(text("consumer")),
+            protocol_name = Some(text("range")) }
+        ListGroupsRequest(..) {}
+        DescribeGroupsRequest(..) { groups = vec![text(it.name)],
+            include_authorized_operations = it.version >= 3 }
+        DeleteGroupsRequest(..) { groups_names = vec![text(&format!("{}-not", it.name))] }
+        OffsetCommitRequest(..) { group_id = text("open"),
+            topics[name = text(it.name), topic_id = it.id, partitions[partition_index = 7]] }
+        OffsetFetchRequest(..8) { group_id = text("open"),
+            topics[name = text(it.name), partition_indexes = vec![0]] }
+        OffsetFetchRequest(2..8) { group_id = text(it.name), topics = None }
+        OffsetFetchRequest(8..10) { groups[group_id = text(it.name), topics = None] }
+        OffsetFetchRequest(8..) { groups = Vec::new(), groups[group_id = text("open"),
+            topics[name = text(it.name), topic_id = it.id, partition_indexes = vec![0]]] }
+        OffsetDeleteRequest(..) { group_id = text("open"),
+            topics[name = text(it.name), partitions[partition_index = 1]] }
+        ConsumerGroupHeartbeatRequest(..) { group_id = text("open-not"), member_epoch = 5,
+            member_id = text("member"), subscribed_topic_names = Some(vec![text(it.name)]) }
+        ConsumerGroupDescribeRequest(..) { group_ids = vec![text(it.name)] }
+    }
+}
+
+fn of_transactions(asking: &mut Asking<'_>) {
+    let stranger = api::ProducerId(999_999);
+    ask! { asking, it;
+        InitProducerIdRequest(..) { transactional_id = None }
+        InitProducerIdRequest(..) { transactional_id = Some(text(it.name)) }
+        AddPartitionsToTxnRequest(..4) { v3_and_below_transactional_id = text("open"),
+            v3_and_below_topics[name = text(it.name), partitions = vec![7]] }
+        AddPartitionsToTxnRequest(4..) { transactions[transactional_id = text(it.name),
+            topics[name = text(it.name), partitions = vec![7]]] }
+        AddOffsetsToTxnRequest(..) { transactional_id = text("open"), group_id = text(it.name),
+            producer_id = stranger }
+        EndTxnRequest(..) { transactional_id = text(it.name), producer_id = stranger }
+        WriteTxnMarkersRequest(..) { markers = Vec::new(),
+            markers[topics[name = text(it.name), partition_indexes = vec![7]]] }
+        TxnOffsetCommitRequest(..) { transactional_id = text("open"), group_id = text("open"),
+            producer_id = stranger, topics[name = text(it.name), partitions[partition_index = 7]] }
+        DescribeTransactionsRequest(..) { transactional_ids = vec![text(it.name)] }
+        ListTransactionsRequest(..) {}
+    }
+}
+
+fn of_the_cluster(asking: &mut Asking<'_>) {
+    ask! { asking, it;
+        DescribeClusterRequest(..) { include_cluster_authorized_operations = true }
+        DescribeAclsRequest(..) { resource_type_filter = 1, operation = 1, permission_type = 1 }
+        CreateAclsRequest(..) { creations[resource_type = 2, operation = 3, permission_type = 3] }
+        DeleteAclsRequest(..) {
+            filters[resource_type_filter = 6, operation = 3, permission_type = 3] }
+        DescribeLogDirsRequest(..) { topics = None }
+        AlterReplicaLogDirsRequest(..) {
+            dirs[path = text(it.name), topics[name = text(it.name), partitions = vec![7]]] }
+        ElectLeadersRequest(..) { topic_partitions[topic = text(it.name), partitions = vec![0]] }
+        AlterPartitionReassignmentsRequest(..) {}
+        ListPartitionReassignmentsRequest(..) {}
+        DescribeClientQuotasRequest(..) {}
+        AlterClientQuotasRequest(..) { validate_only = true,
+            entries[entity[entity_type = text("user"), entity_name = Some(text(it.name))]] }
+        DescribeUserScramCredentialsRequest(..) {}
+        AlterUserScramCredentialsRequest(..) { deletions[name = text(it.name), mechanism = 1] }
+        DescribeQuorumRequest(..) {
+            topics[topic_name = text("__cluster_metadata"), partitions[partition_index = 0]] }
+        UpdateFeaturesRequest(..) {}
+        UnregisterBrokerRequest(..) { broker_id = 99.into() }
+        ListConfigResourcesRequest(..1) {}
+        AddRaftVoterRequest(..) { voter_id = -1 }
+        RemoveRaftVoterRequest(..) { voter_id = -1 }
+        DescribeDelegationTokenRequest(..) { owners = None }
+        CreateDelegationTokenRequest(3..) { owner_principal_type = Some(text("User")),
+            owner_principal_name = Some(text(it.name)) }
+    }
+    // Kafka answers before its broker knows the token, which the next user is to see.
+    if asking.user.starts_with("createtokens") {
+        let all = request!(DescribeDelegationTokenRequest: owners = None);
+        until(|| !asking.client.call(3, &all).unwrap().tokens.is_empty());
+    }
+}
+
+#[test]
+fn every_api_refuses_what_apache_kafka_refuses() {
+    let users = users();
+    let names = Vec::from_iter(users.iter().map(|(name, _)| name.as_str()));
+    let servers = [false, true].map(|is_kafka| Server::begin(is_kafka, &names, ""));
+    let [ours, kafkas] = servers.map(|mut server| {
+        server.wait();
+        for (user, rules) in &users {
+            rules.iter().for_each(|rule| server.add_acl(user, rule));
+        }
+        // A broker that knows the topics knows the ACLs, which came first.
+        let (ids, mut answers) = (server.fill(), BTreeMap::new());
+        for (at, user) in names.iter().enumerate() {
+            let (client, answers) = (server.user(user), &mut answers);
+            let mut asking = Asking {
+                client,
+                user,
+                in_every_version: at < 2,
+                ids,
+                answers,
+            };
+            for ask in [
+                of_records,
+                of_topics,
+                of_groups,
+                of_transactions,
+                of_the_cluster,
+            ] {
+                ask(&mut asking);
+            }
+        }
+        answers
+    });
+    let different = ours.iter().filter(|(case, told)| kafkas[*case] != **told);
+    let different =
+        different.map(|(case, told)| format!("{case:?}: {told:?}, Kafka {:?}\n", kafkas[case]));
+    let different = String::from_iter(different);
+    assert!(different.is_empty(), "{different}");
+    let asked = BTreeSet::from_iter(ours.keys().map(|(name, _)| *name));
+    println!("{} answers of {} APIs are alike", ours.len(), asked.len());
+    let for_anybody = Regex::new("Sasl|ApiVersions|Telemetry|(Renew|Expire)Delegation").unwrap();
+    for row in APIS {
+        assert!(
+            asked.contains(row.name) || for_anybody.is_match(row.name),
+            "{row:?} is not asked"
+        );
+    }
+}

@@ -1,0 +1,265 @@
+//! What a comparison of single requests does not show: rights that change, states, views, and the
+//! audit log.
+
+use ottla_protocol::types::TopicId;
+use ottla_state::Refusal;
+use ottla_state::question::{Ask, Edge, Question, Reply, Request, Work};
+use serde_json::{Value, json};
+
+use super::*;
+
+/// `reader` may read the topic `open`.
+fn server(more: &str) -> (Server, [Uuid; 2]) {
+    let mut server = Server::begin(false, &["reader", "other"], more);
+    server.wait();
+    server.add_acl("reader", "allow read topic open");
+    let ids = server.fill();
+    (server, ids)
+}
+
+/// Whether the command succeeds for `reader`, and what it says.
+fn ottla(server: &Server, line: &str) -> (bool, String) {
+    let output = Command::new(OTTLA)
+        .args(line.split(' '))
+        .args([
+            "-Xsecurity.protocol=SASL_PLAINTEXT",
+            "-Xsasl.mechanism=PLAIN",
+        ])
+        .args([
+            "-Xsasl.username=reader",
+            "-Xsasl.password=secret",
+            "-b",
+            &server.for_users,
+        ])
+        .output()
+        .unwrap();
+    (
+        output.status.success(),
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+    )
+}
+
+#[test]
+fn a_fetch_session_serves_its_user_for_as_long_as_the_right_lasts() {
+    let (server, [open, _]) = server("");
+    let (mut reader, mut other) = (server.user("reader"), server.user("other"));
+    let first = request!(FetchRequest: session_epoch = 0,
+        topics[topic_id = open, partitions[partition_max_bytes = 1000]]);
+    let id = reader.call(13, &first).unwrap().session_id;
+    let next = |epoch| request!(FetchRequest: session_id = id, session_epoch = epoch);
+    assert_eq!(other.call(13, &next(1)).unwrap().error_code, 70);
+    other.call(13, &next(-1)).unwrap();
+    let mut read = |request: api::FetchRequest| {
+        let told = reader.call(13, &request).unwrap().responses[0].partitions[0].clone();
+        (told.error_code, !told.records.unwrap().is_empty())
+    };
+    assert_eq!(read(next(1)), (0, true));
+    assert_eq!(read(first.with_replica_id((-2).into())), (29, false));
+    server.add_acl("reader", "deny read topic open");
+    assert_eq!(read(next(2)), (29, false));
+}
+
+#[test]
+fn a_regular_expression_matches_what_its_user_may_describe() {
+    let (server, [open, hidden]) = server("");
+    server.add_acl("reader", "allow read group g");
+    let mut reader = server.user("reader");
+    let mut beat = request!(ConsumerGroupHeartbeatRequest: group_id = text("g"),
+        member_id = text("m"), rebalance_timeout_ms = 60_000, topic_partitions = Some(Vec::new()),
+        subscribed_topic_regex = Some(text(".*")));
+    let mut assigned = || {
+        let told = reader.call(1, &beat).unwrap();
+        beat.member_epoch = told.member_epoch;
+        Vec::from_iter(
+            told.assignment
+                .unwrap()
+                .topic_partitions
+                .iter()
+                .map(|one| one.topic_id),
+        )
+    };
+    until(|| !assigned().is_empty());
+    assert_eq!(assigned(), [open]);
+    server.add_acl("reader", "allow describe topic hidden");
+    until(|| assigned().contains(&hidden));
+    server.add_acl("other", "allow describe group g");
+    let describe = request!(ConsumerGroupDescribeRequest: group_ids = vec![text("g")]);
+    assert_eq!(
+        server.user("other").call(1, &describe).unwrap().groups[0].error_code,
+        29
+    );
+}
+
+#[test]
+fn states_and_views_need_the_rights_of_their_topic() {
+    let (server, [open, hidden]) = server("");
+    for (line, works, says) in [
+        ("state dump open", true, "first"),
+        ("state get open first", true, "value"),
+        ("state dump open --at 0:1,1:0", true, "first"),
+        ("state snapshot open", false, "ALTER on the topic"),
+        ("state dump hidden", false, "E1206"),
+    ] {
+        let (worked, said) = ottla(&server, line);
+        assert!(worked == works && said.contains(says), "{line}: {said}");
+    }
+    server.add_acl("reader", "allow describeconfigs topic open");
+    let (_, past) = ottla(&server, "state cluster");
+    assert!(past.contains("open") && !past.contains("hidden"), "{past}");
+    let mut reader = server.user("reader");
+    let committing = Ask::Committing("hidden".into());
+    for (id, ask) in [
+        (hidden, Ask::Stand(Edge::Latest)),
+        (open, committing),
+        (open, Ask::DeleteSnapshots),
+    ] {
+        let work = Work::New(vec![Question {
+            topic_id: TopicId(id),
+            partition: 0,
+            ask,
+        }]);
+        let told = reader
+            .call(6, &Request { work, wait_ms: 0 }.to_wire())
+            .unwrap();
+        assert!(matches!(
+            Reply::from_wire(&told),
+            Ok(Reply::Refused(Refusal::NotAuthorized(_)))
+        ));
+    }
+    server.add_acl("reader", "allow describe topic hidden");
+    assert!(
+        ottla(&server, "state dump hidden")
+            .1
+            .contains("READ on the topic")
+    );
+    // No ACL on the name of a view opens it.
+    server.add_acl("reader", "allow read topic hidden@");
+    for (view, code) in [("open@offsets.0-1.1-0", 0), ("hidden@offsets.0-1.1-0", 29)] {
+        let metadata = request!(MetadataRequest: topics[name = Some(text(view))]);
+        let id = reader.call(12, &metadata).unwrap().topics[0].topic_id;
+        let fetch = request!(FetchRequest:
+            topics[topic = text(view), topic_id = id, partitions[partition = 0]]);
+        for version in [12, 13] {
+            until(|| {
+                reader.call(version, &fetch).unwrap().responses[0].partitions[0].error_code == code
+            });
+        }
+    }
+    let positions = Bytes::from(r#"{"positions":[["hidden",0,0]]}"#);
+    let lag = api::ListOffsetsRequest::default().with_unknown_tagged_field(10_000, positions);
+    let is_told = |mut client: Client| {
+        !client
+            .call(6, &lag)
+            .unwrap()
+            .unknown_tagged_fields
+            .is_empty()
+    };
+    assert!(is_told(server.admin()) && !is_told(reader));
+}
+
+#[test]
+fn a_cut_leaves_out_a_transaction_that_it_tears_in_a_hidden_topic() {
+    let (server, _) = server("transaction.partition.verification.enable=false");
+    let mut admin = server.admin();
+    let moment = || {
+        std::thread::sleep(Duration::from_millis(50));
+        let now_ms = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+        std::thread::sleep(Duration::from_millis(50));
+        now_ms
+    };
+    for topic in ["open", "hidden"] {
+        let write = request!(ProduceRequest: acks = -1, transactional_id = Some(text("t")),
+            topic_data[name = text(topic), partition_data[records = batch("late", Some((77, 0)))]]);
+        admin.call(9, &write).unwrap();
+    }
+    // As a coordinator stamps all markers of a transaction.
+    let stamp = [(10_002, Bytes::copy_from_slice(&moment().to_be_bytes()))];
+    let times = ["open", "hidden"].map(|topic| {
+        let commit = request!(WriteTxnMarkersRequest: markers[producer_id = 77.into(),
+            transaction_result = true, unknown_tagged_fields = stamp.clone().into(),
+            topics[name = text(topic), partition_indexes = vec![0]]]);
+        admin.call(1, &commit).unwrap();
+        ottla_state::time_text(moment())
+    });
+    for (time, is_whole) in times.iter().zip([false, true]) {
+        let (worked, said) = ottla(&server, &format!("state dump open --at {time}"));
+        assert!(worked && said.contains("late") == is_whole, "{said}");
+    }
+}
+
+#[test]
+fn the_audit_log_counts_every_event_in_a_flood_and_before_a_stop() {
+    let (mut server, _) = server("ottla.audit.file=audit.log\nottla.audit.topic=audit");
+    let mut reader = server.user("reader");
+    assert!(server.login("stranger").is_none());
+    (0..100).for_each(|_| assert_eq!(produce(&mut reader, "open", "refused"), 29));
+    let fetch = request!(FetchRequest:
+        topics[topic = text("audit"), partitions[partition_max_bytes = 1 << 20]]);
+    until(|| format!("{:?}", server.admin().call(12, &fetch).unwrap()).contains("User:reader"));
+    let mut flood = api::MetadataRequest::default();
+    (0..30_000).for_each(|n| set!(flood: topics[name = Some(text(&format!("\n\"{n}")))]));
+    reader.call(1, &flood).unwrap();
+    server.add_acl("other", "allow read topic open");
+    let pid = rustix::process::Pid::from_child(&server.broker.process);
+    rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+    assert!(server.broker.process.wait().unwrap().success());
+
+    let log = std::fs::read_to_string(server.folder.path().join("audit.log")).unwrap();
+    let lines: Vec<Value> = log.lines().map(|line| line.parse().unwrap()).collect();
+    let counts = |like: Value| {
+        let is_like = |line: &&Value| {
+            like.as_object()
+                .unwrap()
+                .iter()
+                .all(|(key, value)| line[key] == *value)
+        };
+        Vec::from_iter(
+            lines
+                .iter()
+                .filter(is_like)
+                .map(|line| line["count"].as_u64().unwrap()),
+        )
+    };
+    let writes = counts(
+        json!({"principal": "User:reader", "host": "127.0.0.1", "allowed": false,
+        "request": "Produce", "operation": "WRITE", "resource_type": "TOPIC", "resource": "open"}),
+    );
+    assert!(
+        writes.len() <= 4 && writes.iter().sum::<u64>() == 100,
+        "{writes:?}"
+    );
+    assert_eq!(
+        counts(json!({"principal": "User:reader", "mechanism": "PLAIN"})),
+        [1]
+    );
+    assert_eq!(counts(json!({"request": "CreateAcls"})), [1, 1]);
+    let detail = "ALLOW User:other READ on TOPIC PREFIXED open from 127.0.0.1";
+    assert_eq!(counts(json!({"detail": detail})), [1]);
+    assert_eq!(
+        counts(json!({"principal": "User:stranger", "allowed": false})),
+        [1]
+    );
+    let lost: u64 = lines.iter().filter_map(|line| line["lost"].as_u64()).sum();
+    assert_eq!(
+        counts(json!({"request": "Metadata", "allowed": false})).len() as u64 + lost,
+        30_000
+    );
+    assert!(!log.contains("secret"));
+}
+
+#[test]
+fn a_broker_that_cannot_do_as_configured_does_not_start() {
+    for more in [
+        "authorizer.class.name=com.example.Authorizer",
+        "super.users=admin",
+        "ottla.audit.file=no/such/folder",
+    ] {
+        let mut server = Server::begin(false, &["reader"], more);
+        until(|| server.broker.process.try_wait().unwrap().is_some());
+        assert_eq!(
+            server.broker.process.wait().unwrap().code(),
+            Some(2),
+            "{more}"
+        );
+    }
+}

@@ -1,0 +1,59 @@
+//! Logs a connection in, at its start and again before its session ends.
+
+use std::time::Duration;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest, StrBytes};
+use ottla_security::sasl::{Attempt, Login};
+
+use crate::blocking::{CallError, Client};
+use crate::provider;
+
+/// Of both requests. Every broker since Kafka 2.2 speaks it, so none is asked first.
+const VERSION: i16 = 1;
+
+/// How long the session lasts, if it ends.
+pub(crate) fn log_in(client: &mut Client, login: &Login) -> Result<Option<Duration>, CallError> {
+    let mut login = login.clone();
+    if let Some(source) = &login.source {
+        login.secret = provider::token(source, &login).map_err(|error| {
+            CallError::Login(format!("no token from {}: {error}", source.place))
+        })?;
+    }
+    shake_hands(client, login.mechanism.name())?;
+    let unproven = |error| CallError::Login(format!("{error}"));
+    let (mut attempt, mut message) = Attempt::begin(&login).map_err(unproven)?;
+    loop {
+        let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
+        let answer = client.call(VERSION, &request)?;
+        if answer.error_code != 0 {
+            let why = answer
+                .error_message
+                .as_deref()
+                .unwrap_or("Authentication failed");
+            return Err(CallError::Login(why.to_owned()));
+        }
+        let Some(next) = attempt.step(&answer.auth_bytes).map_err(unproven)? else {
+            // Longer sessions are renewed early, so that no sum of times overflows.
+            let ms = answer.session_lifetime_ms.min(i32::MAX.into());
+            return Ok((ms > 0).then(|| Duration::from_millis(ms.unsigned_abs())));
+        };
+        message = next;
+    }
+}
+
+fn shake_hands(client: &mut Client, name: &'static str) -> Result<(), CallError> {
+    let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(name));
+    let answer = client.call(VERSION, &request)?;
+    let offered: Vec<&str> = answer.mechanisms.iter().map(|one| &**one).collect();
+    Err(CallError::Login(match ErrorCode(answer.error_code) {
+        ErrorCode::NONE => return Ok(()),
+        ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
+            format!(
+                "sasl.mechanism is {name}, and the listener takes {}",
+                offered.join(", ")
+            )
+        }
+        _ => "the listener has no SASL; set security.protocol to PLAINTEXT or SSL".to_owned(),
+    }))
+}

@@ -1,0 +1,93 @@
+//! What is asked of an identity provider: a token for a client, the signing keys for a broker.
+//! Time and size are bounded, and only the configured address is asked: no redirect, no proxy.
+#![allow(clippy::disallowed_types, clippy::disallowed_methods)] // an edge: files, sockets, a clock
+
+use std::io::{self, Read};
+use std::sync::{Arc, LazyLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use ottla_security::Secret;
+use ottla_security::sasl::{Login, Place, TokenSource};
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+
+/// A broker waits twice as long for a login.
+const TIME_MAX: Duration = Duration::from_secs(5);
+const BYTES_MAX: u64 = 1 << 20;
+const KEPT_SECONDS_MAX: u64 = 3600;
+
+static AGENT: LazyLock<ureq::Agent> = LazyLock::new(|| {
+    let roots = rustls_native_certs::load_native_certs().certs;
+    let roots: Vec<_> = roots
+        .iter()
+        .map(|der| Certificate::from_der(der).to_owned())
+        .collect();
+    let tls = TlsConfig::builder()
+        .root_certs(RootCerts::new_with_certs(&roots))
+        .unversioned_rustls_crypto_provider(Arc::new(ottla_security::tls::provider()));
+    ureq::Agent::config_builder()
+        .tls_config(tls.build())
+        .timeout_global(Some(TIME_MAX))
+        .max_redirects(0)
+        .max_idle_connections(0)
+        .proxy(None)
+        .build()
+        .new_agent()
+});
+
+pub fn read(place: &Place) -> io::Result<Vec<u8>> {
+    match place {
+        Place::File(path) => bounded(std::fs::File::open(path)?),
+        Place::Url(url) => body(AGENT.get(url).call()),
+    }
+}
+
+/// What the file holds now, or a token for the client credentials in `login`.
+pub(crate) fn token(source: &TokenSource, login: &Login) -> io::Result<Secret> {
+    let Place::Url(url) = &source.place else {
+        // A token is printable ASCII: this drops line ends, a byte order mark and UTF-16's zeros.
+        let mut token = read(&source.place)?;
+        token.retain(u8::is_ascii_graphic);
+        return Ok(Secret::new(token));
+    };
+    let kept = || source.kept.lock().unwrap_or_else(PoisonError::into_inner);
+    let now = Instant::now();
+    if let Some((token, _)) = kept().as_ref().filter(|(_, until)| now < *until) {
+        return Ok(token.clone());
+    }
+    let pair = [login.user.as_bytes(), b":", login.secret.expose()].concat();
+    let basic = format!("Basic {}", BASE64_STANDARD.encode(pair));
+    let scope = source.scope.as_deref().map(|scope| ("scope", scope));
+    let form = [("grant_type", "client_credentials")]
+        .into_iter()
+        .chain(scope);
+    let answer = body(
+        AGENT
+            .post(url)
+            .header("Authorization", basic)
+            .send_form(form),
+    )?;
+    let answer: serde_json::Value = serde_json::from_slice(&answer).unwrap_or_default();
+    let token = answer["access_token"].as_str().map(Secret::new);
+    let token = token.ok_or_else(|| io::Error::other("the answer has no access_token"))?;
+    let seconds = (answer["expires_in"].as_u64().unwrap_or(0) / 2).min(KEPT_SECONDS_MAX);
+    *kept() = Some((token.clone(), now + Duration::from_secs(seconds)));
+    Ok(token)
+}
+
+fn body(answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> io::Result<Vec<u8>> {
+    let answer = answer.map_err(ureq::Error::into_io)?;
+    match answer.status().is_redirection() {
+        true => Err(io::Error::other("it redirects; configure the final URL")),
+        false => bounded(answer.into_body().into_reader()),
+    }
+}
+
+fn bounded(source: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    match source.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
+        true => Err(io::Error::other("it is larger than 1 MiB")),
+        false => Ok(bytes),
+    }
+}

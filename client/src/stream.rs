@@ -1,0 +1,83 @@
+//! The socket of a blocking client, with or without TLS.
+#![allow(clippy::disallowed_types, clippy::disallowed_methods)] // the one door to sockets here
+
+use std::io::{self, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection};
+
+/// rustls asks for 4 KiB at a time.
+const READ_AHEAD_BYTES: usize = 128 << 10;
+
+pub enum Stream {
+    Plain(TcpStream),
+    Tls(Box<ClientConnection>, BufReader<TcpStream>),
+}
+
+impl Stream {
+    /// Shakes hands with `host` if there is `tls`.
+    pub fn new(
+        mut socket: TcpStream,
+        host: &str,
+        tls: Option<&Arc<ClientConfig>>,
+    ) -> io::Result<Stream> {
+        let Some(config) = tls else {
+            return Ok(Stream::Plain(socket));
+        };
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let mut tls = ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
+        while tls.is_handshaking() {
+            tls.complete_io(&mut socket)?;
+        }
+        let socket = BufReader::with_capacity(READ_AHEAD_BYTES, socket);
+        Ok(Stream::Tls(Box::new(tls), socket))
+    }
+
+    pub(crate) fn socket(&self) -> &TcpStream {
+        match self {
+            Stream::Plain(socket) => socket,
+            Stream::Tls(_, socket) => socket.get_ref(),
+        }
+    }
+}
+
+impl Read for Stream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Stream::Tls(tls, socket) = self else {
+            return self.socket().read(buffer);
+        };
+        while tls.wants_read() {
+            // Frames have lengths, so an end without TLS's goodbye cannot shorten one unnoticed.
+            if tls.read_tls(socket)? == 0 {
+                return Ok(0);
+            }
+            let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+            tls.process_new_packets().map_err(invalid)?;
+        }
+        tls.reader().read(buffer)
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = match self {
+            Stream::Plain(socket) => socket.write(bytes)?,
+            Stream::Tls(tls, _) => tls.writer().write(bytes)?,
+        };
+        self.flush().map(|()| written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        while let Stream::Tls(tls, socket) = self
+            && tls.wants_write()
+        {
+            match tls.write_tls(socket.get_mut()) {
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}

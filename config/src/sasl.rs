@@ -1,0 +1,276 @@
+//! Who may log in on each listener, and what this node logs in with at the others. What cannot be
+//! honoured refuses the start; without a SASL listener none of these keys is looked at.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_security::Secret;
+use ottla_security::jaas::{self, Module};
+use ottla_security::sasl::{
+    BearerRules, Login, Mechanism, Offer, Place, SettingError, check_classes,
+};
+
+use crate::{Config, ListenerName, StaticValues, Value, broker_key, load, text};
+
+pub(crate) const JAAS_FILE: &str = "ottla.sasl.jaas.file";
+const JAAS: &str = "sasl.jaas.config";
+const ENABLED: &str = "sasl.enabled.mechanisms";
+const OF_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
+const OF_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
+
+#[derive(Clone, Debug, Default)]
+pub struct Sasl {
+    offers: BTreeMap<ListenerName, Arc<Offer>>,
+    pub between_brokers: Option<Login>,
+    pub to_controllers: Option<Login>,
+    pub failure_delay_ms: u64,
+    /// Of a request before the login.
+    pub receive_bytes_max: u32,
+}
+
+impl Sasl {
+    /// A change at run time would look like a revoked password and revoke nothing.
+    pub(crate) fn is_fixed(&self, key: &str) -> bool {
+        !self.offers.is_empty() && [JAAS, ENABLED, OF_BROKERS].contains(&key)
+    }
+
+    /// `None`: the listener has no SASL.
+    pub fn offer(&self, listener: &ListenerName) -> Option<&Arc<Offer>> {
+        self.offers.get(listener)
+    }
+}
+
+/// The JAAS file that the options of Kafka's Java machine name.
+pub(crate) fn file_in<'a>(variable: &str, options: &'a str) -> Option<&'a str> {
+    let mut words = options.split_whitespace().rev();
+    let path = words
+        .find_map(|word| word.split_once("-Djava.security.auth.login.config="))?
+        .1;
+    (variable == "KAFKA_OPTS").then(|| path.trim_matches(['=', '"', '\'']))
+}
+
+/// Completes `config.sasl` once the listeners are known.
+pub(crate) fn resolve(values: &StaticValues, config: &mut Config) -> Result<(), SettingError> {
+    let of = |listener| Keys {
+        values,
+        listener,
+        mechanism: None,
+    };
+    let listeners = config.listeners.iter().chain(&config.controller_listeners);
+    let mut offers = BTreeMap::new();
+    for listener in listeners.filter(|listener| listener.protocol.has_sasl()) {
+        offers.insert(&listener.name, of(&listener.name).offer()?);
+    }
+    if let Some(name) = &config.replication.listener
+        && let Some(offer) = offers.get_mut(name)
+    {
+        config.sasl.between_brokers = Some(of(name).own_login(OF_BROKERS, Some(offer))?);
+    }
+    if let Some((name, protocol)) = &config.replication.controller_listener
+        && protocol.has_sasl()
+    {
+        let offer = offers.get_mut(name);
+        config.sasl.to_controllers = Some(of(name).own_login(OF_CONTROLLERS, offer)?);
+    }
+    let offers = offers.into_iter();
+    config.sasl.offers = offers
+        .map(|(name, offer)| (name.clone(), Arc::new(offer)))
+        .collect();
+    Ok(())
+}
+
+/// The keys as one listener sees them, or one of its mechanisms.
+#[derive(Clone, Copy)]
+struct Keys<'a> {
+    values: &'a StaticValues,
+    listener: &'a ListenerName,
+    mechanism: Option<Mechanism>,
+}
+
+impl<'a> Keys<'a> {
+    fn with(self, mechanism: Mechanism) -> Keys<'a> {
+        Keys {
+            mechanism: Some(mechanism),
+            ..self
+        }
+    }
+
+    /// The most specific name under which `key` is set; if none, the one to set it under.
+    fn name(self, key: &str) -> String {
+        let of = |one: Mechanism| format!("{}.{key}", one.name().to_ascii_lowercase());
+        let specific = self
+            .listener
+            .key(&self.mechanism.map_or_else(|| key.to_owned(), of));
+        // Kafka's brokers ignore it under other names: users there must not come to life here.
+        if key == JAAS {
+            return specific;
+        }
+        let mut names = [specific.clone(), self.listener.key(key), key.to_owned()].into_iter();
+        names
+            .find(|name| self.values.get(name).is_some())
+            .unwrap_or(specific)
+    }
+
+    fn text(self, key: &str) -> Option<String> {
+        let text = self.values.text(&self.name(key))?.trim();
+        (!text.is_empty()).then(|| text.to_owned())
+    }
+
+    fn value(self, name: &str) -> Result<Value, SettingError> {
+        let key = broker_key(name).expect("only keys of the table are read");
+        let text = self.text(name);
+        let value = key.parse(text.as_deref().or(key.default).unwrap_or_default());
+        value.map_err(|error| self.refuse(name, error.to_string()))
+    }
+
+    fn refuse(self, key: &str, why: impl Into<String>) -> SettingError {
+        SettingError::new(&self.name(key), why)
+    }
+
+    fn mechanisms(self) -> Result<Vec<Mechanism>, SettingError> {
+        let named = |name: &String| Mechanism::of_setting(&self.name(ENABLED), name);
+        self.value(ENABLED)?.list().iter().map(named).collect()
+    }
+
+    fn offer(self) -> Result<Offer, SettingError> {
+        let mut offer = Offer::default();
+        for mechanism in self.mechanisms()? {
+            let keys = self.with(mechanism);
+            let module = self.module(mechanism)?;
+            match mechanism {
+                Mechanism::Plain => offer.plain = keys.plain_users(&module)?,
+                Mechanism::OauthBearer => offer.bearer = Some(keys.bearer_rules()?),
+                Mechanism::Scram(_) => {}
+            }
+            let session_ms = u64::try_from(keys.value("connections.max.reauth.ms")?.integer());
+            offer
+                .mechanisms
+                .push((mechanism, session_ms.ok().filter(|ms| *ms > 0)));
+        }
+        Ok(offer)
+    }
+
+    /// From the JAAS line, else from the file, else one without options.
+    fn module(self, mechanism: Mechanism) -> Result<Module, SettingError> {
+        let (keys, class) = (self.with(mechanism), mechanism.login_module());
+        check_classes(&|key| keys.text(key)).map_err(|error| keys.refuse(&error.key, error.why))?;
+        let module = match keys.text(JAAS).map(|line| jaas::line(&line)) {
+            Some(module) => module.map_err(|error| keys.refuse(JAAS, error.to_string()))?,
+            None => match self.section()?.into_iter().find(|one| one.class == class) {
+                Some(module) => module,
+                None => return Ok(Module::default()),
+            },
+        };
+        if module.class != class {
+            return Err(keys.refuse(
+                JAAS,
+                format!("must name Kafka's {class}: no other can be run here"),
+            ));
+        }
+        // Taken as it stands, the placeholder would be a password that anybody can guess.
+        let is_placeholder = |value: &String| value.starts_with("${") && value.ends_with('}');
+        if module.options.values().any(is_placeholder) {
+            return Err(keys.refuse(JAAS, "${...} is not filled in here; write the value itself"));
+        }
+        Ok(module)
+    }
+
+    fn section(self) -> Result<Vec<Module>, SettingError> {
+        let Some(path) = self.text(JAAS_FILE) else {
+            return Ok(Vec::new());
+        };
+        let refuse = |why: String| self.refuse(JAAS_FILE, why);
+        let bytes = load::read_file(Path::new(&path)).map_err(|error| refuse(error.to_string()))?;
+        let text = text::as_utf8(bytes)
+            .ok()
+            .and_then(|bytes| String::from_utf8(bytes).ok());
+        let text = text.ok_or_else(|| refuse(format!("{path} must be saved as UTF-8")))?;
+        let mut sections = jaas::file(&text).map_err(|error| refuse(format!("{path}: {error}")))?;
+        let own = format!(
+            "{}.KafkaServer",
+            self.listener.as_str().to_ascii_lowercase()
+        );
+        Ok(sections
+            .remove(&own)
+            .or_else(|| sections.remove("KafkaServer"))
+            .unwrap_or_default())
+    }
+
+    fn plain_users(self, module: &Module) -> Result<BTreeMap<String, Secret>, SettingError> {
+        let users = module.options.iter().filter_map(|(option, password)| {
+            Some((
+                option.strip_prefix("user_")?.to_owned(),
+                Secret::new(password.as_str()),
+            ))
+        });
+        let users: BTreeMap<_, _> = users.collect();
+        match users.is_empty() {
+            true => Err(self.refuse(
+                JAAS,
+                "PLAIN needs users: PlainLoginModule required user_NAME=\"PASSWORD\";",
+            )),
+            false => Ok(users),
+        }
+    }
+
+    fn bearer_rules(self) -> Result<BearerRules, SettingError> {
+        let key = |name: &str| format!("sasl.oauthbearer.{name}");
+        let url = key("jwks.endpoint.url");
+        let rules = BearerRules {
+            keys: Place::of_setting(&self.name(&url), &self.text(&url).unwrap_or_default())?,
+            refresh_ms: self
+                .value(&key("jwks.endpoint.refresh.ms"))?
+                .integer()
+                .unsigned_abs(),
+            audiences: self.value(&key("expected.audience"))?.list().to_vec(),
+            issuer: self.text(&key("expected.issuer")),
+            subject_claim: self
+                .text(&key("sub.claim.name"))
+                .unwrap_or_else(|| "sub".to_owned()),
+            skew_ms: self.value(&key("clock.skew.seconds"))?.integer() * 1000,
+        };
+        for (claim, is_open) in [
+            ("audience", rules.audiences.is_empty()),
+            ("issuer", rules.issuer.is_none()),
+        ] {
+            let waiver = key(&format!("allow.unverified.{claim}"));
+            if is_open && !self.value(&waiver)?.boolean() {
+                let why = format!("must be set; to take tokens of any {claim}, set {waiver}=true");
+                return Err(self.refuse(&key(&format!("expected.{claim}")), why));
+            }
+        }
+        Ok(rules)
+    }
+
+    /// With the mechanism that `key` names, or the listener's first. `offer` is this node's own
+    /// end of that listener.
+    fn own_login(self, key: &str, offer: Option<&mut Offer>) -> Result<Login, SettingError> {
+        let mechanism = match self.text(key) {
+            Some(name) => Some(Mechanism::of_setting(key, &name)?),
+            None => self.mechanisms()?.first().copied(),
+        };
+        let mechanism = mechanism.filter(|one| offer.as_ref().is_none_or(|offer| offer.has(*one)));
+        let not_enabled =
+            || SettingError::new(key, format!("must be one of {}", self.name(ENABLED)));
+        let mechanism = mechanism.ok_or_else(not_enabled)?;
+        if key == OF_CONTROLLERS && mechanism == Mechanism::OauthBearer {
+            return Err(SettingError::new(
+                key,
+                "controllers take PLAIN or SCRAM, not OAUTHBEARER",
+            ));
+        }
+        let keys = self.with(mechanism);
+        let login = Login::of(mechanism, &self.module(mechanism)?, &|key| keys.text(key));
+        let login = login.map_err(|SettingError { key, why }| {
+            keys.refuse(
+                &key,
+                format!("{why}: this node is itself a client of {}", self.listener),
+            )
+        })?;
+        if let Some(offer) = offer {
+            offer.admit_own(&login);
+        }
+        Ok(login)
+    }
+}

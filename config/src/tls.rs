@@ -1,0 +1,78 @@
+//! Which keys `ssl.*` count for which listener.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ottla_security::tls::{Material, Settings, TlsError};
+
+use crate::{Config, Layers, ListenerName, SecurityProtocol, broker_key, load, text};
+
+/// The listeners of HTTP go by this name in `listener.name.https.ssl.*`.
+const HTTPS: &str = "HTTPS";
+
+/// The listeners that speak TLS.
+#[derive(Clone, Debug, Default)]
+pub struct TlsConfig {
+    pub listeners: BTreeMap<ListenerName, Settings>,
+}
+
+impl TlsConfig {
+    pub(crate) fn new(config: &Config, layers: &Layers<'_>) -> TlsConfig {
+        let https = config.http_listeners.iter().any(|one| one.tls);
+        // Its users log in, too.
+        let https = https.then(|| (ListenerName::new(HTTPS), SecurityProtocol::SaslSsl));
+        let bound = config.listeners.iter().chain(&config.controller_listeners);
+        let listeners = https
+            .into_iter()
+            .chain(bound.map(|one| (one.name.clone(), one.protocol)))
+            .chain(config.replication.controller_listener.clone())
+            .filter(|(_, protocol)| protocol.has_tls())
+            .map(|(name, protocol)| (name.clone(), settings(&name, protocol, layers)))
+            .collect();
+        TlsConfig { listeners }
+    }
+
+    pub(crate) fn requires_certificates(&self, listener: &ListenerName) -> bool {
+        let settings = self.listeners.get(listener);
+        settings.is_some_and(Settings::requires_certificates)
+    }
+}
+
+fn settings(listener: &ListenerName, protocol: SecurityProtocol, layers: &Layers<'_>) -> Settings {
+    // As in Kafka, only the stores change while a listener is open.
+    let value = |name: &str, key: &str| {
+        let is_of_a_store = key.starts_with("ssl.key") || key.starts_with("ssl.truststore.");
+        let dynamic = layers.broker_dynamic(name).filter(|_| is_of_a_store);
+        dynamic.or_else(|| layers.static_values().text(name))
+    };
+    let own = |key: &str| value(&listener.key(key), key);
+    // A listener's own store takes the place of the common one, whichever of them is a file.
+    let stores: [&[&str]; 2] = [
+        &[
+            "ssl.keystore.location",
+            "ssl.keystore.key",
+            "ssl.keystore.certificate.chain",
+        ],
+        &["ssl.truststore.location", "ssl.truststore.certificates"],
+    ];
+    Settings::new(|key| {
+        let key = broker_key(key)?.name;
+        let inherits = match stores.iter().find(|store| store.contains(&key)) {
+            Some(store) => store.iter().all(|key| own(key).is_none()),
+            // Kafka asks those who log in for a certificate only where the listener's key says so.
+            None => key != "ssl.client.auth" || !protocol.has_sasl(),
+        };
+        own(key).or_else(|| value(key, key).filter(|_| inherits))
+    })
+}
+
+/// Reads the files that `settings` name.
+pub fn read(settings: &Settings) -> Result<Material, TlsError> {
+    settings.with_files(|path| {
+        if path.contains("-----BEGIN") {
+            return Err("wants the name of a file, not its content".to_owned());
+        }
+        let content = load::read_file(Path::new(path)).map_err(|error| error.to_string())?;
+        text::as_utf8(content).map_err(|error| format!("{path}: {error}"))
+    })
+}

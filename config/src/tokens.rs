@@ -1,0 +1,11 @@
+//! Delegation tokens, as their rows set them.
+
+use ottla_security::Secret;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TokenConfig {
+    /// `None`: tokens are neither issued nor accepted.
+    pub secret_key: Option<Secret>,
+    pub expiry_time_ms: i64,
+    pub max_lifetime_ms: i64,
+}

@@ -1,0 +1,61 @@
+//! Changes of ACLs, users, tokens and quotas. Their form is checked by the broker that asks; what
+//! depends on the cluster's state is decided by the controller.
+
+use std::sync::Arc;
+
+use ottla_security::Principal;
+use ottla_security::acl::Acl;
+use ottla_security::credential::{DelegationToken, ScramCredential, ScramMechanism};
+use ottla_security::filter::AclFilter;
+use ottla_security::quota::{Entity, Kind, Rate};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum SecurityChange {
+    CreateAcl(Acl),
+    DeleteAcls(AclFilter),
+    /// `None` deletes.
+    Scram {
+        user: Arc<str>,
+        mechanism: ScramMechanism,
+        credential: Option<ScramCredential>,
+    },
+    CreateToken {
+        id: Arc<str>,
+        token: DelegationToken,
+    },
+    /// The token ends after `period_ms`, or at once if that is negative.
+    ExpireToken {
+        id: Arc<str>,
+        by: Principal,
+        period_ms: i64,
+    },
+    /// `None` deletes.
+    Quotas {
+        entity: Entity,
+        rates: Vec<(Kind, Option<Rate>)>,
+    },
+}
+
+/// What there is to tell of a change that was made.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SecurityChanged {
+    pub deleted_acls: Vec<Acl>,
+    pub expiry_ms: Option<i64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
+pub enum SecurityError {
+    #[error("the user has no such credential")]
+    NoCredential,
+    #[error("there is no such delegation token")]
+    NoToken,
+    #[error("the delegation token has expired")]
+    TokenExpired,
+    #[error("only its owner and renewers may change a delegation token")]
+    NotARenewer,
+    #[error("there are too many delegation tokens; expire some")]
+    TooManyTokens,
+    #[error("one request may change at most {max} entries; send several")]
+    TooManyChanges { max: usize },
+}

@@ -1,0 +1,114 @@
+//! Who sent a request: by a password (`Basic`) or a token (`Bearer`), as the Kafka listeners would
+//! take them. There are no cookies and no sessions.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::http::{HeaderValue, StatusCode};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use ottla_broker::broker::Broker;
+use ottla_broker::login::{by_bearer, by_password};
+use ottla_security::{Identity, Principal, Secret};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::problem::{Answer, Problem};
+use crate::state::{Node, in_turn};
+
+/// Makes a browser ask for a password.
+pub(crate) const CHALLENGE: &str = r#"Basic realm="Ottla", charset="UTF-8""#;
+/// A password takes milliseconds to check. A changed one, or an expired token, holds this long.
+const KEPT_FOR: Duration = Duration::from_secs(2);
+const KEPT_MAX: usize = 1024;
+const HEADER_BYTES_MAX: usize = 16 << 10;
+const FAILURE_DELAY: Duration = Duration::from_millis(100);
+
+pub(crate) struct Logins {
+    /// By a hash of header and host, with the header itself and when it was checked.
+    kept: Mutex<BTreeMap<u64, (Secret, Identity, Instant)>>,
+    hasher: RandomState,
+    /// One at a time: wrong passwords take one core at most.
+    checks: Arc<Semaphore>,
+}
+
+impl Default for Logins {
+    fn default() -> Logins {
+        Logins {
+            kept: Mutex::default(),
+            hasher: RandomState::new(),
+            checks: Arc::new(Semaphore::new(1)),
+        }
+    }
+}
+
+/// `None` on a broker for which all are the same; a header is then meant for some proxy.
+pub(crate) async fn identify(
+    node: &Node,
+    header: Option<HeaderValue>,
+    host: IpAddr,
+) -> Answer<Option<Identity>> {
+    if !node.config.tells_users_apart() {
+        return Ok(None);
+    }
+    node.must_be_ready()?;
+    let header = match header {
+        Some(header) if header.len() <= HEADER_BYTES_MAX => Secret::new(header.as_bytes()),
+        Some(_) => return Err(refused("the Authorization header is too long")),
+        None if node.config.http_needs_login() => return Err(refused("this broker needs a login")),
+        None => return Ok(Some(Identity::new(Principal::anonymous(), host))),
+    };
+    let (logins, began) = (&node.logins, Instant::now());
+    let key = logins.hasher.hash_one((header.expose(), host));
+    if let Some((known, user, at)) = logins.kept.lock().get(&key)
+        && *known == header
+        && at.elapsed() < KEPT_FOR
+    {
+        return Ok(Some(user.clone()));
+    }
+    let (broker, given) = (node.broker()?, header.clone());
+    let Some(user) = in_turn(&logins.checks, move || Ok(check(&broker, &given, host))).await?
+    else {
+        tokio::time::sleep_until((began + FAILURE_DELAY).into()).await;
+        return Err(refused("the user, the password or the token is wrong"));
+    };
+    let mut kept = logins.kept.lock();
+    kept.retain(|_, (.., at)| at.elapsed() < KEPT_FOR);
+    if kept.len() < KEPT_MAX {
+        kept.insert(key, (header, user.clone(), Instant::now()));
+    }
+    Ok(Some(user))
+}
+
+fn check(broker: &Broker, header: &Secret, host: IpAddr) -> Option<Identity> {
+    let (scheme, rest) = str::from_utf8(header.expose()).ok()?.split_once(' ')?;
+    let (how, claimed, found) = match scheme.to_ascii_lowercase().as_str() {
+        "bearer" => (
+            "HTTP Bearer",
+            Principal::anonymous(),
+            by_bearer(broker, rest.trim()),
+        ),
+        "basic" => {
+            let pair = String::from_utf8(BASE64.decode(rest.trim()).ok()?).ok()?;
+            let (user, password) = pair.split_once(':')?;
+            (
+                "HTTP Basic",
+                Principal::user(user),
+                by_password(broker, user, &Secret::new(password)),
+            )
+        }
+        _ => return None,
+    };
+    let is_known = found.is_some();
+    let user = Identity::new(found.unwrap_or(claimed), host);
+    broker.audit.login(&user, how, is_known);
+    is_known.then_some(user)
+}
+
+fn refused(detail: &str) -> Problem {
+    let hint = "send a user of PLAIN or SCRAM (curl -u USER), or `Authorization: Bearer TOKEN`";
+    Problem::new(StatusCode::UNAUTHORIZED, "E1610", detail, hint)
+}

@@ -1,0 +1,123 @@
+//! Whether somebody may do something, by the rules of Kafka's StandardAuthorizer.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::{Acl, Acls, Operation, PatternType, Permission, ResourceType, WILDCARD};
+use crate::{Identity, Principal};
+
+/// What a broker's configuration adds to the ACLs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Policy {
+    pub super_users: BTreeSet<Principal>,
+    /// `allow.everyone.if.no.acl.found`
+    pub allows_without_acl: bool,
+}
+
+/// An answer with its reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision<'a> {
+    SuperUser,
+    /// It allows or denies.
+    By(&'a Acl),
+    /// The resource has none, for anybody.
+    NoAcl {
+        is_allowed: bool,
+    },
+    NoneAllows,
+}
+
+impl Decision<'_> {
+    pub fn is_allowed(self) -> bool {
+        match self {
+            Decision::SuperUser => true,
+            Decision::By(acl) => acl.permission == Permission::Allow,
+            Decision::NoAcl { is_allowed } => is_allowed,
+            Decision::NoneAllows => false,
+        }
+    }
+}
+
+impl Policy {
+    pub fn decide<'a>(
+        &self,
+        acls: &'a Acls,
+        who: &Identity,
+        operation: Operation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> Decision<'a> {
+        if self.super_users.contains(&who.principal) {
+            return Decision::SuperUser;
+        }
+        let is_allowed = self.allows_without_acl;
+        let (mut allowing, mut otherwise) = (None, Decision::NoAcl { is_allowed });
+        for acl in acls.of(resource_type, name) {
+            otherwise = Decision::NoneAllows;
+            match acl.permission {
+                _ if !acl.concerns(who, operation) => {}
+                Permission::Deny => return Decision::By(acl),
+                Permission::Allow => allowing = allowing.or(Some(acl)),
+            }
+        }
+        allowing.map_or(otherwise, Decision::By)
+    }
+
+    /// Whether there is any name for which it is allowed.
+    pub fn allows_some(
+        &self,
+        acls: &Acls,
+        who: &Identity,
+        operation: Operation,
+        resource_type: ResourceType,
+    ) -> bool {
+        let allows = |name: &str| {
+            self.decide(acls, who, operation, resource_type, name)
+                .is_allowed()
+        };
+        let mut own = acls
+            .iter()
+            .filter(|acl| acl.resource_type == resource_type && acl.concerns(who, operation));
+        // NUL stands for an ending that no ACL names.
+        allows("\0")
+            || own.any(|acl| match acl.pattern_type {
+                PatternType::Literal => allows(&acl.name),
+                PatternType::Prefixed => allows(&format!("{}\0", acl.name)),
+            })
+    }
+}
+
+impl Acl {
+    fn concerns(&self, who: &Identity, asked: Operation) -> bool {
+        use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+        let is_meant = match (self.operation, asked) {
+            (All, _) => true,
+            (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs) => {
+                self.permission == Permission::Allow
+            }
+            (own, _) => own == asked,
+        };
+        is_meant
+            && (self.principal == who.principal || &*self.principal.0 == "User:*")
+            && (&*self.host == WILDCARD || includes(&self.host, who.host))
+    }
+}
+
+/// `hosts`: an address, or a network as `10.0.0.0/8`. Parsed, since IPv6 has many spellings.
+fn includes(hosts: &str, host: IpAddr) -> bool {
+    let Some((network, bits)) = hosts.split_once('/') else {
+        return hosts
+            .parse()
+            .is_ok_and(|one: IpAddr| one.to_canonical() == host);
+    };
+    let equal_bits = match (network.parse(), host) {
+        (Ok(IpAddr::V4(network)), IpAddr::V4(host)) => {
+            (network.to_bits() ^ host.to_bits()).leading_zeros()
+        }
+        (Ok(IpAddr::V6(network)), IpAddr::V6(host)) => {
+            (network.to_bits() ^ host.to_bits()).leading_zeros()
+        }
+        _ => return false,
+    };
+    bits.parse().is_ok_and(|bits: u32| bits <= equal_bits)
+}

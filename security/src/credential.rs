@@ -1,0 +1,130 @@
+//! What the cluster keeps so that users can log in.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use ring::{digest, hmac, pbkdf2};
+use serde::{Deserialize, Serialize};
+
+use crate::{Principal, Secret};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ScramMechanism {
+    Sha256 = 1,
+    Sha512 = 2,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScramCredential {
+    pub salt: Vec<u8>,
+    pub iterations: u32,
+    pub stored_key: Secret,
+    pub server_key: Secret,
+}
+
+/// Its password is not kept: that is the HMAC of its id under `delegation.token.secret.key`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DelegationToken {
+    pub owner: Principal,
+    pub requester: Principal,
+    pub renewers: Vec<Principal>,
+    pub issued_ms: i64,
+    pub expiry_ms: i64,
+    pub max_ms: i64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Credentials {
+    /// By the name of the user.
+    pub scram: BTreeMap<Arc<str>, BTreeMap<ScramMechanism, ScramCredential>>,
+    /// By their ids.
+    pub tokens: BTreeMap<Arc<str>, DelegationToken>,
+}
+
+/// What Kafka accepts.
+pub const ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
+
+impl ScramMechanism {
+    pub const ALL: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
+
+    pub fn from_code(code: i8) -> Option<ScramMechanism> {
+        Self::ALL.into_iter().find(|one| *one as i8 == code)
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            ScramMechanism::Sha256 => "SCRAM-SHA-256",
+            ScramMechanism::Sha512 => "SCRAM-SHA-512",
+        }
+    }
+
+    fn algorithms(self) -> (hmac::Algorithm, pbkdf2::Algorithm) {
+        match self {
+            ScramMechanism::Sha256 => (hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256),
+            ScramMechanism::Sha512 => (hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512),
+        }
+    }
+
+    pub fn hmac(self, key: &[u8], text: &[u8]) -> Secret {
+        Secret::new(hmac::sign(&hmac::Key::new(self.algorithms().0, key), text).as_ref())
+    }
+
+    pub fn hash(self, bytes: &[u8]) -> Secret {
+        Secret::new(digest::digest(self.algorithms().0.digest_algorithm(), bytes).as_ref())
+    }
+
+    /// Slow on purpose: milliseconds.
+    pub fn salted(self, password: &Secret, salt: &[u8], iterations: u32) -> Secret {
+        let (hmac, pbkdf2) = self.algorithms();
+        let mut salted = vec![0; hmac.digest_algorithm().output_len()];
+        let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
+        pbkdf2::derive(pbkdf2, iterations, salt, password.expose(), &mut salted);
+        Secret::new(salted)
+    }
+}
+
+impl ScramCredential {
+    pub fn new(mechanism: ScramMechanism, password: &Secret, salt: &[u8], iterations: u32) -> Self {
+        let salted = mechanism.salted(password, salt, iterations);
+        Self::from_salted(mechanism, salted.expose(), salt, iterations)
+    }
+
+    /// The salted password is enough to log in, so it is not kept.
+    pub fn from_salted(
+        mechanism: ScramMechanism,
+        salted: &[u8],
+        salt: &[u8],
+        iterations: u32,
+    ) -> Self {
+        ScramCredential {
+            salt: salt.to_vec(),
+            iterations,
+            stored_key: mechanism.hash(mechanism.hmac(salted, b"Client Key").expose()),
+            server_key: mechanism.hmac(salted, b"Server Key"),
+        }
+    }
+}
+
+impl DelegationToken {
+    pub fn is_expired(&self, now_ms: i64) -> bool {
+        self.expiry_ms.min(self.max_ms) < now_ms
+    }
+
+    /// Who may renew and end it. As in Kafka, having asked for it is not enough.
+    pub fn is_managed_by(&self, principal: &Principal) -> bool {
+        self.owner == *principal || self.renewers.contains(principal)
+    }
+}
+
+/// As Kafka makes it, so that adopted tokens stay valid.
+pub fn token_hmac(secret_key: &Secret, id: &str) -> Secret {
+    ScramMechanism::Sha512.hmac(secret_key.expose(), id.as_bytes())
+}
+
+/// What a client gives to SCRAM with the token's id.
+pub fn token_password(secret_key: &Secret, id: &str) -> Secret {
+    Secret::new(BASE64_STANDARD.encode(token_hmac(secret_key, id).expose()))
+}

@@ -1,0 +1,68 @@
+//! Which ACLs a listing or a deletion means. Unlike a decision, a filter takes `User:*` and `All`
+//! as the words they are.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Principal;
+use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+
+/// The protocol's number for a part of a filter that is left open.
+pub const ANY: i8 = 1;
+/// The protocol's number for [`Patterns::Covering`].
+pub const MATCH: i8 = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Patterns {
+    Any,
+    Only(PatternType),
+    /// All that apply to the name: itself, its prefixes and `*`.
+    Covering,
+}
+
+/// `None` matches anything.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AclFilter {
+    pub resource_type: Option<ResourceType>,
+    pub patterns: Patterns,
+    pub name: Option<Arc<str>>,
+    pub principal: Option<Principal>,
+    pub host: Option<Arc<str>>,
+    pub operation: Option<Operation>,
+    pub permission: Option<Permission>,
+}
+
+impl AclFilter {
+    pub fn matches(&self, acl: &Acl) -> bool {
+        self.resource_type
+            .is_none_or(|one| one == acl.resource_type)
+            && self.operation.is_none_or(|one| one == acl.operation)
+            && self.permission.is_none_or(|one| one == acl.permission)
+            && self.principal.iter().all(|one| *one == acl.principal)
+            && self.host.iter().all(|one| *one == acl.host)
+            && self.matches_pattern(acl)
+    }
+
+    fn matches_pattern(&self, acl: &Acl) -> bool {
+        match (self.patterns, &self.name, acl.pattern_type) {
+            (Patterns::Only(wanted), _, found) if wanted != found => false,
+            (_, None, _) => true,
+            (Patterns::Covering, Some(name), PatternType::Prefixed) => name.starts_with(&*acl.name),
+            (Patterns::Covering, _, PatternType::Literal) if &*acl.name == "*" => true,
+            (_, Some(name), _) => *name == acl.name,
+        }
+    }
+}
+
+/// Whether the host of an ACL can match anybody: `*`, an address, or a network as `10.0.0.0/8`.
+pub fn can_match(host: &str) -> bool {
+    let (address, bits) = host.split_once('/').unwrap_or((host, "0"));
+    let parsed: (Result<IpAddr, _>, Result<u8, _>) = (address.parse(), bits.parse());
+    host == "*"
+        || matches!(
+            parsed,
+            (Ok(IpAddr::V4(_)), Ok(..=32)) | (Ok(IpAddr::V6(_)), Ok(..=128))
+        )
+}

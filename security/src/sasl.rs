@@ -1,0 +1,64 @@
+//! Logging in. Both sides are machines, a message in and a message out: [`Attempt`] is the
+//! client's, [`Exchange`] the server's. Deliberately absent: Kerberos, channel binding, and
+//! SASLprep, which Kafka does not apply either.
+
+mod attempt;
+mod bearer;
+mod exchange;
+mod login;
+mod scram;
+mod users;
+
+pub use attempt::{Attempt, Unproven};
+pub use bearer::{BearerRules, KeySet, NoKeys, Place};
+pub use exchange::{Exchange, Refusal, Step, User, Why};
+pub use login::{Login, Lookup, SettingError, TokenSource, check_classes};
+pub use users::{Known, Offer, TokenCredentials};
+
+use crate::credential::ScramMechanism;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Mechanism {
+    Plain,
+    Scram(ScramMechanism),
+    OauthBearer,
+}
+
+impl Mechanism {
+    pub const ALL: [Mechanism; 4] = [
+        Mechanism::Plain,
+        Mechanism::Scram(ScramMechanism::Sha256),
+        Mechanism::Scram(ScramMechanism::Sha512),
+        Mechanism::OauthBearer,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Mechanism::Plain => "PLAIN",
+            Mechanism::Scram(scram) => scram.name(),
+            Mechanism::OauthBearer => "OAUTHBEARER",
+        }
+    }
+
+    pub fn named(name: &str) -> Option<Mechanism> {
+        let mut all = Mechanism::ALL.into_iter();
+        all.find(|one| one.name().eq_ignore_ascii_case(name))
+    }
+
+    /// The one that the value of `key` names.
+    pub fn of_setting(key: &str, name: &str) -> Result<Mechanism, SettingError> {
+        Mechanism::named(name.trim()).ok_or_else(|| {
+            let served = Mechanism::ALL.map(Mechanism::name).join(", ");
+            SettingError::new(key, format!("'{name}' is not served; choose from {served}"))
+        })
+    }
+
+    /// The class that stands for it in JAAS.
+    pub fn login_module(self) -> &'static str {
+        match self {
+            Mechanism::Plain => "PlainLoginModule",
+            Mechanism::Scram(_) => "ScramLoginModule",
+            Mechanism::OauthBearer => "OAuthBearerLoginModule",
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The client's side of one login.
+
+use super::{Login, Mechanism, scram};
+use crate::Secret;
+use crate::credential::{ITERATIONS, ScramMechanism};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Unproven(&'static str);
+
+pub struct Attempt(Awaits);
+
+enum Awaits {
+    Silence,
+    Salt(First),
+    Signature(Secret),
+}
+
+struct First {
+    mechanism: ScramMechanism,
+    password: Secret,
+    nonce: String,
+    bare: String,
+}
+
+impl Attempt {
+    /// With the first message. For OAUTHBEARER the secret of `login` is the token.
+    pub fn begin(login: &Login) -> Result<(Attempt, Vec<u8>), Unproven> {
+        let (user, secret) = (login.user.as_bytes(), login.secret.expose());
+        let (awaits, message) = match login.mechanism {
+            Mechanism::Plain => (Awaits::Silence, [b"\0", user, b"\0", secret].concat()),
+            Mechanism::OauthBearer => (
+                Awaits::Silence,
+                [b"n,,\x01auth=Bearer ", secret, b"\x01\x01"].concat(),
+            ),
+            Mechanism::Scram(mechanism) => {
+                let nonce = scram::nonce().ok_or(Unproven("the system gives no random numbers"))?;
+                let token = if login.by_token {
+                    ",tokenauth=true"
+                } else {
+                    ""
+                };
+                let bare = format!("n={},r={nonce}{token}", scram::escape(&login.user));
+                let message = format!("n,,{bare}").into_bytes();
+                let password = login.secret.clone();
+                (
+                    Awaits::Salt(First {
+                        mechanism,
+                        password,
+                        nonce,
+                        bare,
+                    }),
+                    message,
+                )
+            }
+        };
+        Ok((Attempt(awaits), message))
+    }
+
+    /// What to send next; nothing when the login is complete.
+    pub fn step(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, Unproven> {
+        match &self.0 {
+            Awaits::Silence if answer.is_empty() => Ok(None),
+            Awaits::Silence => Err(Unproven("the server does not accept the credentials")),
+            Awaits::Salt(first) => {
+                let unsound = Unproven("the server's SCRAM nonce, salt or iterations are unsound");
+                let (message, signature) = first.prove(answer).ok_or(unsound)?;
+                self.0 = Awaits::Signature(signature);
+                Ok(Some(message.into_bytes()))
+            }
+            Awaits::Signature(expected) if *expected == Secret::new(answer) => Ok(None),
+            Awaits::Signature(_) => Err(Unproven("the server does not know the password")),
+        }
+    }
+}
+
+impl First {
+    /// The last message, and what the server must answer to it.
+    fn prove(&self, challenge: &[u8]) -> Option<(String, Secret)> {
+        let challenge = std::str::from_utf8(challenge).ok()?;
+        let mut fields = challenge.split(',');
+        let nonce = fields.next()?.strip_prefix("r=")?;
+        let salt = scram::decode(fields.next()?.strip_prefix("s=")?)?;
+        let iterations: u32 = fields.next()?.strip_prefix("i=")?.parse().ok()?;
+        // Fewer make the proof cheap to crack, more let a server keep its client busy.
+        if !ITERATIONS.contains(&iterations) || !nonce.starts_with(&self.nonce) {
+            return None;
+        }
+        let sign = |key: &Secret, text: &str| scram::sign(self.mechanism, key, text);
+        let salted = self.mechanism.salted(&self.password, &salt, iterations);
+        let last = format!("c={},r={nonce}", scram::encode("n,,"));
+        let said = format!("{},{challenge},{last}", self.bare);
+        let key = sign(&salted, "Client Key");
+        let proof = scram::xor(
+            key.expose(),
+            &sign(&self.mechanism.hash(key.expose()), &said),
+        );
+        let signature = scram::encode(sign(&sign(&salted, "Server Key"), &said).expose());
+        Some((
+            format!("{last},p={}", scram::encode(proof)),
+            Secret::new(format!("v={signature}")),
+        ))
+    }
+}

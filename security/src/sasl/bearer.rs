@@ -1,0 +1,150 @@
+//! Bearer tokens: JWTs that an identity provider has signed with one of its published keys.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use jsonwebtoken::jwk::{AlgorithmParameters, Jwk};
+use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use serde_json::Value;
+
+use super::{SettingError, User, Why};
+
+/// So many signatures are checked for a token that names no key.
+const KEYS_TRIED_MAX: usize = 4;
+
+/// Where keys or tokens come from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Place {
+    File(PathBuf),
+    Url(String),
+}
+
+impl Place {
+    pub fn of_setting(key: &str, url: &str) -> Result<Place, SettingError> {
+        match url.trim().split_once(':') {
+            Some(("file", path)) => {
+                let path = path.strip_prefix("//").unwrap_or(path);
+                Ok(Place::File(path.replace("%20", " ").into()))
+            }
+            Some(("http" | "https", _)) => Ok(Place::Url(url.trim().to_owned())),
+            _ => Err(SettingError::new(
+                key,
+                "OAUTHBEARER needs an https:, http: or file: URL here",
+            )),
+        }
+    }
+}
+
+impl fmt::Display for Place {
+    /// Without the parts of a URL that may hold a password.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Place::File(path) => write!(f, "{}", path.display()),
+            Place::Url(url) => {
+                let url = url.split_once('?').map_or(&**url, |(url, _)| url);
+                f.write_str(url.rsplit_once('@').map_or(url, |(_, rest)| rest))
+            }
+        }
+    }
+}
+
+struct Key {
+    id: Option<String>,
+    algorithm: Option<Algorithm>,
+    public: DecodingKey,
+}
+
+impl Key {
+    fn of(json: &Value) -> Option<Key> {
+        let jwk: Jwk = serde_json::from_value(json.clone()).ok()?;
+        // With a shared key, whoever can read the set could sign.
+        if json["use"] == "enc" || matches!(jwk.algorithm, AlgorithmParameters::OctetKey(_)) {
+            return None;
+        }
+        Some(Key {
+            public: DecodingKey::from_jwk(&jwk).ok()?,
+            algorithm: json["alg"].as_str().map(str::parse).transpose().ok()?,
+            id: jwk.common.key_id,
+        })
+    }
+}
+
+/// The public signing keys of a JWKS document.
+pub struct KeySet(Vec<Key>);
+
+#[derive(Debug, thiserror::Error)]
+#[error("it is no JSON document with a list named keys")]
+pub struct NoKeys;
+
+impl KeySet {
+    pub fn parse(json: &[u8]) -> Result<KeySet, NoKeys> {
+        let json: Value = serde_json::from_slice(json).map_err(|_| NoKeys)?;
+        let keys = json["keys"].as_array().ok_or(NoKeys)?;
+        Ok(KeySet(keys.iter().filter_map(Key::of).collect()))
+    }
+
+    fn claims_of(&self, token: &str) -> Result<Value, Why> {
+        let header = jsonwebtoken::decode_header(token);
+        let header = header.map_err(|_| Why::Token("is no JWT signed by a served algorithm"))?;
+        // The library holds the algorithm against the kind of key. Claims are checked here, since
+        // it would read a clock of its own.
+        let mut only_signature = Validation::new(header.alg);
+        only_signature.required_spec_claims.clear();
+        (only_signature.validate_exp, only_signature.validate_aud) = (false, false);
+        self.0
+            .iter()
+            .filter(|key| header.kid.is_none() || key.id == header.kid)
+            .filter(|key| key.algorithm.is_none_or(|one| one == header.alg))
+            .take(KEYS_TRIED_MAX)
+            .find_map(|key| jsonwebtoken::decode(token, &key.public, &only_signature).ok())
+            .map(|token| token.claims)
+            .ok_or(Why::UnknownKey)
+    }
+}
+
+/// What a listener asks of a token.
+#[derive(Clone, Debug)]
+pub struct BearerRules {
+    pub keys: Place,
+    pub refresh_ms: u64,
+    /// None: any.
+    pub audiences: Vec<String>,
+    pub issuer: Option<String>,
+    pub subject_claim: String,
+    pub skew_ms: i64,
+}
+
+impl BearerRules {
+    pub(super) fn check(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<User, Why> {
+        let claims = keys.claims_of(token)?;
+        #[allow(clippy::cast_possible_truncation)] // it saturates
+        let time_ms = |name: &str| claims[name].as_f64().map(|seconds| (seconds * 1e3) as i64);
+        let require = |holds: bool, or| holds.then_some(()).ok_or(Why::Token(or));
+        let expiry_ms = time_ms("exp").ok_or(Why::Token("has no time of expiry"))?;
+        let until_ms = expiry_ms.saturating_add(self.skew_ms);
+        require(now_ms < until_ms, "has expired")?;
+        let has_begun = time_ms("nbf").is_some_and(|from| from <= now_ms + self.skew_ms);
+        require(has_begun || claims["nbf"].is_null(), "is not valid yet")?;
+        let is_issued = self
+            .issuer
+            .as_ref()
+            .is_none_or(|issuer| claims["iss"] == *issuer);
+        require(is_issued, "is not from sasl.oauthbearer.expected.issuer")?;
+        let named = match &claims["aud"] {
+            Value::Array(several) => several,
+            one => std::slice::from_ref(one),
+        };
+        let is_named = |audience: &String| named.iter().any(|one| one == audience);
+        let is_meant = self.audiences.is_empty() || self.audiences.iter().any(is_named);
+        require(is_meant, "is not for sasl.oauthbearer.expected.audience")?;
+        let name = claims[&self.subject_claim].as_str().unwrap_or_default();
+        require(
+            !name.trim().is_empty(),
+            "lacks the claim of sasl.oauthbearer.sub.claim.name",
+        )?;
+        Ok(User {
+            until_ms: Some(until_ms),
+            ..User::named(name)
+        })
+    }
+}

@@ -1,0 +1,225 @@
+//! The server's side of one login. An unknown user goes through the same steps as a known one, and
+//! is refused where a wrong password would be.
+
+use super::{Known, Mechanism, scram};
+use crate::credential::ScramMechanism;
+use crate::{Principal, Secret};
+
+/// Of PLAIN and SCRAM. SCRAM's first message is kept until its second comes.
+const MESSAGE_BYTES_MAX: usize = 8192;
+/// So much of a name that nobody has proven gets into logs.
+const CLAIM_CHARS_MAX: usize = 128;
+
+/// Who has logged in.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct User {
+    pub principal: Principal,
+    /// With a delegation token.
+    pub by_token: bool,
+    /// When the token ends, by the wall clock.
+    pub until_ms: Option<i64>,
+}
+
+impl User {
+    pub(super) fn named(name: &str) -> User {
+        User {
+            principal: Principal::user(name),
+            by_token: false,
+            until_ms: None,
+        }
+    }
+}
+
+pub struct Step {
+    pub answer: Vec<u8>,
+    /// `None`: another message must come.
+    pub user: Option<User>,
+}
+
+/// The client may read these.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Why {
+    #[error("Invalid username or password")]
+    Credentials,
+    #[error("the message is not one of this mechanism")]
+    Malformed,
+    #[error("the authorization id is not the user's name")]
+    ActsAsOther,
+    #[error("a connection cannot change its user or mechanism")]
+    Changed,
+    #[error("the token is not signed by a key that this broker has")]
+    UnknownKey,
+    #[error("the token {0}")]
+    Token(&'static str),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
+pub struct Refusal {
+    /// Anonymous when no name was given.
+    pub claimed: Principal,
+    pub why: Why,
+}
+
+impl Why {
+    fn of(self, name: &str) -> Refusal {
+        let name: String = name.chars().take(CLAIM_CHARS_MAX).collect();
+        Refusal {
+            claimed: Principal::user(&name),
+            why: self,
+        }
+    }
+}
+
+impl From<Why> for Refusal {
+    fn from(why: Why) -> Refusal {
+        Refusal {
+            claimed: Principal::anonymous(),
+            why,
+        }
+    }
+}
+
+pub struct Exchange {
+    pub mechanism: Mechanism,
+    challenged: Option<Challenged>,
+}
+
+impl Exchange {
+    pub(super) fn new(mechanism: Mechanism) -> Exchange {
+        Exchange {
+            mechanism,
+            challenged: None,
+        }
+    }
+
+    pub fn step(&mut self, message: &[u8], known: &Known<'_>) -> Result<Step, Refusal> {
+        let message = std::str::from_utf8(message).map_err(|_| Why::Malformed)?;
+        let (answer, user) = match (self.mechanism, self.challenged.take()) {
+            (Mechanism::OauthBearer, _) => (String::new(), Some(bearer(message, known)?)),
+            _ if message.len() > MESSAGE_BYTES_MAX => return Err(Why::Malformed.into()),
+            (Mechanism::Plain, _) => (String::new(), Some(plain(message, known)?)),
+            (Mechanism::Scram(mechanism), None) => {
+                let challenged = Challenged::by(mechanism, message, known)?;
+                (self.challenged.insert(challenged).challenge.clone(), None)
+            }
+            (Mechanism::Scram(mechanism), Some(challenged)) => {
+                let proven = challenged.verify(mechanism, message, known);
+                let (answer, user) = proven.ok_or_else(|| Why::Credentials.of(&challenged.name))?;
+                (answer, Some(user))
+            }
+        };
+        Ok(Step {
+            answer: answer.into_bytes(),
+            user,
+        })
+    }
+}
+
+fn plain(message: &str, known: &Known<'_>) -> Result<User, Refusal> {
+    let [acts_as, name, password] = message.splitn(4, '\0').collect::<Vec<_>>()[..] else {
+        return Err(Why::Malformed.into());
+    };
+    check_acting(acts_as, name)?;
+    match known.offer.has_plain(name, &Secret::new(password)) {
+        true => Ok(User::named(name)),
+        false => Err(Why::Credentials.of(name)),
+    }
+}
+
+fn bearer(message: &str, known: &Known<'_>) -> Result<User, Refusal> {
+    let (acts_as, pairs) = after_header(message).ok_or(Why::Malformed)?;
+    let auth = pairs
+        .split('\x01')
+        .find_map(|pair| pair.strip_prefix("auth="));
+    let auth = auth.and_then(|auth| auth.split_once(' '));
+    let auth = auth.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    let user = known.bearer(auth.ok_or(Why::Malformed)?.1.trim())?;
+    check_acting(&acts_as, user.principal.name())?;
+    Ok(user)
+}
+
+fn check_acting(acts_as: &str, name: &str) -> Result<(), Refusal> {
+    match acts_as.is_empty() || acts_as == name {
+        true => Ok(()),
+        false => Err(Why::ActsAsOther.of(name)),
+    }
+}
+
+/// The authorization id in `n,a=ID,`, and what follows. A wish for channel binding is refused.
+fn after_header(message: &str) -> Option<(String, &str)> {
+    let rest = message.strip_prefix(['n', 'y'])?.strip_prefix(',')?;
+    match rest.split_once(',')? {
+        ("", rest) => Some((String::new(), rest)),
+        (id, rest) => Some((scram::unescape(id.strip_prefix("a=")?)?, rest)),
+    }
+}
+
+/// SCRAM between its two messages.
+struct Challenged {
+    name: String,
+    by_token: bool,
+    header: String,
+    bare: String,
+    client_nonce: String,
+    nonce: String,
+    challenge: String,
+}
+
+impl Challenged {
+    fn by(mechanism: ScramMechanism, message: &str, known: &Known<'_>) -> Result<Self, Refusal> {
+        let (acts_as, bare) = after_header(message).ok_or(Why::Malformed)?;
+        let mut fields = bare.split(',');
+        let mut field = |prefix: &str| {
+            let value = fields.next().and_then(|field| field.strip_prefix(prefix));
+            value
+                .filter(|value| !value.is_empty())
+                .ok_or(Why::Malformed)
+        };
+        let name = scram::unescape(field("n=")?).ok_or(Why::Malformed)?;
+        let client_nonce = field("r=")?.to_owned();
+        let by_token = fields.any(|field| field.eq_ignore_ascii_case("tokenauth=true"));
+        check_acting(&acts_as, &name)?;
+        let (credential, _) = known.scram(mechanism, &name, by_token);
+        let nonce = client_nonce.clone() + &scram::nonce().ok_or(Why::Credentials)?;
+        let salt = scram::encode(&credential.salt);
+        Ok(Challenged {
+            challenge: format!("r={nonce},s={salt},i={}", credential.iterations),
+            header: scram::encode(&message[..message.len() - bare.len()]),
+            bare: bare.to_owned(),
+            name,
+            by_token,
+            client_nonce,
+            nonce,
+        })
+    }
+
+    fn verify(
+        &self,
+        mechanism: ScramMechanism,
+        message: &str,
+        known: &Known<'_>,
+    ) -> Option<(String, User)> {
+        let (last, proof) = message.rsplit_once(",p=")?;
+        let mut fields = last.split(',');
+        let header = fields.next()?.strip_prefix("c=")?;
+        let before = fields
+            .next()?
+            .strip_prefix("r=")?
+            .strip_suffix(&self.nonce)?;
+        // Older versions of librdkafka write their own part of the nonce twice.
+        if header != self.header || !(before.is_empty() || before == self.client_nonce) {
+            return None;
+        }
+        // Looked up again: the user may have been deleted since the challenge.
+        let (credential, user) = known.scram(mechanism, &self.name, self.by_token);
+        let said = format!("{},{},{last}", self.bare, self.challenge);
+        let signature = scram::sign(mechanism, &credential.stored_key, &said);
+        let proof = scram::decode(proof).filter(|proof| proof.len() == signature.expose().len())?;
+        if mechanism.hash(&scram::xor(&proof, &signature)) != credential.stored_key {
+            return None;
+        }
+        let signature = scram::sign(mechanism, &credential.server_key, &said);
+        Some((format!("v={}", scram::encode(signature.expose())), user?))
+    }
+}

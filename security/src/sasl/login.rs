@@ -1,0 +1,183 @@
+//! What a client logs in with, read from Java's properties or librdkafka's.
+
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use super::{Mechanism, Place};
+use crate::Secret;
+use crate::jaas::{self, Module};
+
+const JAAS: &str = "sasl.jaas.config";
+
+/// Kafka's own classes, whose work is built in, by the key that may name them.
+const CLASSES: &[(&str, &[&str])] = &[
+    ("principal.builder.class", &["DefaultKafkaPrincipalBuilder"]),
+    (
+        "sasl.server.callback.handler.class",
+        &[
+            "PlainServerCallbackHandler",
+            "ScramServerCallbackHandler",
+            "OAuthBearerValidatorCallbackHandler",
+        ],
+    ),
+    (
+        "sasl.client.callback.handler.class",
+        &[
+            "SaslClientCallbackHandler",
+            "OAuthBearerSaslClientCallbackHandler",
+        ],
+    ),
+    (
+        "sasl.login.callback.handler.class",
+        &["OAuthBearerLoginCallbackHandler"],
+    ),
+    (
+        "sasl.login.class",
+        &["DefaultLogin", "OAuthBearerRefreshingLogin"],
+    ),
+    (
+        "sasl.oauthbearer.jwt.validator.class",
+        &[
+            "DefaultJwtValidator",
+            "BrokerJwtValidator",
+            "ClientJwtValidator",
+        ],
+    ),
+    (
+        "sasl.oauthbearer.jwt.retriever.class",
+        &[
+            "DefaultJwtRetriever",
+            "ClientCredentialsJwtRetriever",
+            "FileJwtRetriever",
+        ],
+    ),
+];
+
+/// The value of a key.
+pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{key}: {why}")]
+pub struct SettingError {
+    pub key: String,
+    pub why: String,
+}
+
+impl SettingError {
+    pub fn new(key: &str, why: impl Into<String>) -> SettingError {
+        SettingError {
+            key: key.to_owned(),
+            why: why.into(),
+        }
+    }
+}
+
+/// To ignore a class that checks credentials would let in whom it keeps out.
+pub fn check_classes(get: Lookup<'_>) -> Result<(), SettingError> {
+    for (key, built_in) in CLASSES {
+        let class = get(key).unwrap_or_default();
+        let class = class.trim();
+        let is_known =
+            class.starts_with("org.apache.kafka.") && built_in.contains(&jaas::simple_name(class));
+        if !class.is_empty() && !is_known {
+            let why = format!(
+                "the Java class {class} cannot be run here; remove the key to log in without it"
+            );
+            return Err(SettingError::new(key, why));
+        }
+    }
+    Ok(())
+}
+
+/// Where a client gets its bearer tokens.
+#[derive(Debug)]
+pub struct TokenSource {
+    pub place: Place,
+    pub scope: Option<String>,
+    /// The last one and until when it is used, for all connections.
+    pub kept: Mutex<Option<(Secret, Instant)>>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Login {
+    pub mechanism: Mechanism,
+    /// With a source of tokens, the client's id and secret there.
+    pub user: String,
+    pub secret: Secret,
+    /// User and secret are id and HMAC of a delegation token.
+    pub by_token: bool,
+    pub source: Option<Arc<TokenSource>>,
+}
+
+impl Login {
+    pub fn new(mechanism: Mechanism, user: impl Into<String>, secret: Secret) -> Login {
+        Login {
+            mechanism,
+            user: user.into(),
+            secret,
+            by_token: false,
+            source: None,
+        }
+    }
+
+    pub fn from_properties(get: Lookup<'_>) -> Result<Login, SettingError> {
+        let key = "sasl.mechanism";
+        let name = get(key).or_else(|| get("sasl.mechanisms"));
+        let mechanism = Mechanism::of_setting(key, name.as_deref().unwrap_or("GSSAPI"))?;
+        check_classes(get)?;
+        let module = get(JAAS).map(|line| jaas::line(&line)).transpose();
+        let module = module.map_err(|error| SettingError::new(JAAS, error.to_string()))?;
+        Login::of(mechanism, &module.unwrap_or_default(), get)
+    }
+
+    /// Keys win over the options of the module.
+    pub fn of(
+        mechanism: Mechanism,
+        module: &Module,
+        get: Lookup<'_>,
+    ) -> Result<Login, SettingError> {
+        let find = |keys: &[&str], option: &str| {
+            let value = keys.iter().find_map(|key| get(key));
+            let value = value.or_else(|| module.options.get(option).cloned());
+            value.filter(|value| !value.is_empty()).ok_or_else(|| {
+                let name = mechanism.name();
+                SettingError::new(
+                    JAAS,
+                    format!("needs {option}=\"...\" to log in with {name}"),
+                )
+            })
+        };
+        if mechanism != Mechanism::OauthBearer {
+            let user = find(&["sasl.username"], "username")?;
+            let secret = Secret::new(find(&["sasl.password"], "password")?);
+            let by_token = find(&[], "tokenauth").is_ok_and(|is| is.eq_ignore_ascii_case("true"));
+            return Ok(Login {
+                by_token,
+                ..Login::new(mechanism, user, secret)
+            });
+        }
+        let key = "sasl.oauthbearer.token.endpoint.url";
+        let place = Place::of_setting(key, &get(key).unwrap_or_default())?;
+        let of_client = |what: &str, option: &str| {
+            let java = format!("sasl.oauthbearer.client.credentials.client.{what}");
+            find(&[&java, &format!("sasl.oauthbearer.client.{what}")], option)
+        };
+        let (id, secret) = match place {
+            Place::File(_) => (String::new(), String::new()),
+            Place::Url(_) => (
+                of_client("id", "clientId")?,
+                of_client("secret", "clientSecret")?,
+            ),
+        };
+        let scope = find(&["sasl.oauthbearer.scope"], "scope").ok();
+        let source = Some(Arc::new(TokenSource {
+            place,
+            scope,
+            kept: Mutex::default(),
+        }));
+        Ok(Login {
+            source,
+            ..Login::new(mechanism, id, Secret::new(secret))
+        })
+    }
+}

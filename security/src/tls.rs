@@ -1,0 +1,163 @@
+//! TLS as Kafka's keys `ssl.*` describe it: from their values and the content of the files that
+//! they name to the configurations of rustls. Whoever calls reads the files.
+
+mod names;
+mod settings;
+mod stores;
+mod trust;
+mod version_one;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rustls::client::Resumption;
+use rustls::pki_types::CertificateDer;
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::SingleCertAndKey;
+use rustls::{AlertDescription as Alert, CertificateError, ClientConfig, ServerConfig};
+
+pub use names::{MappingRules, subject};
+pub use settings::{KEYS, Settings};
+use trust::{Clients, Servers};
+
+/// A key whose value, or whose file, is of no use. The text never has a secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{key}: {why}")]
+pub struct TlsError {
+    pub key: &'static str,
+    pub why: String,
+}
+
+impl TlsError {
+    pub fn new(key: &'static str, why: impl ToString) -> TlsError {
+        let why = why.to_string();
+        TlsError { key, why }
+    }
+}
+
+/// Settings with the content of their files: while it is equal, nothing has to be loaded again.
+#[derive(PartialEq, Eq)]
+pub struct Material {
+    settings: Settings,
+    files: BTreeMap<&'static str, Vec<u8>>,
+}
+
+/// The accepting side of a listener.
+pub struct Server {
+    pub config: Arc<ServerConfig>,
+    pub rules: MappingRules,
+    /// When the first certificate of its chain ends, in seconds since 1970.
+    pub expires: i64,
+}
+
+impl Material {
+    pub fn server(&self) -> Result<Server, TlsError> {
+        let own = self.own()?.ok_or_else(|| {
+            let why = "is not set; name a PEM or PKCS#12 file with the key and its certificate";
+            TlsError::new("ssl.keystore.location", why)
+        })?;
+        let ends = own.cert.iter().filter_map(|one| trust::validity(one));
+        let expires = ends.map(|valid| *valid.end()).min().unwrap_or_default();
+        let builder = self.settings.offer(ServerConfig::builder_with_provider)?;
+        let builder = match self.settings.client_auth()? {
+            None => builder.with_no_client_auth(),
+            Some(required) => {
+                // The authorities of the system would vouch for anybody who owns a domain.
+                let why = "is not set, and ssl.client.auth needs to know whom to trust";
+                let missing = || TlsError::new("ssl.truststore.location", why);
+                let trusted = self.trusted()?.ok_or_else(missing)?;
+                builder.with_client_cert_verifier(Arc::new(Clients::new(trusted, required)))
+            }
+        };
+        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+        // Connections last long, and a resumed session would skip the look at a certificate.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        config.ignore_client_order = true;
+        Ok(Server {
+            config: Arc::new(config),
+            rules: self.settings.rules()?,
+            expires,
+        })
+    }
+
+    pub fn client(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        self.connecting(false)
+    }
+
+    /// A broker knows its own certificate at any address: it reaches itself over loopback.
+    pub fn broker_as_client(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        self.connecting(true)
+    }
+
+    fn connecting(&self, knows_itself: bool) -> Result<Arc<ClientConfig>, TlsError> {
+        let own = self.own()?;
+        let itself: Option<CertificateDer<'static>> = own
+            .as_ref()
+            .filter(|_| knows_itself)
+            .and_then(|own| own.cert.first().cloned());
+        let of_system = || rustls_native_certs::load_native_certs().certs;
+        let trusted = self.trusted()?.unwrap_or_else(of_system);
+        let servers = Servers::new(trusted, itself, self.settings.checks_names());
+        let builder = self.settings.offer(ClientConfig::builder_with_provider)?;
+        let builder = builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(servers));
+        let mut config = match own {
+            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+            None => builder.with_no_client_auth(),
+        };
+        config.resumption = Resumption::disabled();
+        Ok(Arc::new(config))
+    }
+}
+
+/// The failure of TLS behind an error of a socket, if it is one.
+pub fn cause(error: &std::io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+/// What to change after a handshake has failed so, on either side.
+pub fn advice(error: &rustls::Error) -> &'static str {
+    use CertificateError as Bad;
+    use rustls::Error::{AlertReceived, InvalidCertificate};
+    match error {
+        InvalidCertificate(Bad::NotValidForName | Bad::NotValidForNameContext { .. }) => {
+            "connect to a name that the certificate has, or add this one to its subjectAltName"
+        }
+        InvalidCertificate(
+            Bad::Expired | Bad::ExpiredContext { .. } | Bad::NotValidYetContext { .. },
+        )
+        | AlertReceived(Alert::CertificateExpired) => "renew the certificate, or set the clock",
+        InvalidCertificate(Bad::InvalidPurpose | Bad::InvalidPurposeContext { .. }) => {
+            "extendedKeyUsage needs clientAuth to connect and serverAuth to listen; brokers do both"
+        }
+        InvalidCertificate(_) => {
+            "ssl.truststore.location must have the authority that signed the other side's \
+             certificate"
+        }
+        rustls::Error::NoCertificatesPresented | AlertReceived(Alert::CertificateRequired) => {
+            "the listener requires a certificate: set ssl.keystore.location in the client"
+        }
+        rustls::Error::PeerIncompatible(_)
+        | AlertReceived(Alert::ProtocolVersion | Alert::HandshakeFailure) => {
+            "compare ssl.enabled.protocols and ssl.cipher.suites of both sides"
+        }
+        AlertReceived(_) => "the other side does not accept this side's certificate; see its log",
+        _ => "the other side may not speak TLS: compare security.protocol with the listener's",
+    }
+}
+
+/// For a line of the log.
+pub fn explain(error: &std::io::Error) -> String {
+    match cause(error) {
+        Some(cause) => format!("{cause}; {}", advice(cause)),
+        None => error.to_string(),
+    }
+}
+
+/// The cryptography behind all TLS.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange")]
+pub fn provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}

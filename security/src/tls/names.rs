@@ -1,0 +1,185 @@
+//! From a certificate to a user: its subject letter for letter as Java prints it, since access
+//! control lists have it so, and then `ssl.principal.mapping.rules`.
+
+use regex::{Captures, Regex};
+use x509_parser::asn1_rs::{Any, Tag, ToDer as _};
+use x509_parser::parse_x509_certificate;
+use x509_parser::x509::{AttributeTypeAndValue, RelativeDistinguishedName};
+
+use crate::Principal;
+
+/// The attributes that have a name in RFC 2253.
+const KEYWORDS: &[(&str, &str)] = &[
+    ("2.5.4.3", "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+];
+
+/// As in `CN=orders,O=Example`.
+pub fn subject(certificate: &[u8]) -> Option<String> {
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    let part = |part: &RelativeDistinguishedName<'_>| {
+        let attributes: Option<Vec<String>> = part.iter().map(attribute).collect();
+        Some(attributes?.join("+"))
+    };
+    let mut parts: Vec<String> = parsed.subject().iter().map(part).collect::<Option<_>>()?;
+    parts.reverse();
+    Some(parts.join(","))
+}
+
+fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let (id, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
+    let keyword = KEYWORDS.iter().find(|one| one.0 == id).map(|one| one.1);
+    if let Some((keyword, text)) = keyword.zip(text_of(value)) {
+        return Some(format!("{keyword}={}", escaped(&text)));
+    }
+    let der = value.to_der_vec().ok()?;
+    let hex: String = der.iter().map(|byte| format!("{byte:02x}")).collect();
+    Some(format!("{}=#{hex}", keyword.unwrap_or(&id)))
+}
+
+fn text_of(value: &Any<'_>) -> Option<String> {
+    match value.tag() {
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::TeletexString => {
+            String::from_utf8(value.data.to_vec()).ok()
+        }
+        _ => None,
+    }
+}
+
+fn escaped(text: &str) -> String {
+    let blank = [' ', '\r'];
+    let first = text.len() - text.trim_start_matches(blank).len();
+    let inner = first..text.trim_end_matches(blank).len();
+    let escape = |(at, letter): (usize, char)| match letter {
+        '\0' => "\\00".to_owned(),
+        _ if ",=+<>#;\"\\".contains(letter) || !inner.contains(&at) => format!("\\{letter}"),
+        _ => letter.to_string(),
+    };
+    text.char_indices().map(escape).collect()
+}
+
+/// The first rule that fits a subject gives the user's name.
+#[derive(Debug)]
+pub struct MappingRules(Vec<Rule>);
+
+#[derive(Debug)]
+enum Rule {
+    Default,
+    Replace {
+        whole: Regex,
+        pattern: Regex,
+        replacement: String,
+        case: fn(&str) -> String,
+    },
+}
+
+impl MappingRules {
+    /// `DEFAULT` and `RULE:pattern/replacement/[LU]`, separated by commas.
+    pub fn parse(text: &str) -> Result<MappingRules, String> {
+        let (mut rules, mut left) = (Vec::new(), text.trim());
+        while !left.is_empty() {
+            let form = || format!("'{left}' is neither DEFAULT nor RULE:pattern/replacement/[LU]");
+            let (sides, rest) = match left.strip_prefix("RULE:") {
+                Some(rule) => {
+                    let (pattern, rest) = until_slash(rule).ok_or_else(form)?;
+                    let (replacement, rest) = until_slash(rest).ok_or_else(form)?;
+                    (Some((pattern, replacement)), rest)
+                }
+                None => (None, left),
+            };
+            let (word, rest) = rest.split_once(',').unwrap_or((rest, ""));
+            rules.push(match (sides, word.trim()) {
+                (None, "DEFAULT") => Rule::Default,
+                (Some(sides), "") => Rule::replace(sides, str::to_owned)?,
+                (Some(sides), "L") => Rule::replace(sides, str::to_lowercase)?,
+                (Some(sides), "U") => Rule::replace(sides, str::to_uppercase)?,
+                _ => return Err(form()),
+            });
+            left = rest.trim_start();
+        }
+        Ok(MappingRules(rules))
+    }
+
+    pub fn user(&self, subject: &str) -> Option<Principal> {
+        let name = self.0.iter().find_map(|rule| rule.apply(subject))?;
+        Some(Principal::user(&name))
+    }
+}
+
+impl Rule {
+    fn replace(
+        (pattern, replacement): (&str, &str),
+        case: fn(&str) -> String,
+    ) -> Result<Rule, String> {
+        let compile = |text: &str| Regex::new(text).map_err(|error| error.to_string());
+        Ok(Rule::Replace {
+            pattern: compile(pattern)?,
+            whole: compile(&format!("^(?:{pattern})$"))?,
+            replacement: replacement.to_owned(),
+            case,
+        })
+    }
+
+    fn apply(&self, subject: &str) -> Option<String> {
+        let Rule::Replace {
+            whole,
+            pattern,
+            replacement,
+            case,
+        } = self
+        else {
+            return Some(subject.to_owned());
+        };
+        let fill = |groups: &Captures<'_>| filled(replacement, groups);
+        whole
+            .is_match(subject)
+            .then(|| case(&pattern.replace_all(subject, fill)))
+    }
+}
+
+/// Splits at the first slash that no backslash escapes.
+fn until_slash(text: &str) -> Option<(&str, &str)> {
+    let mut is_escaped = false;
+    text.split_once(|letter| {
+        let ends = letter == '/' && !is_escaped;
+        is_escaped = letter == '\\' && !is_escaped;
+        ends
+    })
+}
+
+/// In Java `$1x` is the first group and a letter; the crate `regex` would look for a group `1x`.
+fn filled(replacement: &str, groups: &Captures<'_>) -> String {
+    let (mut name, mut letters) = (String::new(), replacement.chars());
+    while let Some(letter) = letters.next() {
+        match (letter, group_at(letters.as_str(), groups)) {
+            ('\\', _) => name.extend(letters.next()),
+            ('$', Some((group, rest))) => {
+                name.push_str(group);
+                letters = rest.chars();
+            }
+            _ => name.push(letter),
+        }
+    }
+    name
+}
+
+/// The group that `text` begins by naming, and what follows.
+fn group_at<'a>(text: &'a str, groups: &Captures<'a>) -> Option<(&'a str, &'a str)> {
+    let numbered = |digits| {
+        let (number, rest) = text.split_at_checked(digits)?;
+        let number = number.parse().ok().filter(|at| *at < groups.len())?;
+        Some((groups.get(number), rest))
+    };
+    let (group, rest) = match text.strip_prefix('{').and_then(|text| text.split_once('}')) {
+        Some((name, rest)) => (Some(groups.name(name)?), rest),
+        None => numbered(2).or_else(|| numbered(1))?,
+    };
+    Some((group.map_or("", |group| group.as_str()), rest))
+}

@@ -1,0 +1,140 @@
+//! The values of the keys `ssl.*` for one listener or client, and what they mean without a file.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use rustls::crypto::CryptoProvider;
+use rustls::version::{TLS12, TLS13};
+use rustls::{
+    ConfigBuilder, ConfigSide, ServerConfig, SupportedCipherSuite, WantsVerifier, WantsVersions,
+};
+
+use super::{MappingRules, Material, TlsError};
+
+/// All that are read: Java's, and from `ssl.ca.location` on librdkafka's.
+pub const KEYS: &[&str] = &[
+    "ssl.cipher.suites",
+    "ssl.client.auth",
+    "ssl.enabled.protocols",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.principal.mapping.rules",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.ca.location",
+    "ssl.ca.pem",
+    "ssl.certificate.location",
+    "ssl.certificate.pem",
+    "ssl.key.location",
+    "ssl.key.pem",
+];
+
+#[derive(Clone, PartialEq, Eq)]
+pub struct Settings(BTreeMap<&'static str, String>);
+
+impl fmt::Debug for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+impl Settings {
+    pub fn new<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Settings {
+        let set = |key: &&'static str| Some((*key, value_of(key)?.trim().to_owned()));
+        Settings(KEYS.iter().filter_map(set).collect())
+    }
+
+    /// As far as that is possible without the files.
+    pub fn check(&self) -> Result<(), TlsError> {
+        self.offer(ServerConfig::builder_with_provider)?;
+        self.client_auth()?;
+        self.rules().map(drop)
+    }
+
+    pub fn with_files(
+        &self,
+        read: impl Fn(&str) -> Result<Vec<u8>, String>,
+    ) -> Result<Material, TlsError> {
+        let mut files = BTreeMap::new();
+        for key in KEYS.iter().filter(|key| key.ends_with(".location")) {
+            if let Some(path) = self.get(key) {
+                files.insert(*key, read(path).map_err(|why| TlsError::new(key, why))?);
+            }
+        }
+        let settings = self.clone();
+        Ok(Material { settings, files })
+    }
+
+    pub fn requires_certificates(&self) -> bool {
+        self.client_auth() == Ok(Some(true))
+    }
+
+    /// Templates write an empty value for none; `probe` is librdkafka's word for the system's.
+    pub(super) fn get(&self, key: &str) -> Option<&str> {
+        let value = self.0.get(key)?.as_str();
+        (!value.is_empty() && (key, value) != ("ssl.ca.location", "probe")).then_some(value)
+    }
+
+    /// Whether a certificate is required, if clients are asked for one.
+    pub(super) fn client_auth(&self) -> Result<Option<bool>, TlsError> {
+        let key = "ssl.client.auth";
+        match self.get(key).map(str::to_ascii_lowercase).as_deref() {
+            None | Some("none") => Ok(None),
+            Some("requested") => Ok(Some(false)),
+            Some("required") => Ok(Some(true)),
+            Some(_) => Err(TlsError::new(key, "must be required, requested or none")),
+        }
+    }
+
+    pub(super) fn checks_names(&self) -> bool {
+        let algorithm = self.0.get("ssl.endpoint.identification.algorithm");
+        !matches!(algorithm.map(String::as_str), Some("" | "none"))
+    }
+
+    pub(super) fn rules(&self) -> Result<MappingRules, TlsError> {
+        let key = "ssl.principal.mapping.rules";
+        let rules = MappingRules::parse(self.get(key).unwrap_or("DEFAULT"));
+        rules.map_err(|why| TlsError::new(key, why))
+    }
+
+    /// Versions and cipher suites. Lists from other brokers name old ones, which are passed over.
+    pub(super) fn offer<Side: ConfigSide>(
+        &self,
+        begin: fn(Arc<CryptoProvider>) -> ConfigBuilder<Side, WantsVersions>,
+    ) -> Result<ConfigBuilder<Side, WantsVerifier>, TlsError> {
+        let key = "ssl.enabled.protocols";
+        let known = [("TLSv1.3", &TLS13), ("TLSv1.2", &TLS12)].into_iter();
+        let enabled = |name| self.get(key).is_none_or(|list| list.contains(name));
+        let versions: Vec<_> = known
+            .filter(|one| enabled(one.0))
+            .map(|one| one.1)
+            .collect();
+        if versions.is_empty() {
+            return Err(TlsError::new(key, "must name TLSv1.2 or TLSv1.3"));
+        }
+        let (key, mut provider) = ("ssl.cipher.suites", super::provider());
+        let mut known = provider.cipher_suites.clone();
+        known.retain(|suite| versions.contains(&suite.version()));
+        if let Some(list) = self.get(key) {
+            let named = |name: &str| known.iter().find(|suite| name_of(suite) == name.trim());
+            provider.cipher_suites = list.split([',', ':']).filter_map(named).copied().collect();
+        }
+        let built = begin(Arc::new(provider)).with_protocol_versions(&versions);
+        built.map_err(|_| {
+            let names: Vec<String> = known.iter().map(name_of).collect();
+            TlsError::new(key, format!("must name one of {}", names.join(", ")))
+        })
+    }
+}
+
+/// As IANA and Java have it.
+fn name_of(suite: &SupportedCipherSuite) -> String {
+    let name = suite.suite().as_str().unwrap_or_default();
+    name.replace("TLS13_", "TLS_")
+}

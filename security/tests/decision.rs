@@ -1,0 +1,117 @@
+//! The decision over indexed ACLs against one that reads them all.
+
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeSet;
+
+use ottla_security::acl::{Acl, Acls, Operation, PatternType, Permission, Policy, ResourceType};
+use ottla_security::{Identity, Principal};
+use rand::prelude::*;
+
+/// As an ACL writes hosts, and those of [`CLIENTS`] that it means.
+const HOSTS: [(&str, &[usize]); 6] = [
+    ("*", &[0, 1, 2]),
+    ("10.0.0.1", &[0]),
+    ("10.0.0.0/23", &[0, 1]),
+    ("10.0.1.0/24", &[1]),
+    ("0:0:0:0:0:0:0:1", &[2]),
+    ("localhost", &[]),
+];
+const CLIENTS: [&str; 3] = ["::ffff:10.0.0.1", "10.0.1.1", "::1"];
+
+fn name(rng: &mut StdRng, letters_max: usize) -> String {
+    (0..rng.random_range(1..=letters_max))
+        .map(|_| *['a', 'ä', 'ö', '*'].choose(rng).unwrap())
+        .collect()
+}
+
+fn acl(rng: &mut StdRng) -> Acl {
+    Acl {
+        resource_type: *ResourceType::ALL[..2].choose(rng).unwrap(),
+        pattern_type: *PatternType::ALL.choose(rng).unwrap(),
+        name: name(rng, 3).into(),
+        principal: Principal::user(["app", "other", "*"].choose(rng).unwrap()),
+        host: HOSTS.choose(rng).unwrap().0.into(),
+        operation: *Operation::ALL.choose(rng).unwrap(),
+        permission: *Permission::ALL.choose(rng).unwrap(),
+    }
+}
+
+/// `None`: the topic has no ACL.
+fn naive(all: &BTreeSet<Acl>, client: usize, asked: Operation, topic: &str) -> Option<bool> {
+    use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    let mut found = Vec::from_iter(
+        all.iter()
+            .filter(|acl| acl.resource_type == ResourceType::Topic),
+    );
+    found.retain(|acl| match acl.pattern_type {
+        PatternType::Literal => [topic, "*"].contains(&&*acl.name),
+        PatternType::Prefixed => topic.starts_with(&*acl.name),
+    });
+    found.first()?;
+    found.retain(|acl| acl.principal.name() != "other");
+    found.retain(|acl| {
+        HOSTS
+            .iter()
+            .any(|(text, meant)| **text == *acl.host && meant.contains(&client))
+    });
+    let has = |permission, any: &[Operation]| {
+        found
+            .iter()
+            .any(|acl| acl.permission == permission && any.contains(&acl.operation))
+    };
+    let enough = match asked {
+        Describe => vec![All, asked, Read, Write, Delete, Alter],
+        DescribeConfigs => vec![All, asked, AlterConfigs],
+        _ => vec![All, asked],
+    };
+    Some(!has(Permission::Deny, &[All, asked]) && has(Permission::Allow, &enough))
+}
+
+#[test]
+fn decisions_are_those_of_a_naive_model_while_acls_come_and_go() {
+    let mut outcomes = BTreeSet::new();
+    for seed in 0..100 {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let (mut acls, mut all) = (Acls::default(), BTreeSet::new());
+        let policy = Policy {
+            super_users: [Principal::user("other")].into(),
+            allows_without_acl: rng.random(),
+        };
+        for _ in 0..200 {
+            let new = acl(rng);
+            acls.insert(new.clone());
+            all.insert(new);
+            if rng.random_bool(0.4) {
+                let old = all.iter().choose(rng).unwrap().clone();
+                acls.remove(&old);
+                all.remove(&old);
+            }
+            let (client, topic) = (rng.random_range(0..3), name(rng, 4));
+            let asked = *Operation::ALL[1..].choose(rng).unwrap();
+            let who = |user| Identity::new(Principal::user(user), CLIENTS[client].parse().unwrap());
+            let allows = |user| {
+                policy
+                    .decide(&acls, &who(user), asked, ResourceType::Topic, &topic)
+                    .is_allowed()
+            };
+            let expected = naive(&all, client, asked, &topic);
+            assert_eq!(
+                allows("app"),
+                expected.unwrap_or(policy.allows_without_acl),
+                "seed {seed}"
+            );
+            assert!(allows("other"));
+            assert!(
+                !allows("app")
+                    || policy.allows_some(&acls, &who("app"), asked, ResourceType::Topic),
+                "seed {seed}"
+            );
+            outcomes.insert(expected);
+        }
+        assert!(acls.iter().eq(&all));
+        all.iter().for_each(|acl| acls.remove(acl));
+        assert_eq!(acls, Acls::default());
+    }
+    assert_eq!(outcomes.len(), 3);
+}

@@ -1,0 +1,111 @@
+//! Which quota holds for whom, and what buckets make of a client's use.
+
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
+
+use std::time::{Duration, Instant};
+
+use ottla_security::quota::{BUCKETS_MAX, Buckets, Entity, Kind, Limit, Quotas};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn entity(text: &str) -> Option<Entity> {
+    let pairs = text
+        .split_whitespace()
+        .map(|pair| match pair.split_once('=') {
+            Some((entity_type, name)) => (entity_type, Some(name)),
+            None => (pair, None),
+        });
+    Entity::parse(pairs).ok()
+}
+
+/// 100 bytes a second for each client id of each user.
+fn limit(user: &str, client_id: &str) -> Limit {
+    let (mut quotas, kind) = (Quotas::default(), Kind::Fetch);
+    quotas.set(
+        &entity("user client-id").unwrap(),
+        kind,
+        kind.rate(100.0).ok(),
+    );
+    quotas.of_client(kind, user, client_id).unwrap()
+}
+
+#[test]
+fn the_first_of_kafkas_eight_levels_holds_and_says_who_shares_it() {
+    let levels = [
+        ("user=u client-id=c", "user=u client-id=c"),
+        ("user=u client-id", "user=u client-id=c"),
+        ("user=u", "user=u"),
+        ("user client-id=c", "user=u client-id=c"),
+        ("user client-id", "user=u client-id=c"),
+        ("user", "user=u"),
+        ("client-id=c", "client-id=c"),
+        ("client-id", "client-id=c"),
+    ];
+    let (mut quotas, kind) = (Quotas::default(), Kind::Produce);
+    for (rate, (level, _)) in (1..).zip(levels) {
+        quotas.set(
+            &entity(level).unwrap(),
+            kind,
+            kind.rate(f64::from(rate)).ok(),
+        );
+    }
+    assert_eq!(quotas.of_client(Kind::Fetch, "u", "c"), None);
+    for (rate, (level, shared_by)) in (1..).zip(levels) {
+        let found = quotas.of_client(kind, "u", "c").unwrap();
+        assert_eq!(Ok(found.rate), kind.rate(f64::from(rate)));
+        assert_eq!(Some(found.shared_by), entity(shared_by));
+        quotas.set(&entity(level).unwrap(), kind, None);
+    }
+    assert!(quotas.is_empty());
+}
+
+#[test]
+fn entities_and_rates_that_mean_nothing_are_refused() {
+    for text in ["", "user user", "ip user", "ip=host", "user=", "topic=t"] {
+        assert_eq!(entity(text), None, "{text}");
+    }
+    assert_eq!(
+        entity("ip=::ffff:10.0.0.7").unwrap(),
+        entity("ip=10.0.0.7").unwrap()
+    );
+    for value in [0.0, -1.0, 1.5, 1e19, f64::NAN, f64::INFINITY] {
+        assert!(Kind::Produce.rate(value).is_err(), "{value}");
+    }
+}
+
+#[test]
+fn a_bucket_drains_at_its_rate_and_silence_saves_nothing_up() {
+    let (mut buckets, own, start) = (Buckets::default(), limit("u", "c"), Instant::now());
+    for (second, bytes, left) in [
+        (0, 500.0, 5),
+        (2, 0.0, 3),
+        (1, 100.0, 4),
+        (3, 0.0, 3),
+        (900, 200.0, 2),
+    ] {
+        assert_eq!(
+            buckets.spend(&own, bytes, start + SECOND * second),
+            SECOND * left
+        );
+    }
+    assert_eq!(
+        buckets.spend(&own, f64::MAX, start).as_millis(),
+        i32::MAX as u128
+    );
+    assert_eq!(buckets.spend(&limit("u", "other"), 100.0, start), SECOND);
+}
+
+#[test]
+fn invented_client_ids_come_to_share_a_bucket_and_cost_other_users_nothing() {
+    let (mut buckets, start) = (Buckets::default(), Instant::now());
+    let mut spend = |user, id: &str, now| buckets.spend(&limit(user, id), 100.0, now).as_secs();
+    for id in 0..BUCKETS_MAX {
+        assert_eq!(spend("u", &id.to_string(), start), 1);
+    }
+    assert_eq!(
+        ["a", "b", "c", "0"].map(|id| spend("u", id, start)),
+        [1, 2, 3, 2]
+    );
+    assert_eq!(spend("other", "a", start), 1);
+    assert_eq!(["a", "b"].map(|id| spend("u", id, start + SECOND)), [1, 1]);
+}

@@ -1,0 +1,160 @@
+//! Names of certificates, the rules that map them, and stores that are damaged.
+#![allow(clippy::unwrap_used)]
+
+use std::process::Command;
+use std::sync::Arc;
+
+use ottla_security::tls::{MappingRules, Settings, subject};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::pem::PemObject;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ClientConnection, Connection, ServerConnection};
+
+fn self_signed(name: &str, output: &str) -> Vec<u8> {
+    let words = format!("req -x509 -newkey ed25519 -nodes -utf8 {output} -subj");
+    let made = Command::new("openssl")
+        .args(words.split(' '))
+        .arg(name)
+        .output()
+        .unwrap();
+    assert!(made.status.success(), "{}", made.stderr.escape_ascii());
+    made.stdout
+}
+
+/// The right sides are what `X500Principal.getName` returns.
+#[test]
+fn subjects_are_written_as_java_writes_them() {
+    for (name, printed) in [
+        (
+            "/C=DE/ST=By/L=Hof/O=Käse, Inc./CN=a",
+            r"CN=a,O=Käse\, Inc.,L=Hof,ST=By,C=DE",
+        ),
+        ("/DC=org/UID=7+CN=b", "CN=b+UID=7,DC=org"),
+        (
+            "/CN=a/emailAddress=a@b",
+            "1.2.840.113549.1.9.1=#1603614062,CN=a",
+        ),
+        ("/CN=  a,OU=b #;<\" ", r#"CN=\ \ a\,OU\=b \#\;\<\"\ "#),
+    ] {
+        let certificate = self_signed(name, "-keyout /dev/null -outform DER");
+        assert_eq!(subject(&certificate).unwrap(), printed);
+    }
+}
+
+#[test]
+fn the_first_rule_that_fits_the_whole_subject_names_the_user() {
+    for (rules, user) in [
+        ("DEFAULT", Some("CN=Shop,OU=a/b")),
+        (
+            "RULE:^CN=(.*?),OU=(.*)$/$1_x@$2/L, DEFAULT",
+            Some("shop_x@a/b"),
+        ),
+        (
+            r"RULE:^O=.*$/no/,RULE:^CN=(\w+),OU=a\/b$/$10\/$7/U",
+            Some("SHOP0/$7"),
+        ),
+        ("RULE:(?i)^cn=(?<name>[^,]*).*$/${name}/", Some("Shop")),
+        ("RULE:CN=Shop/part/", None),
+    ] {
+        let mapped = MappingRules::parse(rules).unwrap().user("CN=Shop,OU=a/b");
+        assert_eq!(mapped.as_ref().map(|user| user.name()), user, "{rules}");
+    }
+    for wrong in [
+        "default",
+        "RULE:a/b",
+        "RULE:(/b/",
+        "RULE:a/b/X",
+        "RULE:a)|(b/c/",
+    ] {
+        assert!(MappingRules::parse(wrong).is_err(), "{wrong}");
+    }
+}
+
+#[test]
+fn any_rule_is_refused_or_leaves_the_rest_to_default() {
+    let pieces = ["(.*)", "$", "1", "{", "}", "\\", "ä", ",", "/", "(a)?"];
+    let (mut chance, mut understood) = (StdRng::seed_from_u64(1), 0);
+    for _ in 0..1000 {
+        let mut text = |count| {
+            pieces
+                .choose_multiple(&mut chance, count)
+                .copied()
+                .collect()
+        };
+        let (pattern, replacement): (String, String) = (text(2), text(4));
+        if let Ok(rules) = MappingRules::parse(&format!("RULE:{pattern}/{replacement}/,DEFAULT")) {
+            assert!(rules.user("CN=ä").is_some());
+            understood += 1;
+        }
+    }
+    assert!(understood > 100);
+}
+
+#[test]
+fn a_damaged_store_is_refused_without_showing_its_key() {
+    let whole = self_signed("/CN=a", "-keyout -");
+    let settings = Settings::new(|key| (key == "ssl.keystore.location").then_some("file"));
+    let load = |pem: &[u8]| settings.with_files(|_| Ok(pem.to_vec())).unwrap().server();
+    assert!(load(&whole).is_ok());
+    let secret = &str::from_utf8(&whole).unwrap().lines().nth(1).unwrap()[30..40];
+    let mut chance = StdRng::seed_from_u64(2);
+    for _ in 0..1000 {
+        let (mut pem, at) = (whole.clone(), chance.random_range(0..whole.len() - 30));
+        assert!(load(&pem[..at]).is_err());
+        pem[at] = chance.random();
+        assert!(!load(&pem).is_err_and(|error| error.why.contains(secret)));
+    }
+}
+
+/// Up to OpenSSL 3.1 the certificate is of version 1, whose signatures are checked by our own code.
+#[test]
+fn a_certificate_is_of_no_use_without_its_key() {
+    let script = "k=$(openssl genpkey -algorithm ed25519); echo \"$k\"
+                  echo \"$k\" | openssl x509 -new -subj /CN=a -key /dev/stdin";
+    let made = || {
+        Command::new("sh")
+            .args(["-c", script])
+            .output()
+            .unwrap()
+            .stdout
+    };
+    let (own, other) = (made(), made());
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        let settings = Settings::new(|key| match key {
+            "ssl.keystore.location" | "ssl.truststore.location" => Some("file"),
+            "ssl.client.auth" => Some("required"),
+            "ssl.enabled.protocols" => Some(version),
+            _ => None,
+        });
+        let material = settings.with_files(|_| Ok(own.clone())).unwrap();
+        let shown_with = |key: &[u8]| {
+            let key = any_supported_type(&PemObject::from_pem_slice(key).unwrap()).unwrap();
+            let shown = CertifiedKey::new(vec![PemObject::from_pem_slice(&own).unwrap()], key);
+            let mut config = Arc::unwrap_or_clone(material.client().unwrap());
+            config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(shown));
+            let client = ClientConnection::new(config.into(), "a".try_into().unwrap())?;
+            let server = ServerConnection::new(material.server().unwrap().config)?;
+            shake_hands(client.into(), server.into())
+        };
+        assert_eq!(shown_with(&own), Ok(()));
+        assert_eq!(
+            shown_with(&other),
+            Err(CertificateError::BadSignature.into())
+        );
+    }
+}
+
+fn shake_hands(mut from: Connection, mut to: Connection) -> Result<(), rustls::Error> {
+    while from.wants_write() {
+        let mut bytes = Vec::new();
+        from.write_tls(&mut bytes).unwrap();
+        to.read_tls(&mut &bytes[..]).unwrap();
+        to.process_new_packets()?;
+        std::mem::swap(&mut from, &mut to);
+    }
+    assert!(!from.is_handshaking() && !to.is_handshaking());
+    Ok(())
+}
