@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_protocol::types::TopicId;
 
 use super::torn;
-use crate::brokers::{Addressed, Leaders};
+use crate::brokers::{Addressed, Leaders, Patience};
 use crate::question::{Ask, Basis, Bounds, Edge, Expected, Question, Stand, Via, Want};
 use crate::{At, Brokers, Cut, Offsets, Refusal, StateError, TopicLayout};
 
@@ -97,12 +97,17 @@ impl PartialEq for Moment {
 
 impl Moment {
     pub fn at(brokers: &mut dyn Brokers, topic: &str, at: &At) -> Result<Moment, StateError> {
-        match Moment::attempt(brokers, topic, at) {
-            // It tore a transaction below the window. By now that has all its markers.
-            Err(StateError::OutsideWindow { .. }) if *at == At::Latest => {
-                Moment::attempt(brokers, topic, at)
+        let mut patience = Patience::default();
+        loop {
+            match Moment::attempt(brokers, topic, at) {
+                // It tore a transaction below the window: a marker was late, or a leader deposed.
+                Err(StateError::OutsideWindow { .. }) if *at == At::Latest => {}
+                moment => return moment,
             }
-            moment => moment,
+            if !patience.wait(brokers)? {
+                let why = "a leader is behind the others, and may have been replaced";
+                return Err(StateError::Unreachable(why.to_owned()));
+            }
         }
     }
 
