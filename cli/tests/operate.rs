@@ -146,6 +146,17 @@ fn topics_of_the_file_come_when_the_brokers_they_need_have_started() {
 }
 
 #[test]
+fn the_doctor_warns_of_a_listener_that_is_open_to_others() {
+    // Loopback all the same, in a spelling that passes for the name of a host.
+    let desk = Desk::new(&["ottla.http.listeners=http://127.1:0"]);
+    let said = desk.run("ottla doctor --read-only");
+    assert!(
+        said.contains("without authentication: http://127.1:0"),
+        "{said}"
+    );
+}
+
+#[test]
 fn the_doctor_tells_wrong_addresses_apart() {
     let other = Desk::new(&[]);
     other.ends(

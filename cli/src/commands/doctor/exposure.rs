@@ -8,6 +8,7 @@ use ottla_cluster_client::configuration::{Resource, describe};
 use ottla_cluster_client::fault::Outcome;
 
 pub(super) fn open_listeners(cluster: &mut Cluster, broker: i32) -> Outcome<Vec<String>> {
+    cluster.metadata(Some(&[]), false)?;
     let described = describe(&Resource::Broker(broker), cluster)?;
     let keys = described.iter().flat_map(|result| &result.configs);
     Ok(open_among(
