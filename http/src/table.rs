@@ -456,7 +456,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET", "/openapi.json", || get(openapi::serve))
         .help("These routes in OpenAPI 3.1.")
         .open()
-        .prints(r#"{..."openapi":"3.1.0","paths":{...}}"#),
+        .prints(r#"{..."openapi":"3.1.0","paths":{...},"security":[...]}"#),
     route("GET", "/docs", || get(console::page))
         .help("The same for a browser.")
         .open()

@@ -184,7 +184,7 @@ fn a_client_that_comes_with_sasl_is_told_that_there_is_none() {
     let response = broker.call(2, SaslAuthenticateRequest::default());
     assert_eq!(response.error_code, 34);
     let why = response.error_message.unwrap();
-    assert!(why.contains("security.protocol=PLAINTEXT"), "{why}");
+    assert!(why.contains("security.protocol to PLAINTEXT"), "{why}");
 }
 
 #[test]

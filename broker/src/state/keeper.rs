@@ -2,11 +2,12 @@
 //! schedule. On followers too, so that a new leader has both.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ottla_config::TopicConfig;
-use ottla_protocol::types::{Offset, TopicId};
+use ottla_controller::MetadataImage;
+use ottla_protocol::types::TopicId;
 use ottla_state::Refusal;
 use ottla_state::partition::Desk;
 
@@ -23,15 +24,15 @@ const EXPIRY_TURN: Duration = Duration::from_secs(300);
 /// The partitions with some configuration, found again when the metadata has changed.
 #[derive(Default)]
 struct Chosen {
-    seen: Option<Offset>,
+    seen: Weak<MetadataImage>,
     partitions: Vec<Wanted>,
 }
 
 impl Chosen {
     /// True when they were found again.
     fn refresh(&mut self, broker: &Broker, wants: fn(&TopicConfig) -> bool) -> bool {
-        let applied = broker.metadata.image().applied;
-        if self.seen.replace(applied) == Some(applied) {
+        let image = Arc::downgrade(&broker.metadata.image());
+        if std::mem::replace(&mut self.seen, image).ptr_eq(&self.seen) {
             return false;
         }
         self.partitions.clear();
