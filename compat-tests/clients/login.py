@@ -50,7 +50,7 @@ def kafka_python(bootstrap: str, mechanism: str, user: str, secret: str, pause: 
     # It repeats a refused login for half a minute, and tells the cause only to its log.
     def hear(record: logging.LogRecord) -> bool:
         refused = any(isinstance(one, SaslAuthenticationFailedError) for one in record.args or ())
-        if refused and record.thread not in earlier:
+        if refused and threading.current_thread() not in earlier:
             outcomes.put("refused")
         return False
 
@@ -70,7 +70,8 @@ def kafka_python(bootstrap: str, mechanism: str, user: str, secret: str, pause: 
         outcomes.put("in")
 
     outcomes: queue.Queue[str] = queue.Queue()
-    earlier = {thread.ident for thread in threading.enumerate()}
+    # Not their numbers: a new thread may get that of one that is just ending.
+    earlier = threading.enumerate()
     logging.getLogger("kafka.net.manager").filters = [hear]
     threading.Thread(target=ask, daemon=True).start()
     return outcomes.get()
