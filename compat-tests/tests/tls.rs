@@ -57,6 +57,8 @@ impl Keys {
         let mut shell = Command::new("sh");
         shell.args(["-ec", &format!("ottla() {{ \"$0\" \"$@\"; }}\n{script}")]);
         shell.arg(ottla_binary()?).current_dir(self.0.path());
+        // cargo names the librdkafka of the tests there, which has no TLS; kcat would load it.
+        shell.env_remove("LD_LIBRARY_PATH");
         run(shell.env("XDG_CONFIG_HOME", self.0.path()), b"")
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ottla_sim::cluster::states::{self, Counts};
 use ottla_sim::cluster::{self, Defect, Summary};
 
-const SEEDS: u64 = 120;
+const SEEDS: u64 = 145;
 const STATE_SEEDS: u64 = 12;
 /// A defect must show within so many worlds.
 const FOUND_WITHIN: u64 = 400;
