@@ -33,6 +33,8 @@ const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// A connection that receives nothing for this long gives its read buffer back. At every pause
 /// between two requests it would cost an allocation and cold memory a request.
 const BUFFERS_KEPT: Duration = Duration::from_secs(1);
+/// For a client to read why its login failed.
+const REFUSAL_READ_MAX: Duration = Duration::from_millis(300);
 /// Stands for "no deadline".
 const FAR: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -79,6 +81,10 @@ pub(super) async fn serve(
         broker,
     };
     let reason = session.run(&mut socket, &mut tls, &notify, shutdown).await;
+    if reason == CloseReason::LoginFailed {
+        // kafka-python drops an answer that it reads together with the end of the connection.
+        let _ = tokio::time::timeout(REFUSAL_READ_MAX, client_ended(&socket)).await;
+    }
     if let Some(tls) = &mut tls {
         tls.say_goodbye(&socket);
     }
