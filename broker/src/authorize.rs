@@ -37,30 +37,13 @@ pub fn allows(
     resource_type: ResourceType,
     name: &str,
 ) -> bool {
-    let is_allowed = shows(broker, who, operation, resource_type, name);
-    if broker.config.rights.has_authorizer {
-        broker.audit.decision(
-            who,
-            "HTTP",
-            Right(operation, resource_type),
-            name,
-            is_allowed,
-        );
+    if !broker.config.rights.has_authorizer {
+        return true;
     }
-    is_allowed
-}
-
-/// The same for an entry of a listing, which nobody has asked for by name: it is not recorded.
-pub fn shows(
-    broker: &Broker,
-    who: &Identity,
-    operation: Operation,
-    resource_type: ResourceType,
-    name: &str,
-) -> bool {
     let right = Right(operation, resource_type);
-    !broker.config.rights.has_authorizer
-        || decide(broker, &broker.metadata.image(), who, right, name)
+    let is_allowed = decide(broker, &broker.metadata.image(), who, right, name);
+    broker.audit.decision(who, "HTTP", right, name, is_allowed);
+    is_allowed
 }
 
 fn decide(
