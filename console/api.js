@@ -78,5 +78,6 @@ async function granted(url, request) {
   if (response.ok) return response;
   const detail = `the answer is ${response.status} ${response.statusText}`;
   const told = await json(response);
+  if (told?.error_code) throw new Problem({ detail: told.message, hint: "" });
   throw new Problem(told ?? { detail, hint: "look at the proxy in front of the broker" });
 }

@@ -6,6 +6,7 @@ import { docsPage } from "./docs.js";
 import { button, fill, h, tabs, title } from "./dom.js";
 import { groupPage, groupsPage } from "./groups.js";
 import { overviewPage } from "./overview.js";
+import { schemasPage, subjectPage } from "./schemas.js";
 import { topicPage, topicsPage } from "./topics.js";
 
 /**
@@ -18,6 +19,7 @@ const SECTIONS = [
   ["", "Overview", overviewPage],
   ["topics", "Topics", topicsPage, topicPage],
   ["groups", "Groups", groupsPage, groupPage],
+  ["schemas", "Schemas", schemasPage, subjectPage],
   ["brokers", "Brokers", brokersPage, brokerPage],
   ["clients", "Clients", clientsPage],
   ["docs", "API", docsPage],

@@ -18,10 +18,13 @@ import { count, indented, time } from "./format.js";
 /**
  * @typedef {string | {base64: string} | null} Bytes
  * @typedef {{partition: number, offset: number, timestamp: number, key: Bytes, value: Bytes,
- *   headers: {key: Bytes, value: Bytes}[]}} Message
+ *   headers: {key: Bytes, value: Bytes}[], key_bytes?: Bytes,
+ *   key_schema_id?: number | string, value_schema_id?: number | string}} Message
  * @typedef {{records: Message[], cursor: string, done: boolean, scanned: number}} Page
  */
 
+/** As text, since a number may have more digits than JavaScript's. */
+export const DECODED = { decode: "text" };
 const PAGE_RECORDS = 100;
 /** For the newest records the ends of all partitions are read, about so many records in all. */
 const ENDS_RECORDS = 2000;
@@ -52,7 +55,12 @@ export function messages(left, topic) {
   const [problem, list] = [problemBox(), h("div")];
   const status = h("p", { className: "faint", role: "status" });
   const more = h("button", { hidden: true }, "Next page");
-  const wanted = () => ({ partition: partition.value, key: key.value, match: text.value });
+  const wanted = () => ({
+    partition: partition.value,
+    key: key.value,
+    match: text.value,
+    ...DECODED,
+  });
   /** @param {Message[]} records */
   const draw = (records) => fill(list, table(records, COLUMNS, "No records."));
   let reading = new AbortController();
@@ -181,11 +189,13 @@ function whole(bytes) {
 }
 
 /** @param {Message} one */
-function inspect({ partition, offset, timestamp, key, value, headers }) {
+function inspect({ partition, offset, timestamp, key, value, headers, ...ids }) {
+  /** @param {number | string} [id] */
+  const by = (id) => id && h("span", "faint", `, decoded with schema ${id}`);
   dialogue(`Partition ${partition}, offset ${offset}`, [
     h("p", "faint", time(timestamp)),
-    h("div", {}, "Key", whole(key)),
-    h("div", {}, "Value", whole(value)),
+    h("div", {}, "Key", by(ids.key_schema_id), whole(key)),
+    h("div", {}, "Value", by(ids.value_schema_id), whole(value)),
     ...headers.map((one) => h("div", {}, "Header ", brief(one.key, ""), whole(one.value))),
   ]);
 }

@@ -3,7 +3,7 @@
 import { lines, path, query } from "./api.js";
 import { attempt, button, dialogue, field, fill, h, problemBox, table } from "./dom.js";
 import { count } from "./format.js";
-import { COLUMNS, brief } from "./messages.js";
+import { COLUMNS, DECODED, brief } from "./messages.js";
 
 /** @typedef {import("./messages.js").Message} Message */
 
@@ -23,8 +23,8 @@ export function stateTab(left, topic) {
   left.addEventListener("abort", () => reading.abort());
 
   /** @param {Message} one */
-  const historyButton = ({ key }) =>
-    button("History", () => attempt(problem, () => history(topic, key, reading.signal)));
+  const historyButton = (one) =>
+    button("History", () => attempt(problem, () => history(topic, one, reading.signal)));
 
   /** @param {Record<string, string>} asked */
   async function read(asked) {
@@ -33,7 +33,7 @@ export function stateTab(left, topic) {
     more.hidden = true;
     fill(list);
     fill(status, "Reading the log…");
-    const url = path`state/${topic}` + query({ ...asked, limit: String(PAGE_RECORDS) });
+    const url = path`state/${topic}` + query({ ...asked, ...DECODED, limit: String(PAGE_RECORDS) });
     const page = await lines(url, over, PAGE_RECORDS).finally(() => over.aborted || fill(status));
     if (!page) return;
     fill(list, table(page.last, [...COLUMNS, ["", historyButton]], "No keys."));
@@ -61,15 +61,17 @@ export function stateTab(left, topic) {
   return [form, problem, status, list, h("div", "bar", more)];
 }
 
-/** @type {(topic: string, key: Message["key"], over: AbortSignal) => Promise<void>} */
-async function history(topic, key, over) {
+/** @type {(topic: string, one: Message, over: AbortSignal) => Promise<void>} */
+async function history(topic, one, over) {
+  const key = one.key_bytes ?? one.key;
   // Not every key can stand in a path: a browser resolves "..", and "" is nothing.
   const bytes = new TextEncoder().encode(typeof key === "string" ? key : "");
   const encoded = btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
   const base64 = key instanceof Object ? key.base64 : encoded || "=";
-  const all = await lines(path`state/${topic}/keys/${base64}/history?base64`, over, PAGE_RECORDS);
+  const url = path`state/${topic}/keys/${base64}/history` + query({ base64: "true", ...DECODED });
+  const all = await lines(url, over, PAGE_RECORDS);
   if (!all) return;
   const some = all.total > PAGE_RECORDS && `The newest ${PAGE_RECORDS} of ${count(all.total)}.`;
   const columns = COLUMNS.filter(([head]) => head !== "Key");
-  dialogue("History", [h("p", {}, brief(key, "")), some, table(all.last.reverse(), columns)]);
+  dialogue("History", [h("p", {}, brief(one.key, "")), some, table(all.last.reverse(), columns)]);
 }

@@ -20,6 +20,8 @@ x-cluster: &cluster
   KAFKA_CONTROLLER_QUORUM_VOTERS: "1@ottla:9093,2@ottla-2:9093,3@ottla-3:9093"
   KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
   KAFKA_MIN_INSYNC_REPLICAS: "2"
+  # The schema registry: http://ottla:8081 in this network, http://localhost:8081 outside.
+  KAFKA_OTTLA_SCHEMA_REGISTRY_LISTENERS: "http://0.0.0.0:8081"
 
 services:
   ottla:
@@ -28,7 +30,7 @@ services:
       context: ..
       dockerfile: docker/Dockerfile
     hostname: ottla
-    ports: ["127.0.0.1:9092:9092", "127.0.0.1:8080:8080"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:8080:8080", "127.0.0.1:8081:8081"]
     environment:
       <<: *cluster
       KAFKA_NODE_ID: "1"
@@ -37,7 +39,7 @@ services:
   ottla-2:
     <<: *broker
     hostname: ottla-2
-    ports: ["127.0.0.1:9192:9092", "127.0.0.1:8180:8080"]
+    ports: ["127.0.0.1:9192:9092", "127.0.0.1:8180:8080", "127.0.0.1:8181:8081"]
     environment:
       <<: *cluster
       KAFKA_NODE_ID: "2"
@@ -46,7 +48,7 @@ services:
   ottla-3:
     <<: *broker
     hostname: ottla-3
-    ports: ["127.0.0.1:9292:9092", "127.0.0.1:8280:8080"]
+    ports: ["127.0.0.1:9292:9092", "127.0.0.1:8280:8080", "127.0.0.1:8281:8081"]
     environment:
       <<: *cluster
       KAFKA_NODE_ID: "3"

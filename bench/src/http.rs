@@ -47,7 +47,7 @@ pub fn run(places: &Places, scrapes: u32) -> Result<Report> {
     Ok(report)
 }
 
-fn printed(command: &mut Command) -> Result<String> {
+pub(crate) fn printed(command: &mut Command) -> Result<String> {
     let output = command
         .output()
         .with_context(|| format!("{command:?} must be installed"))?;
@@ -81,31 +81,20 @@ fn first_message(places: &Places, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
+pub(crate) struct Pressed {
+    pub(crate) requests: f64,
+    pub(crate) seconds: f64,
+    /// Seconds of the broker's.
+    pub(crate) cpu: f64,
+}
+
 /// The whole broker on one core, wrk on another.
-fn produce(places: &Places, report: &mut Report) -> Result<()> {
-    let mut peer = Peer::start(Kind::Ottla, places)?;
-    peer.client()?.create_topic(TOPIC, 1, &[])?;
+pub(crate) fn press(peer: &Peer, path: &str, options: &[&str]) -> Result<Pressed> {
     printed(Command::new("taskset").args(["-apc", "0", &peer.pid().to_string()]))?;
-    let script = peer.folder().join("post.lua");
-    let value = "x".repeat(100);
-    std::fs::write(
-        &script,
-        format!("wrk.method = 'POST' wrk.body = '{{\"value\": \"{value}\"}}'"),
-    )?;
     let mut wrk = Command::new("taskset");
-    wrk.args([
-        "-c",
-        "1",
-        "wrk",
-        "-t1",
-        "-c",
-        CONNECTIONS,
-        "-d",
-        &SPAN.as_secs().to_string(),
-        "-s",
-    ]);
-    wrk.arg(script)
-        .arg(format!("http://{}/produce/{TOPIC}", peer.http()));
+    wrk.args(["-c", "1", "wrk", "-t1", "-c", CONNECTIONS]);
+    wrk.arg(format!("-d{}", SPAN.as_secs())).args(options);
+    wrk.arg(format!("http://{}{path}", peer.http()));
     let began = Instant::now();
     let (said, cpu, _) = peer.cpu_of(|| printed(&mut wrk))?;
     let seconds = began.elapsed().as_secs_f64();
@@ -113,6 +102,29 @@ fn produce(places: &Places, report: &mut Report) -> Result<()> {
         !said.contains("Non-2xx") && !said.contains("errors"),
         "{said}"
     );
+    let counted = said
+        .lines()
+        .find_map(|line| line.split_once(" requests in"));
+    let requests = counted.context("wrk names no count")?.0.trim().parse()?;
+    Ok(Pressed {
+        requests,
+        seconds,
+        cpu,
+    })
+}
+
+fn produce(places: &Places, report: &mut Report) -> Result<()> {
+    let mut peer = Peer::start(Kind::Ottla, places)?;
+    peer.client()?.create_topic(TOPIC, 1, &[])?;
+    let script = peer.folder().join("post.lua");
+    let value = "x".repeat(100);
+    std::fs::write(
+        &script,
+        format!("wrk.method = 'POST' wrk.body = '{{\"value\": \"{value}\"}}'"),
+    )?;
+    let script = script.display().to_string();
+    let Pressed { seconds, cpu, .. } =
+        press(&peer, &format!("/produce/{TOPIC}"), &["-s", &script])?;
     let stored = peer.client()?.end_offset(TOPIC, 0)? as f64;
     report.add(
         Kind::Ottla,

@@ -26,6 +26,7 @@ pub mod recovery;
 pub mod replay;
 pub mod replicas;
 pub mod report;
+pub mod schemas;
 pub mod side_by_side;
 pub mod spread;
 #[cfg(feature = "librdkafka")]

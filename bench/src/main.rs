@@ -6,7 +6,7 @@ use ottla_bench::peer::{Kind, Places};
 use ottla_bench::report::Report;
 use ottla_bench::{
     cold, commits, compaction, density, drain, fsync, groups, http, process, recovery, replay,
-    replicas, side_by_side, spread, sync, tls, transactions, views, wire,
+    replicas, schemas, side_by_side, spread, sync, tls, transactions, views, wire,
 };
 use ottla_protocol::batch::Compression;
 use std::path::{Path, PathBuf};
@@ -41,6 +41,8 @@ enum Command {
     Cold(Cold),
     /// Single records over HTTP, the console and scrapes; needs wrk and chromium
     Http(Http),
+    /// Lookups in the schema registry on one core; needs wrk
+    Schemas(Common),
     /// Rebuild the state of a large topic, beside a consumer that fills a map
     #[cfg(feature = "librdkafka")]
     State {
@@ -378,10 +380,8 @@ fn main() -> Result<()> {
                 load,
             )
         }
-        Command::Http(Http { common, scrapes }) => {
-            let load = process::load_average();
-            print(&http::run(&places(&common)?, scrapes)?, &common, load)
-        }
+        Command::Http(Http { common, scrapes }) => alone(&common, |at| http::run(at, scrapes)),
+        Command::Schemas(common) => alone(&common, schemas::run),
         Command::Cold(arguments) => catch_up(&arguments),
         Command::Compaction(arguments) => compact(&arguments),
         Command::Commits(arguments) => commit(&arguments),
@@ -740,4 +740,10 @@ fn fetch(arguments: &Fetch) -> Result<()> {
         cpu(arguments.pid)?,
     );
     Ok(())
+}
+
+/// For what Apache Kafka has nothing to put beside.
+fn alone(common: &Common, run: impl FnOnce(&Places) -> Result<Report>) -> Result<()> {
+    let load = process::load_average();
+    print(&run(&places(common)?)?, common, load)
 }

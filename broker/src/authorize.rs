@@ -251,3 +251,16 @@ fn take_refused<A, E>(asked: &mut Vec<A>, mut refusal: impl FnMut(&A) -> Option<
 fn each<A, E>(asked: &[A], answer: impl FnMut(&A) -> E) -> Vec<E> {
     asked.iter().map(answer).collect()
 }
+
+/// As [`allows`], but not recorded: for listings.
+pub fn would_allow(
+    broker: &Broker,
+    who: &Identity,
+    operation: Operation,
+    resource_type: ResourceType,
+    name: &str,
+) -> bool {
+    let right = Right(operation, resource_type);
+    !broker.config.rights.has_authorizer
+        || decide(broker, &broker.metadata.image(), who, right, name)
+}

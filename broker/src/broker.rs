@@ -38,6 +38,7 @@ use crate::observe::leaders::Leaders;
 use crate::openers::Openers;
 use crate::producer_ids::ProducerIds;
 use crate::request_memory::RequestMemory;
+use crate::schemas::Schemas;
 use crate::seldom::Seldom;
 use crate::state::States;
 use crate::strangers::Strangers;
@@ -78,6 +79,7 @@ pub struct Broker {
     pub sessions: FetchSessions,
     pub(crate) views: Views,
     pub openers: Openers,
+    pub schemas: Schemas,
     pub metrics: Arc<Metrics>,
     pub producer_ids: ProducerIds,
     pub coordinators: Coordinators,
@@ -203,6 +205,7 @@ impl Broker {
             controller: seams.controller,
             sessions: FetchSessions::new(config.fetch_session_cache_slots),
             views: Views::default(),
+            schemas: Schemas::default(),
             openers: Openers::new(Arc::clone(&seams.clock), Arc::clone(&seams.metrics)),
             metrics: seams.metrics,
             producer_ids: ProducerIds::default(),

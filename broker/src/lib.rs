@@ -35,6 +35,7 @@ pub mod quotas;
 mod replica_tests;
 pub mod reply;
 pub mod request_memory;
+pub mod schemas;
 pub mod seldom;
 pub mod start;
 pub mod state;

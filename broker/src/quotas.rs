@@ -71,3 +71,17 @@ pub(crate) fn connection_wait(broker: &Broker, ip: IpAddr) -> Option<Duration> {
     }
     Some(wait)
 }
+
+/// Counts work that no Kafka request caused against `request_percentage`, and answers the pause.
+pub fn pause_after(broker: &Broker, user: &str, client_id: &str, worked: Duration) -> Duration {
+    let image = broker.metadata.image();
+    let Some(limit) = image.quotas.of_client(Kind::RequestTime, user, client_id) else {
+        return Duration::ZERO;
+    };
+    let percent_seconds = worked.as_secs_f64() * 100.0;
+    let pause = spend(broker, &limit, percent_seconds, broker.clock.now());
+    if !pause.is_zero() {
+        broker.metrics.throttled(limit.kind.key());
+    }
+    pause
+}

@@ -3,11 +3,12 @@
 //! Precedence: flag, then environment (`OTTLA_BOOTSTRAP`), then `-X`, then the `--command-config`
 //! file, then the profile, then `localhost:9092`. The flag `--profile` goes before the environment.
 
-mod access;
+pub(crate) mod access;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
@@ -17,17 +18,20 @@ use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::values::{duration, key_value};
 use ottla_config::load::{Entry, read_properties};
 
+use crate::http::{Address, Origin};
 use crate::output::{OutputFormat, OutputParser, say};
+use crate::profiles::Profile;
 use crate::{profiles, tips};
 
 pub(crate) type Properties = BTreeMap<String, String>;
 
 pub(crate) const BOOTSTRAP: &str = "bootstrap.servers";
 pub(crate) const CLIENT_ID: &str = "client.id";
+const REGISTRY: &str = "schema.registry.url";
 /// The client properties that mean something here.
 const USED: [&str; 5] = [BOOTSTRAP, CLIENT_ID, "security.protocol", "ssl.*", "sasl.*"];
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct ClientArgs {
     /// Brokers to ask first, as host:port, separated by commas [default: localhost:9092]
@@ -41,6 +45,15 @@ pub(crate) struct ClientArgs {
     /// The cluster that `ottla profile` keeps under this name
     #[arg(long, value_name = "NAME", env = "OTTLA_PROFILE", global = true)]
     pub(crate) profile: Option<String>,
+    /// The schema registry [default: /schema-registry at a broker's HTTP address]
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "OTTLA_REGISTRY",
+        hide_env_values = true,
+        global = true
+    )]
+    registry: Option<String>,
     /// A Kafka client property, for example -X client.id=me
     #[arg(short = 'X', value_name = "KEY=VALUE", global = true)]
     property: Vec<String>,
@@ -60,15 +73,14 @@ pub(crate) struct ClientArgs {
         global = true
     )]
     pub(crate) output: OutputFormat,
+    /// Read once: the file may be a pipe.
+    #[arg(skip)]
+    given: OnceLock<Outcome<Properties>>,
 }
 
 impl ClientArgs {
     pub(crate) fn connect(&self) -> Outcome<Cluster> {
         Cluster::connect(self.options()?)
-    }
-
-    pub(crate) fn timeout(&self) -> Duration {
-        self.timeout
     }
 
     /// A profile that is typed is meant, whatever address the environment has.
@@ -77,15 +89,64 @@ impl ClientArgs {
         if is_typed("profile") && !is_typed("bootstrap") {
             self.bootstrap = None;
         }
+        if is_typed("profile") && !is_typed("registry") {
+            self.registry = None;
+        }
     }
 
     /// What flags, environment and file say, without any profile.
     pub(crate) fn given(&self) -> Outcome<Properties> {
-        let mut given = properties(self.command_config.as_deref(), &self.property, ("-X", &[]))?;
+        self.given.get_or_init(|| self.read_given()).clone()
+    }
+
+    fn read_given(&self) -> Outcome<Properties> {
+        let mut given = properties(
+            self.command_config.as_deref(),
+            &self.property,
+            ("-X", &[REGISTRY]),
+        )?;
         if let Some(bootstrap) = &self.bootstrap {
             given.insert(BOOTSTRAP.to_owned(), bootstrap.clone());
         }
+        if let Some(url) = self.registry.as_ref().filter(|url| !url.is_empty()) {
+            given.insert(REGISTRY.to_owned(), url.clone());
+        }
         Ok(given)
+    }
+
+    /// The one that is named, if any is. Of several, the first.
+    pub(crate) fn registry(&self) -> Outcome<Option<Address>> {
+        let (given, all) = (self.given()?, self.properties()?);
+        let Some(url) = all.get(REGISTRY).and_then(|urls| urls.split(',').next()) else {
+            return Ok(None);
+        };
+        let mut address = Address::named(url)?;
+        if !given.contains_key(REGISTRY)
+            && self
+                .profile_for(&given)?
+                .is_some_and(|one| one.is_of_project())
+        {
+            address.origin = Origin::Project;
+        }
+        Ok(Some(address))
+    }
+
+    /// The registry that a new profile names.
+    pub(crate) fn registry_to_keep(&self) -> Outcome<Option<String>> {
+        let pairs = self.property.iter().filter_map(|pair| pair.split_once('='));
+        let typed = pairs
+            .filter(|(key, _)| *key == REGISTRY)
+            .map(|(_, url)| url);
+        match typed
+            .chain(self.registry.as_deref())
+            .rfind(|url| !url.is_empty())
+        {
+            Some(url) if Address::named(url)?.user_info.is_some() => Err(Fault::usage(
+                "a profile does not keep the password of a registry",
+            )
+            .hint("put basic.auth.user.info into the file of --command-config")),
+            url => Ok(url.map(str::to_owned)),
+        }
     }
 
     /// The file that a new profile names. It keeps no password itself.
@@ -126,11 +187,27 @@ impl ClientArgs {
     }
 
     /// With what the profile adds to `given`.
-    pub(crate) fn options_of(&self, mut given: Properties) -> Outcome<ClientOptions> {
-        // The current profile has nothing to say about another cluster.
-        if (self.profile.is_some() || !given.contains_key(BOOTSTRAP))
-            && let Some(profile) = profiles::chosen(self.profile.as_deref())?
-        {
+    pub(crate) fn options_of(&self, given: Properties) -> Outcome<ClientOptions> {
+        client_options(&self.with_profile(given)?, self.timeout)
+    }
+
+    pub(crate) fn properties(&self) -> Outcome<Properties> {
+        self.with_profile(self.given()?)
+    }
+
+    /// The current profile has nothing to say about another cluster.
+    fn profile_for(&self, given: &Properties) -> Outcome<Option<Profile>> {
+        match self.profile.is_some() || !given.contains_key(BOOTSTRAP) {
+            true => profiles::chosen(self.profile.as_deref()),
+            false => Ok(None),
+        }
+    }
+
+    fn with_profile(&self, mut given: Properties) -> Outcome<Properties> {
+        if let Some(profile) = self.profile_for(&given)? {
+            if let Some(url) = profile.registry {
+                given.entry(REGISTRY.to_owned()).or_insert(url);
+            }
             given
                 .entry(BOOTSTRAP.to_owned())
                 .or_insert(profile.bootstrap);
@@ -141,7 +218,7 @@ impl ClientArgs {
                 given.entry(key).or_insert(value);
             }
         }
-        client_options(&given, self.timeout)
+        Ok(given)
     }
 }
 

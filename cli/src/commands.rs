@@ -17,6 +17,7 @@ pub(crate) mod links;
 pub(crate) mod produce;
 pub(crate) mod profile;
 pub(crate) mod quota;
+pub(crate) mod schema;
 pub(crate) mod scope;
 pub(crate) mod scripts;
 pub(crate) mod server;

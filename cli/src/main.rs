@@ -11,6 +11,7 @@ mod interrupt;
 mod output;
 mod profiles;
 mod record_format;
+mod registry;
 mod tips;
 
 use std::process::ExitCode;
@@ -21,10 +22,11 @@ use ottla_cluster_client::fault::{Fault, Outcome};
 use arguments::ClientArgs;
 use commands::{
     acl, apply, bench, cluster, completion, config, consume, debug, dev, doctor, error, group,
-    links, produce, profile, quota, scripts, server, state, storage, top, topic, transact,
+    links, produce, profile, quota, schema, scripts, server, state, storage, top, topic, transact,
     transaction, user,
 };
 use output::{OutputFormat, all_written, say, say_as_it_is};
+use registry::decoding::all_decoded;
 
 /// A Kafka wire-protocol compatible, distributed commit log.
 #[derive(Debug, Parser)]
@@ -64,6 +66,9 @@ enum Command {
     /// Read the keys of a topic as they were at any time, compare them, and put them back
     #[command(subcommand)]
     State(state::StateCommand),
+    /// Register, check and compare the schemas of records
+    #[command(subcommand)]
+    Schema(schema::SchemaCommand),
     /// Run a command on the records of a topic and produce what it prints, exactly once
     Transact(transact::TransactArgs),
     /// Show transactions, and abort those that hang
@@ -116,7 +121,7 @@ fn main() -> ExitCode {
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     cli.client.prefer_flags(&matches);
     let output = cli.client.output;
-    end(run(cli), output)
+    end(run(cli).and_then(|()| all_decoded()), output)
 }
 
 fn run(cli: Cli) -> Outcome {
@@ -131,6 +136,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Produce(args) => produce::run(&args, &cli.client),
         Command::Consume(args) => consume::run(&args, &cli.client),
         Command::State(command) => state::run(&command, &cli.client),
+        Command::Schema(command) => schema::run(&command, &cli.client),
         Command::Transact(args) => transact::run(&args, &cli.client),
         Command::Transaction(command) => transaction::run(&command, &cli.client),
         Command::User(command) => user::run(&command, &cli.client),

@@ -17,11 +17,19 @@ const HEAD: &str = "# `ottla profile` rewrites this file, and keeps no comments.
 pub(crate) struct Profile {
     pub(crate) bootstrap: String,
     pub(crate) client_id: Option<String>,
+    /// The URL of its schema registry.
+    pub(crate) registry: Option<String>,
     /// Client properties, for TLS and a login.
     pub(crate) command_config: Option<PathBuf>,
     /// Where it was read.
     #[serde(skip)]
     pub(crate) file: PathBuf,
+}
+
+impl Profile {
+    pub(crate) fn is_of_project(&self) -> bool {
+        self.file.ends_with(PROJECT_FILE)
+    }
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -8,6 +8,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::record::decoded::Shown;
 use ottla_cluster_client::record::{Record, Text, put_json};
 use ottla_cluster_client::values::show_time;
 
@@ -217,8 +218,8 @@ fn write_field(field: Field, form: Form, record: &Record, into: &mut Vec<u8>) {
         Field::Timestamp => into.extend_from_slice(show_time(record.timestamp_ms).as_bytes()),
         Field::KeySize => number(size(&record.key), into),
         Field::ValueSize => number(size(&record.value), into),
-        Field::Key => write_bytes(form, record.key.as_deref(), into),
-        Field::Value => write_bytes(form, record.value.as_deref(), into),
+        Field::Key => write_bytes(form, record.shown_key(), into),
+        Field::Value => write_bytes(form, record.shown_value(), into),
         Field::Headers => {
             for (index, (key, value)) in record.headers.iter().enumerate() {
                 if index > 0 {
@@ -226,19 +227,19 @@ fn write_field(field: Field, form: Form, record: &Record, into: &mut Vec<u8>) {
                 }
                 into.extend_from_slice(key);
                 into.push(b'=');
-                write_bytes(form, value.as_deref(), into);
+                write_bytes(form, Shown::new(value.as_deref(), &None), into);
             }
         }
     }
 }
 
-fn write_bytes(form: Form, bytes: Option<&[u8]>, into: &mut Vec<u8>) {
-    let raw = bytes.unwrap_or_default();
+fn write_bytes(form: Form, shown: Shown<'_>, into: &mut Vec<u8>) {
+    let raw = shown.bytes.unwrap_or_default();
     match form {
-        Form::Raw => into.extend_from_slice(raw),
+        Form::Raw => into.extend_from_slice(shown.text().unwrap_or_default()),
         Form::Hex => into.extend(raw.iter().flat_map(|b| format!("{b:02x}").into_bytes())),
         Form::Base64 => into.extend_from_slice(BASE64.encode(raw).as_bytes()),
-        Form::Json => put_json(&Text(bytes), into),
+        Form::Json => put_json(&shown, into),
     }
 }
 
@@ -334,6 +335,7 @@ mod tests {
             key: Some(b"k".to_vec()),
             value: None,
             headers: vec![(b"a".to_vec(), Some(b"1".to_vec())), (b"b".to_vec(), None)],
+            ..Record::default()
         };
         assert_eq!(
             written("%t/%p/%o %d %k=%v %K,%V [%h] 100%%\\n", &record),

@@ -17,6 +17,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// What a command that must succeed prints. The pages' port may be taken here.
 fn shell(command: &str, broker: &Broker, folder: &Path) -> String {
+    let command = command.replace("localhost:8081", "localhost:8080/schema-registry");
     let output = Command::new("bash")
         .args(["-c", &command.replace("localhost:8080", &broker.http)])
         .env("ROOT", ROOT)
@@ -36,7 +37,11 @@ fn with_broker(work: impl FnOnce(&dyn Fn(&str) -> String)) {
 
 #[test]
 fn every_example_prints_what_its_page_shows() {
-    for page in ["docs/http.md", "docs/reference/http.md"] {
+    for page in [
+        "docs/http.md",
+        "docs/reference/http.md",
+        "docs/reference/schema-registry.md",
+    ] {
         let page = std::fs::read_to_string(Path::new(ROOT).join(page)).unwrap();
         let blocks = page
             .split("```")

@@ -21,7 +21,7 @@ fn every_route_has_the_rights_of_its_user() {
             ("OTTLA", OTTLA),
             ("ROOT", concat!(env!("CARGO_MANIFEST_DIR"), "/..")),
         ])
-        .envs(["KAFKA", "HTTP", "HTTPS"].map(|name| (name, free_port().to_string())))
+        .envs(["KAFKA", "HTTP", "HTTPS", "SCHEMAS"].map(|name| (name, free_port().to_string())))
         .current_dir(folder.path())
         .output()
         .unwrap();

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Run by http_login.rs in an empty folder, with the ports KAFKA, HTTP and HTTPS.
+# Run by http_login.rs in an empty folder, with the ports KAFKA, HTTP, HTTPS and SCHEMAS.
 set -eEo pipefail
 trap 'echo "line $LINENO: $BASH_COMMAND"; cat body; tail -n 20 broker.log' ERR
 trap 'kill $(jobs -p) 2>/dev/null || :' EXIT
@@ -23,6 +23,7 @@ log.dirs=data
 listeners=SASL_PLAINTEXT://localhost:$KAFKA
 inter.broker.listener.name=SASL_PLAINTEXT
 ottla.http.listeners=http://127.0.0.1:$HTTP,https://127.0.0.1:$HTTPS
+ottla.schema.registry.listeners=https://127.0.0.1:$SCHEMAS
 ssl.keystore.location=both.pem
 sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,OAUTHBEARER
 listener.name.sasl_plaintext.plain.sasl.jaas.config=\
@@ -76,6 +77,11 @@ is 200 - /admin/topics -H "$(bearer 3600)"
 has shop-orders
 lacks salaries
 
+# The schema registry's own listener has the same certificate and the same users.
+HTTPS=$SCHEMAS is 401 - /subjects
+HTTPS=$SCHEMAS is 404 - /subjects/shop-orders-value/versions -H "$(bearer 3600)"
+HTTPS=$SCHEMAS is 403 - /subjects/salaries-value/versions -H "$(bearer 3600)"
+
 # A user gets nothing of a topic that is not theirs, and nothing of the node.
 while read -r method path; do
     is 403 reader "$path" -X "$method"
@@ -107,6 +113,36 @@ admin quota set producer_byte_rate=1 --user writer
 is 200 writer /produce/shop-orders -d '{"value": "over its quota"}'
 is 200 - /metrics
 has '^ottla_throttled.*produce.* [1-9]'
+
+# The command line logs in over HTTP as it does at the brokers.
+exits() { local got=0; "${@:2}" >body 2>&1 || got=$?; [ "$got" = "$1" ]; }
+echo ssl.truststore.location=certificate.pem >trust.properties
+trust=(--command-config trust.properties)
+registry=localhost:$HTTPS/schema-registry
+admin topic create kept -c cleanup.policy=compact
+admin topic compact kept
+admin topic compact kept --http "https://localhost:$HTTPS" "${trust[@]}"
+exits 5 "$OTTLA" topic compact kept --http "localhost:$HTTP"
+echo '{"type": "enum", "name": "Kept", "symbols": ["hidden"]}' | admin schema create kept-value -
+echo '"int"' | admin schema create shop-cli-value -
+exits 6 "$OTTLA" schema list --registry "https://admin:admin-secret@$registry"
+has ssl.truststore.location
+lacks admin-secret
+exits 0 "$OTTLA" schema get kept-value \
+    --registry "https://admin:admin-secret@$registry" "${trust[@]}"
+get=("$OTTLA" schema get --registry "https://$registry" "${trust[@]}")
+exits 5 "${get[@]}" shop-cli-value
+exits 0 "${get[@]}" shop-cli-value -X basic.auth.user.info=reader:reader-secret
+bearer 3600 | cut -d' ' -f3 >token
+exits 0 "${get[@]}" shop-cli-value -X security.protocol=SASL_PLAINTEXT \
+    -X sasl.mechanism=OAUTHBEARER -X "sasl.oauthbearer.token.endpoint.url=file://$PWD/token"
+
+# Records are decoded only by schemas that the user may read.
+admin produce shop-cli --value-schema kept-value '"hidden"'
+is 200 admin '/api/v1/topics/shop-cli/records?decode'
+has hidden
+is 200 reader '/api/v1/topics/shop-cli/records?decode'
+lacks hidden
 
 "$ROOT/scripts/console" login "http://127.0.0.1:$HTTP"
 

@@ -273,7 +273,7 @@ fn the_compose_file_sets_keys_that_exist_and_publishes_ports_that_are_open() {
 }
 
 fn check_service(environment: &Variables, ports: &[String]) {
-    assert!(environment.len() >= 4 && ports.len() == 2);
+    assert!(environment.len() >= 4 && ports.len() == 3);
     for (variable, _) in environment {
         let key = key_of_variable(variable).expect(variable);
         assert!(broker_key(&key).is_some(), "{variable} sets no key: {key}");
@@ -285,7 +285,7 @@ fn check_service(environment: &Variables, ports: &[String]) {
     let (_, environment) = started_with(None, &pairs);
     let config = configured(None, environment);
     let mut open: Vec<u16> = config.listeners.iter().map(|one| one.port).collect();
-    open.extend(config.http_listeners.iter().map(|one| one.port));
+    open.extend(config.all_http_listeners().map(|one| one.port));
     for published in ports {
         let inside: u16 = published.rsplit(':').next().unwrap().parse().unwrap();
         assert!(open.contains(&inside), "{published}: only {open:?} listen");

@@ -22,6 +22,7 @@ use running::{Broker, OTTLA, free_port};
 const README: &str = include_str!("../../README.md");
 const EXAMPLES: &str = include_str!("../../docs/command-line.md");
 const STATE: &str = include_str!("../../docs/state.md");
+const SCHEMAS: &str = include_str!("../../docs/schemas/tools.md");
 const SECURITY: &str = concat!(
     include_str!("../../docs/security/users.md"),
     include_str!("../../docs/security/quotas.md")
@@ -105,10 +106,18 @@ fn every_command_of_the_pages_on_users_and_quotas_prints_what_they_show() {
 }
 
 #[test]
+fn every_command_of_the_page_on_schemas_prints_what_it_shows() {
+    execute(&steps(SCHEMAS));
+}
+
+#[test]
 fn every_command_has_an_example() {
     let mut commands = tree::commands("");
     assert!(commands.len() > 50, "{commands:?}");
-    for step in [EXAMPLES, STATE, SECURITY].into_iter().flat_map(steps) {
+    for step in [EXAMPLES, STATE, SCHEMAS, SECURITY]
+        .into_iter()
+        .flat_map(steps)
+    {
         if let Step::Shell(line, _) = step {
             let calls = |name: &String| [format!("ottla {name} "), format!("{name}.sh ")];
             commands.retain(|name| {

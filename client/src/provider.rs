@@ -44,7 +44,7 @@ pub fn read(place: &Place) -> io::Result<Vec<u8>> {
 }
 
 /// What the file holds now, or a token for the client credentials in `login`.
-pub(crate) fn token(source: &TokenSource, login: &Login) -> io::Result<Secret> {
+pub fn token(source: &TokenSource, login: &Login) -> io::Result<Secret> {
     let Place::Url(url) = &source.place else {
         // A token is printable ASCII: this drops line ends, a byte order mark and UTF-16's zeros.
         let mut token = read(&source.place)?;

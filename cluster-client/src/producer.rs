@@ -13,6 +13,7 @@ use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::produce_view::EXPECTED_END_TAG;
 use ottla_protocol::types::ProducerId;
 use ottla_state::placement::partition_of_key;
 
@@ -425,6 +426,46 @@ fn patiently<T>(give_up_at: Instant, mut attempt: impl FnMut() -> Outcome<T>) ->
 }
 
 impl Cluster {
+    /// Appends keys and values as one batch, if the log of an Ottla broker ends at `expected_end`.
+    /// `false`: it ends elsewhere, and nothing was stored. After an error they may be stored.
+    pub fn append_at(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        expected_end: i64,
+        records: &[(Bytes, Option<Bytes>)],
+    ) -> Outcome<bool> {
+        let told = self.metadata(Some(&[topic.to_owned()]), false)?;
+        let mut told = told.topics.iter().flat_map(|topic| &topic.partitions);
+        let Some(led) = told.find(|one| one.partition_index == partition && one.leader_id.0 >= 0)
+        else {
+            return Err(Fault::broker(
+                "producing",
+                ErrorCode::LEADER_NOT_AVAILABLE.0,
+                None,
+            ));
+        };
+        let (mut batch, now_ms) = (BatchBuilder::new(), epoch_ms(SystemTime::now()));
+        for (key, value) in records {
+            batch.append(now_ms, Some(key), value.as_deref(), &[]);
+        }
+        let one = PartitionProduceData::default().with_index(partition);
+        let data = TopicProduceData::default()
+            .with_name(topic_name(topic))
+            .with_partition_data(vec![one.with_records(Some(built(&batch)?))]);
+        let condition = Bytes::copy_from_slice(&expected_end.to_be_bytes());
+        let request = api::ProduceRequest::default()
+            .with_acks(-1)
+            .with_timeout_ms(self.timeout_ms() / 2)
+            .with_topic_data(vec![data])
+            .with_unknown_tagged_field(EXPECTED_END_TAG as i32, condition);
+        let answer = self.on_broker(led.leader_id.0, PRODUCE_VERSION_MAX, |_version| request);
+        match verdict(&answer, topic, partition) {
+            Err(fault) if fault.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => Ok(false),
+            stored => stored.map(|_| true),
+        }
+    }
+
     /// A broker that has just started may have none to give yet.
     pub fn new_producer_id(&mut self) -> Outcome<(ProducerId, i16)> {
         patiently(Instant::now() + self.timeout(), || {

@@ -1,5 +1,6 @@
 //! One record with its place, and its form in JSON, which is the same wherever it is shown.
 
+pub mod decoded;
 pub mod from_json;
 
 use base64::display::Base64Display;
@@ -7,6 +8,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use memchr::memmem;
 use ottla_protocol::batch::BatchBuilder;
 use serde::ser::{Serialize, SerializeMap, Serializer};
+
+use self::decoded::{Decoded, Marks, Shown};
 
 /// At most what a record takes beside its key, value and headers.
 pub const OVERHEAD_BYTES: usize = 36;
@@ -21,9 +24,18 @@ pub struct Record {
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
     pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub decoded: Decoded,
 }
 
 impl Record {
+    pub fn shown_key(&self) -> Shown<'_> {
+        Shown::new(self.key.as_deref(), &self.decoded.key)
+    }
+
+    pub fn shown_value(&self) -> Shown<'_> {
+        Shown::new(self.value.as_deref(), &self.decoded.value)
+    }
+
     /// At most what it takes in a batch.
     pub fn size_bytes(&self) -> usize {
         let size = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
@@ -37,10 +49,13 @@ impl Record {
     /// Whether it has exactly this key, and this text in its key, its value or a header's value.
     pub fn matches(&self, key: Option<&str>, text: Option<&str>) -> bool {
         let headers = self.headers.iter().flat_map(|(_, value)| value);
-        let mut parts = self.key.iter().chain(&self.value).chain(headers);
+        let decoded = self.decoded.key.iter().chain(&self.decoded.value);
+        let stored = self.key.iter().chain(&self.value).chain(headers);
+        let mut parts = stored
+            .map(Vec::as_slice)
+            .chain(decoded.map(|json| json.text.as_bytes()));
         let has_text = |text: &str| parts.any(|part| memmem::find(part, text.as_bytes()).is_some());
-        key.is_none_or(|key| self.key.as_deref() == Some(key.as_bytes()))
-            && text.is_none_or(has_text)
+        key.is_none_or(|key| self.shown_key().is(key)) && text.is_none_or(has_text)
     }
 
     /// `now_ms` is for a record without a timestamp.
@@ -96,9 +111,11 @@ struct JsonRecord<'a> {
     partition: i32,
     offset: i64,
     timestamp: i64,
-    key: Text<'a>,
-    value: Text<'a>,
+    key: Shown<'a>,
+    value: Shown<'a>,
     headers: Vec<JsonHeader<'a>>,
+    #[serde(flatten)]
+    marks: Marks<'a>,
 }
 
 #[derive(serde::Serialize)]
@@ -114,9 +131,10 @@ impl Serialize for Record {
             partition: self.partition,
             offset: self.offset,
             timestamp: self.timestamp_ms,
-            key: Text(self.key.as_deref()),
-            value: Text(self.value.as_deref()),
+            key: self.shown_key(),
+            value: self.shown_value(),
             headers: self.headers.iter().map(json_header).collect(),
+            marks: Marks::of(self.shown_key(), Some(self.shown_value())),
         };
         record.serialize(serializer)
     }

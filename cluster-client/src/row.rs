@@ -4,7 +4,9 @@
 use ottla_protocol::record::RecordRef;
 use ottla_state::topic::{Change, Entry};
 use serde::Serialize;
+use serde_json::Value;
 
+use crate::record::decoded::{Decoded, Marks, Shown};
 use crate::record::{Record, Text, put_json};
 
 pub trait Headers<'a>: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> {}
@@ -18,6 +20,7 @@ pub struct Row<'a, H> {
     pub key: &'a [u8],
     pub value: Option<&'a [u8]>,
     pub headers: H,
+    pub decoded: Decoded,
 }
 
 pub fn of_page<'a>(partition: i32, record: &RecordRef<'a>) -> Row<'a, impl Headers<'a> + use<'a>> {
@@ -28,6 +31,7 @@ pub fn of_page<'a>(partition: i32, record: &RecordRef<'a>) -> Row<'a, impl Heade
         key: record.key().unwrap_or_default(),
         value: record.value(),
         headers: record.headers(),
+        decoded: Decoded::default(),
     }
 }
 
@@ -40,10 +44,19 @@ pub fn of_entry(entry: &Entry) -> Row<'_, impl Headers<'_>> {
         key: record.key.as_deref().unwrap_or_default(),
         value: record.value.as_deref(),
         headers: headers.map(|(key, value)| (&key[..], value.as_deref())),
+        decoded: Decoded::default(),
     }
 }
 
 impl<'a, H: Headers<'a>> Row<'a, H> {
+    /// Key and value.
+    pub fn shown(&self) -> [Shown<'_>; 2] {
+        [
+            Shown::new(Some(self.key), &self.decoded.key),
+            Shown::new(self.value, &self.decoded.value),
+        ]
+    }
+
     pub fn put_line(self, into: &mut Vec<u8>) {
         into.extend_from_slice(b"{\"partition\":");
         put_json(&self.partition, into);
@@ -52,7 +65,11 @@ impl<'a, H: Headers<'a>> Row<'a, H> {
         into.extend_from_slice(b",\"timestamp\":");
         put_json(&self.timestamp_ms, into);
         into.push(b',');
-        put_pair(self.key, self.value, into);
+        if self.decoded == Decoded::default() {
+            put_pair(self.key, self.value, into);
+        } else {
+            put_decoded(self.shown(), into);
+        }
         into.extend_from_slice(b",\"headers\":");
         put_headers(self.headers, into);
         into.extend_from_slice(b"}\n");
@@ -69,6 +86,7 @@ impl<'a, H: Headers<'a>> Row<'a, H> {
             key: Some(self.key.into()),
             value: self.value.map(Vec::from),
             headers: self.headers.map(owned).collect(),
+            decoded: self.decoded,
         }
     }
 }
@@ -90,6 +108,18 @@ fn put_pair(key: &[u8], value: Option<&[u8]>, into: &mut Vec<u8>) {
     put_text(value, into);
 }
 
+fn put_decoded([key, value]: [Shown<'_>; 2], into: &mut Vec<u8>) {
+    into.extend_from_slice(b"\"key\":");
+    put_json(&key, into);
+    into.extend_from_slice(b",\"value\":");
+    put_json(&value, into);
+    // The marks join the line's own object, without their braces.
+    let brace = into.len();
+    put_json(&Marks::of(key, Some(value)), into);
+    into[brace] = b',';
+    into.pop();
+}
+
 /// serde_json looks at one byte after the other. Text in which nothing is to be escaped is found
 /// many bytes at a time, since the compiler vectorises a loop that has no early exit.
 fn put_text(bytes: Option<&[u8]>, into: &mut Vec<u8>) {
@@ -108,27 +138,46 @@ fn put_text(bytes: Option<&[u8]>, into: &mut Vec<u8>) {
 /// One line of a difference.
 #[derive(Serialize)]
 pub struct Changed<'a> {
-    pub key: Text<'a>,
+    pub key: Shown<'a>,
     pub change: &'static str,
-    pub before: Text<'a>,
-    pub after: Text<'a>,
+    pub before: Shown<'a>,
+    pub after: Shown<'a>,
+    #[serde(flatten)]
+    marks: Marks<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    before_schema_id: Option<&'a Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    after_schema_id: Option<&'a Value>,
 }
 
-impl<'a> From<&'a Change> for Changed<'a> {
-    fn from(Change { before, after }: &'a Change) -> Self {
+impl<'a> Changed<'a> {
+    /// `old` and `new` are what schemas make of its two records.
+    pub fn new(Change { before, after }: &'a Change, [old, new]: &'a [Decoded; 2]) -> Self {
         let (before, after) = (before.as_ref(), after.as_ref());
-        let value = |entry: Option<&'a Entry>| Text(entry.and_then(|one| of_entry(one).value));
+        let (change, named) = match (before, after) {
+            (None, _) => ("added", new),
+            (_, None) => ("removed", old),
+            _ => ("changed", new),
+        };
+        let key = Shown::new(before.or(after).map(|one| of_entry(one).key), &named.key);
+        let [before, after] = [(before, old), (after, new)].map(|(entry, decoded)| {
+            Shown::new(entry.and_then(|one| of_entry(one).value), &decoded.value)
+        });
         Changed {
-            key: Text(before.or(after).map(|one| of_entry(one).key)),
-            change: match (before, after) {
-                (None, _) => "added",
-                (_, None) => "removed",
-                _ => "changed",
-            },
-            before: value(before),
-            after: value(after),
+            key,
+            change,
+            before,
+            after,
+            marks: Marks::of(key, None),
+            before_schema_id: before.schema_id(),
+            after_schema_id: after.schema_id(),
         }
     }
+}
+
+/// Its record before, and after.
+pub fn of_change(change: &Change) -> [Option<Row<'_, impl Headers<'_>>>; 2] {
+    [&change.before, &change.after].map(|entry| entry.as_ref().map(of_entry))
 }
 
 #[cfg(test)]

@@ -277,7 +277,8 @@ impl Builder<'_> {
             let why = "must be written as User:admin;User:broker";
             self.refuse("super.users", Problem::Security(why.to_owned()));
         }
-        self.http_listeners(&mut config);
+        config.http_listeners = self.http_listeners("ottla.http.listeners", &config);
+        config.registry_listeners = self.http_listeners("ottla.schema.registry.listeners", &config);
         self.tls(&mut config);
         self.clamped_factors(config.replication.voters.len().max(1));
         self.groups();
@@ -754,17 +755,19 @@ impl Builder<'_> {
         advertised
     }
 
-    fn http_listeners(&mut self, config: &mut Config) {
-        let name = "ottla.http.listeners";
+    fn http_listeners(&mut self, name: &'static str, config: &Config) -> Vec<super::HttpListener> {
         match parse_http_listeners(&self.text(name).unwrap_or_default()) {
             Ok(listeners) => {
                 let is_open = !config.http_needs_login();
                 for listener in listeners.iter().filter(|one| is_open && !one.is_loopback()) {
                     self.check_open_address(name, listener.to_string());
                 }
-                config.http_listeners = listeners;
+                listeners
             }
-            Err(error) => self.refuse(name, error),
+            Err(error) => {
+                self.refuse(name, error);
+                Vec::new()
+            }
         }
     }
 

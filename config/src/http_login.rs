@@ -1,8 +1,13 @@
 //! When HTTP asks who somebody is: it must be no way round the Kafka listeners.
 
-use super::Config;
+use super::{Config, HttpListener};
 
 impl Config {
+    /// With those of the schema registry, which have the same users and certificates.
+    pub fn all_http_listeners(&self) -> impl Iterator<Item = &HttpListener> {
+        self.http_listeners.iter().chain(&self.registry_listeners)
+    }
+
     pub fn http_needs_login(&self) -> bool {
         self.has_logins() && !self.http_anonymous
     }

@@ -18,7 +18,7 @@ pub struct TlsConfig {
 
 impl TlsConfig {
     pub(crate) fn new(config: &Config, layers: &Layers<'_>) -> TlsConfig {
-        let https = config.http_listeners.iter().any(|one| one.tls);
+        let https = config.all_http_listeners().any(|one| one.tls);
         // Its users log in, too.
         let https = https.then(|| (ListenerName::new(HTTPS), SecurityProtocol::SaslSsl));
         let bound = config.listeners.iter().chain(&config.controller_listeners);

@@ -32,9 +32,9 @@ const WANTED: &[(&str, &str, &str, &str, &str)] = &[(
     "the data directory is never a temporary one",
 )];
 
-/// Keys that only we have.
+/// Keys that Apache Kafka lacks.
 fn is_our_own(name: &str) -> bool {
-    name.starts_with("ottla.")
+    name.starts_with("ottla.") || name.starts_with("confluent.")
 }
 
 fn source_name(source: ConfigSource) -> &'static str {

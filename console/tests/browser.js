@@ -207,6 +207,36 @@ test("a state is shown at a cut, page by page, with the history of a key", async
   assert.deepEqual(await values(), []);
 });
 
+test("subjects show their versions, and records are decoded with all digits", async () => {
+  await follow("Schemas");
+  await sees("No subjects yet");
+  const versions = `/schema-registry/subjects/${encodeURIComponent(MARKUP)}/versions`;
+  for (const type of ["int", "long"]) {
+    const schema = { type: "record", name: "Sum", doc: MARKUP, fields: [{ name: "cents", type }] };
+    await api("POST", versions, { schema: JSON.stringify(schema) });
+  }
+  await follow(MARKUP);
+  await sees('"type": "long"');
+  await field("Version").selectOption("1");
+  await sees('"type": "int"');
+  assert.equal(await page.locator("main img").count(), 0);
+
+  // 1 by the first schema, and the largest long by the second.
+  await api("POST", "/produce/sums", {
+    key: { base64: "AAAAAAEC" },
+    value: { base64: "AAAAAAL+//////////8B" },
+  });
+  const sum = '{"cents":9223372036854775807}';
+  await page.goto(`${SITE}/#/topics/sums/messages`);
+  await sees(sum);
+  await press("0");
+  await sees("decoded with schema 2");
+  await page.goto(`${SITE}/#/topics/sums/state`);
+  await press("History");
+  await page.getByRole("dialog").getByText('{"cents":1}').waitFor();
+  assert.deepEqual(await values(), [sum, sum]);
+});
+
 test("the routes are explained", async () => {
   await page.goto(`${SITE}/docs`);
   await page.getByText("POST /produce/{topic}").click();

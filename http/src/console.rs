@@ -31,7 +31,7 @@ const FILES: &[(&str, &str, &str)] = files! {
     STYLE: "style.css";
     PICTURE: "icon.svg";
     SCRIPT: "main.js" "api.js" "dom.js" "format.js" "overview.js" "topics.js" "messages.js"
-        "state.js" "groups.js" "brokers.js" "clients.js" "config.js" "docs.js";
+        "state.js" "schemas.js" "groups.js" "brokers.js" "clients.js" "config.js" "docs.js";
 };
 
 fn served(kind: &'static str, text: &'static str) -> Response {

@@ -1,12 +1,12 @@
-//! `docs/reference/http.md`, generated from `ROUTES` and their description in OpenAPI. A test keeps
-//! page and table equal.
+//! The pages of `docs/reference/` that are generated from the tables of routes and their
+//! description in OpenAPI. A test keeps pages and tables equal.
 
 use std::fmt::Write as _;
 
 use serde_json::Value;
 
-use crate::openapi;
-use crate::table::{ANSWERS_OF_ALL, JSON, ROUTES};
+use crate::table::{API, Api, JSON};
+use crate::{openapi, registry};
 
 const INTRODUCTION: &str = "\
 # HTTP routes
@@ -20,18 +20,39 @@ Beside its own answers a route may give these:
 
 ";
 
-/// The whole page.
-pub(crate) fn page() -> String {
-    let described = openapi::document();
-    let mut page = INTRODUCTION.to_owned() + &answers(&ANSWERS_OF_ALL);
-    for route in ROUTES {
+const OF_REGISTRY: &str = "\
+# Routes of the schema registry
+
+Every route with an example; [schemas/rest.md](../schemas/rest.md) has addresses, rights and error
+codes. The examples build on each other and run as they stand against a new `ottla dev`; `...` marks
+what is left out. This page is generated from the table in `http/src/registry/table.rs`.
+
+Beside its own answers a route may give these:
+
+";
+
+/// By the names of their files.
+pub(crate) fn pages() -> [(&'static str, String); 2] {
+    [
+        ("http.md", page(&API, INTRODUCTION)),
+        (
+            "schema-registry.md",
+            page(&registry::table::API, OF_REGISTRY),
+        ),
+    ]
+}
+
+fn page(api: &Api, introduction: &str) -> String {
+    let described = openapi::document(api);
+    let mut page = introduction.to_owned() + &answers(api.answers_of_all);
+    for route in api.routes {
         let (method, path, help) = (route.method, route.path, route.help);
         let _ = write!(page, "## {method} {path}\n\n{help}\n\n");
         page += &inputs(&described["paths"][path][method.to_lowercase()]);
         if !matches!(route.answers, [(200, _)]) {
             page += &answers(route.answers);
         }
-        let example = format!("$ {}\n{}", route.curl(), route.example.output);
+        let example = format!("$ {}\n{}", route.curl(api.address), route.example.output);
         let _ = write!(page, "```console\n{}\n```\n\n", example.trim_end());
     }
     page.pop();

@@ -103,7 +103,7 @@ fn is_known(name: &str, config: &Config) -> bool {
     }
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     let kafka = config.advertised_listeners.iter().map(|one| &one.host);
-    let http = config.http_listeners.iter().map(|one| &one.host);
+    let http = config.all_http_listeners().map(|one| &one.host);
     let mut named = kafka.chain(http).chain(&config.http_hosts);
     LOCAL_ENDINGS.iter().any(|ending| name.ends_with(ending))
         || named.any(|known| known == "*" || name_in(known).eq_ignore_ascii_case(&name))

@@ -7,6 +7,7 @@
 
 mod connections;
 mod console;
+mod decode;
 #[cfg(test)]
 mod document;
 mod guard;
@@ -20,6 +21,7 @@ mod problem;
 mod process;
 mod producers;
 mod rebuilds;
+mod registry;
 mod routes;
 mod scan;
 mod server;
@@ -30,7 +32,7 @@ mod tests;
 mod transport;
 mod visit;
 
-pub use server::{Http, HttpError};
+pub use server::{Http, HttpError, REGISTRY_KEY};
 
 /// The name by which the level of this crate's log lines has been set since the first release.
 const LOGGER: &str = "ottla_broker::http";

@@ -45,9 +45,25 @@ impl Default for Logins {
     }
 }
 
+impl Logins {
+    fn recall(&self, key: u64, header: &Secret) -> Option<Identity> {
+        let kept = self.kept.lock();
+        let (known, user, at) = kept.get(&key)?;
+        (known == header && at.elapsed() < KEPT_FOR).then(|| user.clone())
+    }
+
+    fn keep(&self, key: u64, header: Secret, user: &Identity) {
+        let mut kept = self.kept.lock();
+        kept.retain(|_, (.., at)| at.elapsed() < KEPT_FOR);
+        if kept.len() < KEPT_MAX {
+            kept.insert(key, (header, user.clone(), Instant::now()));
+        }
+    }
+}
+
 /// `None` on a broker for which all are the same; a header is then meant for some proxy.
 pub(crate) async fn identify(
-    node: &Node,
+    node: &Arc<Node>,
     header: Option<HeaderValue>,
     host: IpAddr,
 ) -> Answer<Option<Identity>> {
@@ -61,25 +77,21 @@ pub(crate) async fn identify(
         None if node.config.http_needs_login() => return Err(refused("this broker needs a login")),
         None => return Ok(Some(Identity::new(Principal::anonymous(), host))),
     };
-    let (logins, began) = (&node.logins, Instant::now());
-    let key = logins.hasher.hash_one((header.expose(), host));
-    if let Some((known, user, at)) = logins.kept.lock().get(&key)
-        && *known == header
-        && at.elapsed() < KEPT_FOR
-    {
-        return Ok(Some(user.clone()));
+    let key = node.logins.hasher.hash_one((header.expose(), host));
+    if let Some(user) = node.logins.recall(key, &header) {
+        return Ok(Some(user));
     }
-    let (broker, given) = (node.broker()?, header.clone());
-    let Some(user) = in_turn(&logins.checks, move || Ok(check(&broker, &given, host))).await?
-    else {
+    let (broker, shared, began) = (node.broker()?, Arc::clone(node), Instant::now());
+    // All connections of a busy user come here at the same moment, and one check serves them.
+    let checked = in_turn(&node.logins.checks, move || {
+        Ok(shared.logins.recall(key, &header).or_else(|| {
+            check(&broker, &header, host).inspect(|user| shared.logins.keep(key, header, user))
+        }))
+    });
+    let Some(user) = checked.await? else {
         tokio::time::sleep_until((began + FAILURE_DELAY).into()).await;
         return Err(refused("the user, the password or the token is wrong"));
     };
-    let mut kept = logins.kept.lock();
-    kept.retain(|_, (.., at)| at.elapsed() < KEPT_FOR);
-    if kept.len() < KEPT_MAX {
-        kept.insert(key, (header, user.clone(), Instant::now()));
-    }
     Ok(Some(user))
 }
 

@@ -146,6 +146,14 @@ impl JsonSchema for RecordSchema {
             "description": "Text where the bytes are UTF-8.",
             "anyOf": [{"type": ["string", "null"]}, binary],
         });
+        let shown = serde_json::json!({
+            "description": "Text where the bytes are UTF-8. Any JSON where it is decoded.",
+            "anyOf": [{"type": ["string", "null"]}, binary, {}],
+        });
+        let id = serde_json::json!({
+            "description": "Only where that part is decoded: a number, or a guid.",
+            "type": ["integer", "string"],
+        });
         schemars::json_schema!({
             "type": "object",
             "required": ["topic", "partition", "offset", "timestamp", "key", "value", "headers"],
@@ -154,8 +162,11 @@ impl JsonSchema for RecordSchema {
                 "partition": {"type": "integer"},
                 "offset": {"type": "integer"},
                 "timestamp": {"type": "integer", "description": "Milliseconds since 1970."},
-                "key": bytes,
-                "value": bytes,
+                "key": shown,
+                "value": shown,
+                "key_schema_id": id,
+                "key_bytes": bytes,
+                "value_schema_id": id,
                 "headers": {
                     "type": "array",
                     "items": {"type": "object", "properties": {"key": bytes, "value": bytes}},

@@ -1,29 +1,28 @@
-//! `/openapi.json`, made from [`ROUTES`] and from the types that the routes read and write.
+//! `/openapi.json`, made from a table of routes and from the types that the routes read and write.
 
 use axum::Json;
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
-use crate::problem::{PROBLEM_JSON, Problem};
-use crate::table::{ANSWERS_OF_ALL, JSON, NAMES, ROUTES, Route};
+use crate::table::{API, Api, JSON, NAMES, Route};
 
 pub(crate) async fn serve() -> Json<Value> {
-    Json(document())
+    Json(document(&API))
 }
 
-pub(crate) fn document() -> Value {
+pub(crate) fn document(api: &Api) -> Value {
     let mut settings = SchemaSettings::draft2020_12();
     settings.definitions_path = "/components/schemas".into();
     let mut schemas = settings.into_generator();
     let mut paths = json!({});
-    for route in ROUTES {
-        paths[route.path][route.method.to_lowercase()] = operation(route, &mut schemas);
+    for route in api.routes {
+        paths[route.path][route.method.to_lowercase()] = operation(api, route, &mut schemas);
     }
     json!({
         "openapi": "3.1.0",
         "info": {
-            "title": "Ottla",
+            "title": api.title,
             "version": env!("CARGO_PKG_VERSION"),
             "license": {"name": env!("CARGO_PKG_LICENSE"), "identifier": env!("CARGO_PKG_LICENSE")},
         },
@@ -39,7 +38,7 @@ pub(crate) fn document() -> Value {
     })
 }
 
-fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
+fn operation(api: &Api, route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let words = route.path.split(|letter: char| !letter.is_alphanumeric());
     let words: Vec<&str> = [route.method]
         .into_iter()
@@ -50,8 +49,8 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         "operationId": words.join("_").to_lowercase(),
         "description": route.help,
         "parameters": parameters(route, schemas),
-        "responses": responses(route, schemas),
-        "x-codeSamples": [{"lang": "Shell", "source": route.curl()}],
+        "responses": responses(api, route, schemas),
+        "x-codeSamples": [{"lang": "Shell", "source": route.curl(api.address)}],
     });
     if let Some(body) = route.body {
         let example: Value = serde_json::from_str(route.example.body).expect("examples are JSON");
@@ -116,15 +115,15 @@ fn without_null(mut schema: Value) -> Value {
     schema
 }
 
-fn responses(route: &Route, schemas: &mut SchemaGenerator) -> Value {
+fn responses(api: &Api, route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let result = route
         .result
         .map_or_else(|| json!({}), |shape| json!({"schema": shape(schemas)}));
     let media = route.media.iter();
     let content: Value = media.map(|kind| (*kind, result.clone())).collect();
-    let problem = json!({PROBLEM_JSON: {"schema": schemas.subschema_for::<Problem>()}});
+    let problem = json!({api.error_media: {"schema": (api.error)(schemas)}});
     let mut responses = json!({});
-    for answer @ (status, when) in ANSWERS_OF_ALL.iter().chain(route.answers) {
+    for answer @ (status, when) in api.answers_of_all.iter().chain(route.answers) {
         // A probe's own 503 has the body of its 200.
         let is_result = *status < 300 || (*status == 503 && route.answers.contains(answer));
         responses[status.to_string()] = match status {

@@ -1,7 +1,7 @@
 //! Errors as `application/problem+json` (RFC 9457): the cause, the next step, and Kafka's code.
 
 use axum::Json;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_cluster_client::fault::{Exit, Fault};
 use ottla_protocol::error::ErrorCode;
@@ -25,9 +25,9 @@ pub(crate) struct Problem {
     /// Stable; `ottla error ID` explains it.
     id: &'static str,
     /// What went wrong, and why.
-    detail: Box<str>,
+    pub(crate) detail: Box<str>,
     /// What to do next.
-    hint: Box<str>,
+    pub(crate) hint: Box<str>,
     /// Kafka's name of the error, where a broker refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     kafka_error: Option<&'static str>,
@@ -175,22 +175,22 @@ fn status_and_hint(fault: &Fault) -> (StatusCode, &'static str) {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).expect("it was one");
-        let mut response =
-            (status, [(header::CONTENT_TYPE, PROBLEM_JSON)], Json(self)).into_response();
-        if status == StatusCode::UNAUTHORIZED {
-            let challenge = HeaderValue::from_static(crate::login::CHALLENGE);
-            response
-                .headers_mut()
-                .insert(header::WWW_AUTHENTICATE, challenge);
-        }
-        if matches!(
-            status,
-            StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS
-        ) {
-            response
-                .headers_mut()
-                .insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
-        }
-        response
+        error_response(status, PROBLEM_JSON, &self)
     }
+}
+
+/// With the header that tells a client what to do about this status.
+pub(crate) fn error_response(
+    status: StatusCode,
+    media: &'static str,
+    body: &impl Serialize,
+) -> Response {
+    let advice = match status {
+        StatusCode::UNAUTHORIZED => Some([(header::WWW_AUTHENTICATE, crate::login::CHALLENGE)]),
+        StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => {
+            Some([(header::RETRY_AFTER, "1")])
+        }
+        _ => None,
+    };
+    (status, advice, [(header::CONTENT_TYPE, media)], Json(body)).into_response()
 }

@@ -20,6 +20,7 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
+use axum::routing::MethodRouter;
 use ottla_security::acl::{CLUSTER, ResourceType};
 
 use crate::connections::{PASSING_PLACES, Peer};
@@ -27,8 +28,9 @@ use crate::guard::{self, Access};
 use crate::input::too_large;
 use crate::login::identify;
 use crate::problem::{Answer, Problem};
+use crate::registry;
 use crate::state::Node;
-use crate::table::{ROUTES, Right, Route};
+use crate::table::{API, Api, ROUTES, Right, Route};
 use crate::visit::Visit;
 
 /// Clients find their requests again by these.
@@ -40,19 +42,32 @@ const SEE_DOCS: &str = "GET /docs shows the routes; probes and scrapers want /re
 
 pub(crate) fn router(node: &Arc<Node>) -> Router {
     let add = |router: Router<_>, route: &'static Route| {
-        let door = middleware::from_fn_with_state((Arc::clone(node), route), door);
-        router.route(route.path, (route.served_by)().route_layer(door))
+        router.route(route.path, behind_door(node, &API, route))
+    };
+    let unknown = async |uri: Uri| match uri.path().starts_with(registry::PREFIX) {
+        true => registry::not_found(uri).await.into_response(),
+        false => not_found(uri.path()).into_response(),
     };
     ROUTES
         .iter()
         .fold(Router::new(), add)
-        .fallback(async |uri: Uri| not_found(uri.path()))
         .method_not_allowed_fallback(async |method: Method, uri: Uri| not_allowed(&method, &uri))
+        .merge(registry::routes(node, registry::PREFIX))
+        .fallback(unknown)
         .with_state(Arc::clone(node))
 }
 
+pub(crate) fn behind_door(
+    node: &Arc<Node>,
+    api: &'static Api,
+    route: &'static Route,
+) -> MethodRouter<Arc<Node>> {
+    let door = middleware::from_fn_with_state((Arc::clone(node), api, route), door);
+    (route.served_by)().route_layer(door)
+}
+
 async fn door(
-    State((node, route)): State<(Arc<Node>, &'static Route)>,
+    State((node, api, route)): State<(Arc<Node>, &'static Api, &'static Route)>,
     ConnectInfo(peer): ConnectInfo<Peer>,
     mut request: Request,
     next: Next,
@@ -67,7 +82,7 @@ async fn door(
             let _held_until_answered = peer.unanswered.upgrade();
             next.run(request).await
         }
-        Err(problem) => problem.into_response(),
+        Err(problem) => (api.refuse)(problem),
     };
     let headers = response.headers_mut();
     headers.extend(echoed.into_iter().flatten());

@@ -11,9 +11,11 @@ use ottla_cluster_client::consumer::reader::{Portion, Reader, Reading, spans};
 use ottla_cluster_client::fault::Fault;
 use ottla_cluster_client::record::Record;
 use ottla_protocol::error::ErrorCode;
+use ottla_registry::codec::Decoder;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::decode::Decode;
 use crate::problem::{Answer, Problem};
 
 /// What is read in one go, and so how soon a reader that has gone is noticed.
@@ -57,6 +59,8 @@ pub(crate) struct Selection {
     pub(crate) limit: Option<u32>,
     /// `read_uncommitted` also shows the records of open and aborted transactions.
     isolation: Option<Isolation>,
+    /// Shows keys and values that name a schema as `json`, or as that JSON in a `text`.
+    pub(crate) decode: Option<Decode>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -88,6 +92,7 @@ impl std::fmt::Display for Cursor {
 
 pub(crate) struct Scan {
     reader: Reader,
+    decoder: Decoder,
     topic: String,
     selection: Selection,
     until: Option<Place>,
@@ -100,6 +105,7 @@ impl Scan {
     /// `from` and `until` are for a selection that names none.
     pub(crate) fn begin(
         mut cluster: Cluster,
+        decoder: Decoder,
         topic: String,
         selection: Selection,
         (from, until): (Place, Option<Place>),
@@ -126,6 +132,7 @@ impl Scan {
         };
         let mut scan = Scan {
             reader: Reader::new(cluster, reading),
+            decoder,
             topic,
             selection,
             until,
@@ -219,7 +226,10 @@ impl Scan {
             .reader
             .poll_for(Portion { records, ..PORTION })?
             .into_iter();
-        let looked_at = read.by_ref().inspect(|_| self.scanned += 1);
+        let looked_at = self
+            .decoder
+            .portion(&mut read)
+            .inspect(|_| self.scanned += 1);
         let found = looked_at
             .filter(|record| record.matches(key, text))
             .take(at_most)

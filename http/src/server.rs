@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use axum::Router;
 use ottla_broker::broker::Broker;
 use ottla_broker::start::Starting;
 use ottla_config::{Config, HttpListener, ListenerName};
@@ -15,15 +16,20 @@ use tokio::sync::watch;
 
 use crate::connections::{Bounded, Peer};
 use crate::state::Node;
-use crate::{LOGGER, routes};
+use crate::{LOGGER, registry, routes};
 
 /// How long a stop waits for answers on their way.
 pub(crate) const STOP_PATIENCE: Duration = Duration::from_secs(5);
+
+const HTTP_KEY: &str = "ottla.http.listeners";
+pub const REGISTRY_KEY: &str = "ottla.schema.registry.listeners";
 
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     #[error("cannot listen on {listener}: {error}")]
     Bind {
+        /// Which names the listener.
+        key: &'static str,
         listener: HttpListener,
         error: io::Error,
     },
@@ -37,61 +43,57 @@ pub enum HttpError {
 pub struct Http {
     node: Arc<Node>,
     addresses: Vec<SocketAddr>,
+    registry_urls: Vec<String>,
     thread: Option<(watch::Sender<()>, JoinHandle<()>)>,
 }
 
 impl Http {
-    /// Binds all listeners, or none. An unchanged Kafka file says nothing of HTTP: where its port
-    /// is taken, such a broker starts without.
     pub fn start(starting: &Starting) -> Result<Http, HttpError> {
-        let (config, node) = (&starting.config, Arc::new(Node::new(starting)));
+        let (config, node) = (&starting.config, Node::new(starting));
         let mut http = Http {
             node: Arc::clone(&node),
             addresses: Vec::new(),
+            registry_urls: Vec::new(),
             thread: None,
         };
-        if config.http_listeners.is_empty() {
+        if config.all_http_listeners().next().is_none() {
             return Ok(http);
         }
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.thread_name("http-work").enable_all().build()?;
-        let wanted = config
-            .static_values
-            .named_by_operator("ottla.http.listeners");
-        let sockets = match runtime.block_on(bind(&config.http_listeners)) {
-            Err(HttpError::Bind { listener, error }) if wanted.is_none() => {
-                tracing::warn!(
-                    target: LOGGER,
-                    "there is no HTTP, so no /metrics and no /ready: {listener} cannot be used \
-                     ({error}); ottla.http.listeners chooses another address"
-                );
-                return Ok(http);
-            }
-            bound => bound?,
+        let without = "there is no HTTP, so no /metrics and no /ready";
+        let general = runtime.block_on(bind(config, HTTP_KEY, &config.http_listeners, without))?;
+        let without = "the schema registry has no port of its own";
+        let own = runtime.block_on(bind(
+            config,
+            REGISTRY_KEY,
+            &config.registry_listeners,
+            without,
+        ))?;
+        http.addresses = general.iter().map(|one| one.address).collect();
+        http.registry_urls = match own.is_empty() {
+            true => general
+                .iter()
+                .map(|one| one.url() + registry::PREFIX)
+                .collect(),
+            false => own.iter().map(Bound::url).collect(),
         };
-        let addresses = sockets.iter().map(TcpListener::local_addr);
-        http.addresses = addresses.collect::<io::Result<_>>()?;
-        let has_tls = config.http_listeners.iter().any(|one| one.tls);
+        let has_tls = general.iter().chain(&own).any(|one| one.tls);
         let tls = has_tls
             .then(|| starting.tls_for(&ListenerName::new("HTTPS")))
             .transpose();
         let tls = tls.map_err(|error| HttpError::Tls(error.to_string()))?;
-        let bounded = |(socket, listener): (_, &HttpListener)| {
-            Bounded::new(
-                socket,
-                tls.clone().filter(|_| listener.tls),
-                Arc::clone(&node),
-            )
+        let general = general.into_iter().map(|one| (one, routes::router(&node)));
+        let own = own.into_iter().map(|one| (one, registry::router(&node)));
+        let bounded = |(one, routes): (Bound, Router)| {
+            let tls = tls.clone().filter(|_| one.tls);
+            (Bounded::new(one.socket, tls, Arc::clone(&node)), routes)
         };
-        let sockets = sockets
-            .into_iter()
-            .zip(&config.http_listeners)
-            .map(bounded)
-            .collect();
+        let sockets = general.chain(own).map(bounded).collect();
         warn_of_open_passwords(config);
         let (stop, stopped) = watch::channel(());
         let run = move || {
-            runtime.block_on(serve(sockets, node, stopped));
+            runtime.block_on(serve(sockets, stopped));
             runtime.shutdown_background();
         };
         let thread = std::thread::Builder::new().name("http".to_owned());
@@ -107,6 +109,11 @@ impl Http {
     /// In the order of the configuration, with the port that the system chose for 0.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    /// What a serializer is given: the registry's own listeners, or else its place on the others.
+    pub fn registry_urls(&self) -> &[String] {
+        &self.registry_urls
     }
 
     /// Before the broker stops, while it still answers: records on their way are stored, and
@@ -128,7 +135,7 @@ impl Drop for Http {
 }
 
 fn warn_of_open_passwords(config: &Config) {
-    let mut all = config.http_listeners.iter();
+    let mut all = config.all_http_listeners();
     if config.http_needs_login()
         && let Some(open) = all.find(|one| !one.tls && !one.is_loopback())
     {
@@ -136,18 +143,57 @@ fn warn_of_open_passwords(config: &Config) {
     }
 }
 
-async fn bind(listeners: &[HttpListener]) -> Result<Vec<TcpListener>, HttpError> {
-    let mut sockets = Vec::new();
-    for listener in listeners {
-        let socket = TcpListener::bind((listener.bind_host(), listener.port)).await;
-        let listener = listener.clone();
-        sockets.push(socket.map_err(|error| HttpError::Bind { listener, error })?);
+struct Bound {
+    socket: TcpListener,
+    address: SocketAddr,
+    tls: bool,
+}
+
+impl Bound {
+    fn url(&self) -> String {
+        let scheme = if self.tls { "https" } else { "http" };
+        format!("{scheme}://{}", self.address)
     }
-    Ok(sockets)
+}
+
+/// All listeners of `key`, or none. An unchanged Kafka file says nothing of HTTP: where a port that
+/// nobody asked for is taken, the broker starts `without`.
+async fn bind(
+    config: &Config,
+    key: &'static str,
+    listeners: &[HttpListener],
+    without: &str,
+) -> Result<Vec<Bound>, HttpError> {
+    let mut all = Vec::new();
+    for listener in listeners {
+        match TcpListener::bind((listener.bind_host(), listener.port)).await {
+            Ok(socket) => all.push(Bound {
+                address: socket.local_addr()?,
+                socket,
+                tls: listener.tls,
+            }),
+            Err(error) if config.static_values.named_by_operator(key).is_none() => {
+                tracing::warn!(
+                    target: LOGGER,
+                    "{without}: {listener} cannot be used ({error}); {key} chooses another address"
+                );
+                return Ok(Vec::new());
+            }
+            Err(error) => {
+                let listener = listener.clone();
+                return Err(HttpError::Bind {
+                    key,
+                    listener,
+                    error,
+                });
+            }
+        }
+    }
+    Ok(all)
 }
 
 /// Until the sender of `stopped` is dropped; then answers on their way may finish.
-async fn serve(sockets: Vec<Bounded>, node: Arc<Node>, stopped: watch::Receiver<()>) {
+async fn serve(sockets: Vec<(Bounded, Router)>, stopped: watch::Receiver<()>) {
     let until_stop = || {
         let mut stopped = stopped.clone();
         async move {
@@ -155,8 +201,8 @@ async fn serve(sockets: Vec<Bounded>, node: Arc<Node>, stopped: watch::Receiver<
         }
     };
     let mut listeners = tokio::task::JoinSet::new();
-    for socket in sockets {
-        let routes = routes::router(&node).into_make_service_with_connect_info::<Peer>();
+    for (socket, routes) in sockets {
+        let routes = routes.into_make_service_with_connect_info::<Peer>();
         let server = axum::serve(socket, routes);
         listeners.spawn(server.with_graceful_shutdown(until_stop()).into_future());
     }

@@ -12,6 +12,7 @@ use ottla_broker::start::Starting;
 use ottla_broker::strangers::Strangers;
 use ottla_config::Config;
 use ottla_metrics::{Metrics, Observation};
+use ottla_registry::Registry;
 use ottla_replica::readiness::{Phase, Readiness};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -24,6 +25,7 @@ use crate::members::Members;
 use crate::problem::{Answer, Problem};
 use crate::producers::Producers;
 use crate::rebuilds::Rebuilds;
+use crate::registry::host::{ForBroker, registry_of};
 use crate::routes::metrics::LastScrape;
 
 /// How long a broker may take to answer.
@@ -34,6 +36,8 @@ pub(crate) const CLIENT_ID: &str = "ottla-http";
 const REQUESTS_MAX: usize = 16;
 /// Each has a thread for as long as it lasts; further ones are refused.
 pub(crate) const STREAMS_MAX: usize = 64;
+/// Of the schema registry, so many reads and as many writes have a thread; further ones wait.
+const SCHEMA_TURNS_MAX: usize = 8;
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 /// How a route that is open to all gets the node.
@@ -56,17 +60,20 @@ pub(crate) struct Node {
     pub(crate) large_bodies: Arc<Semaphore>,
     pub(crate) logins: Logins,
     pub(crate) requests: Arc<Semaphore>,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) schema_reads: Arc<Semaphore>,
+    pub(crate) schema_writes: Arc<Semaphore>,
     broker: OnceLock<Weak<Broker>>,
     /// The listener on which brokers reach each other; a node that is only a controller has none.
     pub(crate) kafka: Option<SocketAddr>,
 }
 
 impl Node {
-    pub(crate) fn new(starting: &Starting) -> Node {
+    pub(crate) fn new(starting: &Starting) -> Arc<Node> {
         let replication = &starting.config.replication;
         let mut listeners = starting.kafka_addresses().into_iter();
         let kafka = listeners.find(|(name, _)| Some(name) == replication.listener.as_ref());
-        Node {
+        Arc::new_cyclic(|node| Node {
             config: Arc::clone(&starting.config),
             readiness: Arc::clone(&starting.readiness),
             metrics: Arc::clone(&starting.metrics),
@@ -82,13 +89,32 @@ impl Node {
             last_scrape: Mutex::default(),
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_BYTES)),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            registry: Arc::new(registry_of(node)),
+            schema_reads: Arc::new(Semaphore::new(SCHEMA_TURNS_MAX)),
+            schema_writes: Arc::new(Semaphore::new(SCHEMA_TURNS_MAX)),
             broker: OnceLock::new(),
             kafka: kafka.map(|(_, address)| reachable(address)),
-        }
+        })
     }
 
     pub(crate) fn show(&self, broker: &Arc<Broker>) {
         let _shown_already = self.broker.set(Arc::downgrade(broker));
+        let catalog = ForBroker(Arc::clone(&self.registry));
+        broker.schemas.look_up_in(Arc::new(catalog));
+    }
+
+    /// Where this node answers Kafka requests, if it does now.
+    pub(crate) fn kafka(&self) -> Answer<SocketAddr> {
+        self.must_be_ready()?;
+        self.kafka.ok_or_else(|| {
+            let what = "this node is only a controller";
+            Problem::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "E1604",
+                what,
+                "ask a broker",
+            )
+        })
     }
 
     pub(crate) fn broker(&self) -> Answer<Arc<Broker>> {
@@ -118,12 +144,14 @@ impl Node {
         let give_up_at = Instant::now() + DRAIN_MAX;
         let is_idle = || {
             self.requests.available_permits() == REQUESTS_MAX
+                && self.schema_writes.available_permits() == SCHEMA_TURNS_MAX
                 && self.producers.are_idle()
                 && self.members.are_gone()
         };
         while !is_idle() && Instant::now() < give_up_at {
             std::thread::sleep(Duration::from_millis(5));
         }
+        self.registry.stop();
     }
 }
 

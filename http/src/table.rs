@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
 use ottla_security::acl::Operation;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -10,6 +11,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use crate::guard::Access;
 use crate::input::{BODY_BYTES_MAX, LARGE_BODY_BYTES_MAX};
 use crate::message::Message;
+use crate::problem::{PROBLEM_JSON, Problem};
 use crate::routes::{
     cluster, configs, consume, groups, health, logs, metrics, produce, records, state, topics,
 };
@@ -29,6 +31,29 @@ pub(crate) enum Right {
     Login,
     OnCluster(Operation),
 }
+
+/// A table of routes, with what its rows have in common.
+pub(crate) struct Api {
+    pub(crate) title: &'static str,
+    /// Where `ottla dev` serves it.
+    pub(crate) address: &'static str,
+    pub(crate) routes: &'static [Route],
+    pub(crate) answers_of_all: &'static [(u16, &'static str)],
+    /// Media type and shape of its errors, and how a [`Problem`] becomes one.
+    pub(crate) error_media: &'static str,
+    pub(crate) error: Shape,
+    pub(crate) refuse: fn(Problem) -> Response,
+}
+
+pub(crate) static API: Api = Api {
+    title: "Ottla",
+    address: "localhost:8080",
+    routes: ROUTES,
+    answers_of_all: &ANSWERS_OF_ALL,
+    error_media: PROBLEM_JSON,
+    error: SchemaGenerator::subschema_for::<Problem>,
+    refuse: Problem::into_response,
+};
 
 /// One row.
 pub(crate) struct Route {
@@ -59,13 +84,26 @@ pub(crate) struct Example {
 }
 
 /// The names in paths: what each means, and what it is in the examples.
-pub(crate) const NAMES: [(&str, &str, &str); 6] = [
+pub(crate) const NAMES: [(&str, &str, &str); 11] = [
     ("topic", "The topic's name.", "events"),
     ("key", "The key, percent-encoded.", "order123"),
     ("group", "The group's id.", "billing"),
     ("consumer", "The consumer's name.", "consumer1"),
     ("broker", "The broker's id.", "1"),
     ("file", "The file's name.", "icon.svg"),
+    (
+        "subject",
+        "The subject, percent-encoded; `:.CONTEXT:NAME` in a context.",
+        "events-value",
+    ),
+    ("version", "The version's number, or `latest`.", "1"),
+    ("id", "The schema's id.", "1"),
+    (
+        "guid",
+        "The schema's GUID.",
+        "ef524ea1-b91e-7317-3d93-8ade36c1db32",
+    ),
+    ("context", "The context's name.", ".staging"),
 ];
 
 pub(crate) const ANSWERS_OF_ALL: [(u16, &str); 9] = [
@@ -97,7 +135,7 @@ const ANSWERS_AT_A_CUT: &[(u16, &str)] = &[
     ),
 ];
 
-const fn route(
+pub(crate) const fn route(
     method: &'static str,
     path: &'static str,
     served_by: fn() -> MethodRouter<Arc<Node>>,
@@ -125,7 +163,7 @@ const fn route(
 }
 
 impl Route {
-    const fn help(self, help: &'static str) -> Route {
+    pub(crate) const fn help(self, help: &'static str) -> Route {
         Route { help, ..self }
     }
 
@@ -133,25 +171,25 @@ impl Route {
         Route { access, ..self }
     }
 
-    const fn open(self) -> Route {
+    pub(crate) const fn open(self) -> Route {
         Route {
             right: Right::Open,
             ..self.access(Access::AnyName)
         }
     }
 
-    const fn needs(self, on_cluster: Operation) -> Route {
+    pub(crate) const fn needs(self, on_cluster: Operation) -> Route {
         Route {
             right: Right::OnCluster(on_cluster),
             ..self
         }
     }
 
-    const fn answers(self, answers: &'static [(u16, &'static str)]) -> Route {
+    pub(crate) const fn answers(self, answers: &'static [(u16, &'static str)]) -> Route {
         Route { answers, ..self }
     }
 
-    const fn media(self, media: &'static [&'static str]) -> Route {
+    pub(crate) const fn media(self, media: &'static [&'static str]) -> Route {
         Route { media, ..self }
     }
 
@@ -160,12 +198,12 @@ impl Route {
         self
     }
 
-    const fn query<T: JsonSchema>(mut self, example: &'static str) -> Route {
+    pub(crate) const fn query<T: JsonSchema>(mut self, example: &'static str) -> Route {
         (self.query, self.example.query) = (Some(T::json_schema as Shape), example);
         self
     }
 
-    const fn body<T: JsonSchema>(mut self, example: &'static str) -> Route {
+    pub(crate) const fn body<T: JsonSchema>(mut self, example: &'static str) -> Route {
         (self.body, self.example.body) = (Some(T::json_schema as Shape), example);
         self
     }
@@ -175,18 +213,18 @@ impl Route {
         self
     }
 
-    const fn result<T: JsonSchema>(mut self, example: &'static str) -> Route {
+    pub(crate) const fn result<T: JsonSchema>(mut self, example: &'static str) -> Route {
         self.result = Some(T::json_schema);
         self.prints(example)
     }
 
-    const fn prints(mut self, example: &'static str) -> Route {
+    pub(crate) const fn prints(mut self, example: &'static str) -> Route {
         self.example.output = example;
         self
     }
 
     /// The example as it is typed.
-    pub(crate) fn curl(&self) -> String {
+    pub(crate) fn curl(&self, address: &str) -> String {
         let named = |path: String, (name, _, example): (&str, &str, &str)| {
             path.replace(&format!("{{{name}}}"), example)
         };
@@ -194,8 +232,8 @@ impl Route {
         let mut words = vec!["curl -s".to_owned()];
         words.extend((self.method != "GET").then(|| format!("-X {}", self.method)));
         words.push(match self.example.query {
-            "" => format!("localhost:8080{path}"),
-            query => format!("'localhost:8080{path}?{query}'"),
+            "" => format!("{address}{path}"),
+            query => format!("'{address}{path}?{query}'"),
         });
         words.extend(self.body.map(|_| format!("-d '{}'", self.example.body)));
         words.join(" ")

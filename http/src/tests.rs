@@ -71,12 +71,14 @@ fn start() -> (Http, Starting) {
 
 #[test]
 fn the_page_of_the_routes_equals_their_table() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/http.md");
-    if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(path, document::page()).unwrap();
+    for (name, page) in document::pages() {
+        let path = format!("{}/../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
+        if std::env::var_os("UPDATE").is_some() {
+            std::fs::write(&path, &page).unwrap();
+        }
+        let is_equal = std::fs::read_to_string(path).unwrap() == page;
+        assert!(is_equal, "`just docs` rewrites docs/reference/{name}");
     }
-    let is_equal = std::fs::read_to_string(path).unwrap() == document::page();
-    assert!(is_equal, "`just docs` rewrites docs/reference/http.md");
 }
 
 #[test]

@@ -72,16 +72,7 @@ impl Visit {
 
     /// A new client of this broker. It waits, so this is not for the thread of the listeners.
     pub(crate) fn connect(&self, client_id: &str, timeout: Duration) -> Answer<Cluster> {
-        self.must_be_ready()?;
-        let kafka = self.kafka.ok_or_else(|| {
-            let what = "this node is only a controller";
-            Problem::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "E1604",
-                what,
-                "ask a broker",
-            )
-        })?;
+        let kafka = self.kafka()?;
         let options = ClientOptions {
             bootstrap: vec![kafka.to_string()],
             client_id: client_id.to_owned(),

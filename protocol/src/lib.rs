@@ -20,6 +20,7 @@ pub mod metadata_view;
 pub mod produce_view;
 pub mod produce_writer;
 pub mod record;
+pub mod schema_id;
 pub mod topic_name;
 pub mod types;
 pub mod wire;

@@ -7,11 +7,13 @@ use std::ops::Range;
 
 use crate::error::DecodeError;
 use crate::guard::Budget;
-use crate::types::TopicId;
+use crate::types::{Offset, TopicId};
 use crate::wire::Reader;
 
 /// The API key of Produce.
 pub const PRODUCE_KEY: i16 = 0;
+/// Ottla's own tagged field of the request, an int64: append only if the log ends at this offset.
+pub const EXPECTED_END_TAG: u32 = 10_000;
 const FLEXIBLE_FROM: i16 = 9;
 const TOPIC_ID_FROM: i16 = 13;
 /// Index and record length.
@@ -24,6 +26,8 @@ const TOPIC_MIN_BYTES: usize = 2;
 pub struct ProduceView {
     pub acks: i16,
     pub timeout_ms: i32,
+    /// See [`EXPECTED_END_TAG`].
+    pub expected_end: Option<Offset>,
     transactional_id: Option<Range<usize>>,
     topics: Vec<ProduceTopic>,
     partitions: Vec<ProducePartition>,
@@ -104,8 +108,14 @@ impl ProduceView {
         for _ in 0..topic_count {
             self.parse_topic(&mut reader, version, &mut memory)?;
         }
+        self.expected_end = None;
         if flexible {
-            reader.skip_tagged_fields()?;
+            reader.tagged_fields(|tag, value| {
+                if tag == EXPECTED_END_TAG {
+                    self.expected_end = Some(Offset(value.i64()?));
+                }
+                Ok(())
+            })?;
         }
         Ok(())
     }

@@ -77,6 +77,8 @@ pub enum PartitionError {
     Unconfirmed,
     #[error("the transaction that the batch belongs to has ended")]
     TransactionEnded,
+    #[error("the log ends at {0}, not where its writer expected")]
+    EndsElsewhere(Offset),
     #[error("the partition is changing its log directory; try again")]
     Moving,
     /// It may come back: see `crate::log_dirs`.

@@ -27,6 +27,7 @@ mod gather;
 mod opening;
 mod patience;
 mod schedules;
+mod schemas;
 mod wire_rules;
 
 const TIMEOUT_MS: i32 = 10_000;

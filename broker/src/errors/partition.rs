@@ -17,6 +17,7 @@ impl ToErrorCode for PartitionError {
             | PartitionError::NotLeader
             | PartitionError::Moving
             | PartitionError::Unconfirmed => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            PartitionError::EndsElsewhere(_) => ErrorCode::OFFSET_OUT_OF_RANGE,
             PartitionError::TransactionEnded => ErrorCode::INVALID_TXN_STATE,
             PartitionError::TooFewInSync { .. } | PartitionError::InMinority => {
                 ErrorCode::NOT_ENOUGH_REPLICAS

@@ -47,6 +47,7 @@ pub(super) struct Crews {
     /// One per log directory, and one for what belongs to none.
     flushers: Vec<Crew>,
     openers: Crew,
+    schemas: Crew,
     /// One per log directory, with several.
     errands: Vec<Crew>,
     /// One per log directory.
@@ -85,6 +86,7 @@ impl Crews {
             images: Crew::new(),
             flushers,
             openers,
+            schemas: schemas(broker)?,
             errands,
             write_back,
             housekeeper: Crew::new(),
@@ -111,6 +113,7 @@ impl Crews {
             ("transactions", &mut self.transactions),
             ("controller", &mut self.controller),
             ("publisher", &mut self.publisher),
+            ("schemas", &mut self.schemas),
             ("openers", &mut self.openers),
         ];
         let last = [
@@ -450,6 +453,18 @@ fn openers(broker: &Arc<Broker>) -> Result<Crew, StartError> {
             .map_err(StartError::Threads)?;
     }
     Ok(openers)
+}
+
+fn schemas(broker: &Arc<Broker>) -> Result<Crew, StartError> {
+    let (mut crew, broker) = (Crew::new(), Arc::clone(broker));
+    let bell = crew.bell();
+    broker.schemas.on_doubt(move || bell.ring());
+    let work = move || {
+        broker.schemas.settle_doubts();
+        Some(broker.clock.now() + LONG)
+    };
+    crew.add("schema-ids", work).map_err(StartError::Threads)?;
+    Ok(crew)
 }
 
 /// One per directory: it waits for the disk most of the time, and a disk needs no more to be busy.

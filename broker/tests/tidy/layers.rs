@@ -18,6 +18,11 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("state", &["ottla-protocol", "ottla-storage"]),
+    ("schema", &[]),
+    (
+        "registry",
+        &["ottla-protocol", "ottla-cluster-client", "ottla-schema"],
+    ),
     ("storage", &["ottla-protocol"]),
     ("coordinator", &["ottla-protocol"]),
     (
@@ -61,6 +66,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "http",
         &[
+            "ottla-schema",
+            "ottla-registry",
             "ottla-security",
             "ottla-state",
             "ottla-protocol",
@@ -75,6 +82,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
+            "ottla-schema",
+            "ottla-registry",
             "ottla-security",
             "ottla-state",
             "ottla-cluster-client",
@@ -199,6 +208,7 @@ const LOGIC: &[&str] = &[
     "client/src",
     "storage/src",
     "state/src",
+    "schema/src",
     "controller/src",
     "config/src",
     "metrics/src",

@@ -1,5 +1,7 @@
 //! From the client properties of Java or librdkafka to TLS and a login.
 
+use std::sync::Arc;
+
 use ottla_cluster_client::cluster::Access;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_config::SecurityProtocol;
@@ -11,30 +13,46 @@ use super::Properties;
 const PROTOCOL: &str = "security.protocol";
 
 pub(super) fn is_of_security(key: &str) -> bool {
+    let key = key.strip_prefix("schema.registry.").unwrap_or(key);
     [PROTOCOL, "ssl.keystore.type", "ssl.truststore.type"].contains(&key)
         || KEYS.contains(&key)
-        || key.starts_with("sasl.")
+        || ["sasl.", "basic.auth.", "bearer.auth."]
+            .iter()
+            .any(|start| key.starts_with(start))
 }
 
 pub(super) fn access(properties: &Properties) -> Outcome<Access> {
-    let value = |key: &str| properties.get(key).map(String::as_str);
-    let name = value(PROTOCOL).unwrap_or("PLAINTEXT");
-    let protocol = SecurityProtocol::parse(name).ok_or_else(|| {
+    let protocol = protocol(properties)?;
+    let tls = protocol.has_tls().then(|| tls(properties, protocol.name()));
+    Ok(Access {
+        tls: tls.transpose()?,
+        login: login(properties)?,
+        speaks_for: None,
+    })
+}
+
+pub(crate) fn protocol(properties: &Properties) -> Outcome<SecurityProtocol> {
+    let name = properties.get(PROTOCOL).map_or("PLAINTEXT", String::as_str);
+    SecurityProtocol::parse(name).ok_or_else(|| {
         Fault::new("E1003", Exit::Usage, format!("\"{name}\" is no {PROTOCOL}"))
             .hint("write PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
-    })?;
-    let unusable = |why: String| {
-        let what = format!("the properties for {} cannot be used", protocol.name());
-        Fault::new("E1003", Exit::Usage, what).why(why)
-    };
-    let mut access = Access::default();
-    if protocol.has_tls() {
-        let tls = ottla_config::tls::read(&Settings::new(value)).and_then(|read| read.client());
-        access.tls = Some(tls.map_err(|error| unusable(error.to_string()))?);
-    }
-    if protocol.has_sasl() {
-        let login = Login::from_properties(&|key| properties.get(key).cloned());
-        access.login = Some(login.map_err(|error| unusable(error.to_string()))?);
-    }
-    Ok(access)
+    })
+}
+
+pub(crate) fn tls(properties: &Properties, protocol: &str) -> Outcome<Arc<rustls::ClientConfig>> {
+    let settings = Settings::new(|key| properties.get(key).map(String::as_str));
+    let tls = ottla_config::tls::read(&settings).and_then(|read| read.client());
+    tls.map_err(|error| unusable(protocol, &error))
+}
+
+pub(crate) fn login(properties: &Properties) -> Outcome<Option<Login>> {
+    let protocol = protocol(properties)?;
+    let read = || Login::from_properties(&|key| properties.get(key).cloned());
+    let login = protocol.has_sasl().then(read).transpose();
+    login.map_err(|error| unusable(protocol.name(), &error))
+}
+
+fn unusable(protocol: &str, why: &impl ToString) -> Fault {
+    let what = format!("the properties for {protocol} cannot be used");
+    Fault::new("E1003", Exit::Usage, what).why(why.to_string())
 }

@@ -13,6 +13,7 @@ use ottla_cluster_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
 use crate::interrupt::stop_signal;
+use crate::registry::decoding::DecodeArgs;
 use feed::{Feed, Step};
 use filter::Filter;
 use printer::Printer;
@@ -48,6 +49,8 @@ pub(crate) struct ConsumeArgs {
     /// %K %V lengths, %v{hex} %v{base64} %v{json}, \n \t
     #[arg(short, long, conflicts_with = "output")]
     format: Option<String>,
+    #[command(flatten)]
+    decode: DecodeArgs,
     /// Show only committed records of transactions; the same as --isolation read_committed
     #[arg(long)]
     read_committed: bool,
@@ -83,6 +86,7 @@ pub(crate) fn run(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
         read_committed: args.read_committed || args.isolation == Some(Isolation::ReadCommitted),
         count: args.count,
         filter: args.filter.clone(),
+        decoder: args.decode.decoder(client),
         ..Feed::default()
     };
     let open = feed.open(client.connect()?)?;

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 use flate2::write::GzEncoder;
@@ -22,7 +22,7 @@ use super::configure::{Entry, entries};
 use super::topic::matching;
 use crate::arguments::ClientArgs;
 use crate::files::not_made;
-use crate::http;
+use crate::http::{Address, Site};
 use crate::output::{put, say};
 
 /// Files that hold what another command prints with `-o json`.
@@ -80,17 +80,11 @@ type Parts = Vec<(String, Part)>;
 pub(crate) fn run(DebugCommand::Bundle(args): &DebugCommand, client: &ClientArgs) -> Outcome {
     let (options, now_ms) = (client.options()?, epoch_ms(SystemTime::now()));
     let mut parts = Parts::new();
-    for address in args
-        .http
-        .iter()
-        .map(|address| http::without_scheme(address))
-    {
-        let folder = address.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
-        parts.extend(over_http(
-            &format!("http-{folder}"),
-            &Ok(address.to_owned()),
-            options.timeout,
-        ));
+    for address in &args.http {
+        let address = Address::named(address)?;
+        let folder = address.url.replace("://", "-");
+        let folder = folder.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+        parts.extend(over_http(&folder, Ok(address), client));
     }
     match of_cluster(client, args.http.is_empty()) {
         Ok(more) => parts.extend(more),
@@ -164,9 +158,10 @@ fn of_cluster(client: &ClientArgs, finds_http: bool) -> Outcome<Parts> {
             let untold = || {
                 "the broker tells no HTTP address to reach from here; --http names one".to_owned()
             };
-            let found = http::listener(cluster, id, &address).map_err(sentence);
+            let found = Address::of_broker(cluster, (id, &address), &client.properties()?)
+                .map_err(sentence);
             let found = found.and_then(|found| found.ok_or_else(untold));
-            parts.extend(over_http(&format!("broker-{id}"), &found, client.timeout));
+            parts.extend(over_http(&format!("broker-{id}"), found, client));
         }
     }
     Ok(parts)
@@ -192,8 +187,10 @@ fn printed(words: &[&str], client: &ClientArgs) -> Part {
     }
 }
 
-fn over_http(folder: &str, address: &Result<String, String>, timeout: Duration) -> Parts {
-    let get = |path| match http::get(address.as_ref()?, path, timeout)? {
+fn over_http(folder: &str, address: Result<Address, String>, client: &ClientArgs) -> Parts {
+    let open = |address| Site::new(address, &client.properties()?, client.timeout);
+    let site = address.and_then(|address| open(address).map_err(sentence));
+    let get = |path| match site.as_ref()?.ask("GET", path, None)? {
         (200, body) => Ok(body),
         // It says what is wrong.
         (503, body) if path == "/health" => Ok(body),

@@ -11,6 +11,7 @@ use ottla_broker::logging::Output;
 use ottla_broker::start::Storage;
 use ottla_cluster_client::fault::Outcome;
 use ottla_config::load::Sources;
+use ottla_http::REGISTRY_KEY;
 
 use super::server::{Node, PortFlags, Stop, data_of, refused, start};
 use crate::output::say;
@@ -31,6 +32,9 @@ pub(crate) struct DevArgs {
     /// Port of HTTP: console, API, health and metrics [default: 8080]
     #[arg(long)]
     http_port: Option<u16>,
+    /// Port of the schema registry [default: 8081; any free one if another port is 0]
+    #[arg(long)]
+    registry_port: Option<u16>,
     /// So many brokers, each a process with ports 100 above those of the last, as a cluster
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -46,7 +50,9 @@ pub(crate) struct DevArgs {
 const FLAGS: PortFlags = PortFlags {
     kafka: "--port",
     http: "--http-port",
+    registry: "--registry-port",
 };
+const REGISTRY_PORT: u16 = 8081;
 
 /// What a developer wants of a broker, unless the environment or an override says something else.
 const DEFAULTS: &[(&str, &str)] = &[
@@ -61,6 +67,17 @@ const DEFAULTS: &[(&str, &str)] = &[
 ];
 
 impl DevArgs {
+    /// Whoever lets the system choose a port starts brokers side by side.
+    fn registry_port(&self) -> u16 {
+        let takes_any = [self.port, self.http_port].contains(&Some(0));
+        self.registry_port
+            .unwrap_or(if takes_any { 0 } else { REGISTRY_PORT })
+    }
+
+    fn registry_listener(&self) -> String {
+        format!("http://127.0.0.1:{}", self.registry_port())
+    }
+
     /// The options as keys: above the environment, below an override.
     fn overrides(&self) -> Vec<String> {
         let kafka = self
@@ -72,7 +89,10 @@ impl DevArgs {
             .data
             .as_ref()
             .map(|dir| format!("log.dirs={}", dir.display()));
-        let options = [kafka, http, data].into_iter().flatten();
+        // A member is always told a port, and starts also where that is taken.
+        let registry = (self.registry_port.is_some() && !self.member)
+            .then(|| format!("{REGISTRY_KEY}={}", self.registry_listener()));
+        let options = [kafka, http, registry, data].into_iter().flatten();
         options.chain(self.overrides.iter().cloned()).collect()
     }
 }
@@ -91,6 +111,7 @@ pub(crate) fn run(args: &DevArgs) -> Outcome {
     let defaults = DEFAULTS.iter();
     sources.defaults = defaults
         .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+        .chain([(REGISTRY_KEY.to_owned(), args.registry_listener())])
         .collect();
     let storage = match args.memory {
         true => Storage::Memory,
@@ -100,7 +121,7 @@ pub(crate) fn run(args: &DevArgs) -> Outcome {
     let node = start(loaded, storage, Output::Stderr, &FLAGS)?;
     let stop = Stop::listen()?;
     match args.member {
-        true => cluster::tell_ready(),
+        true => cluster::tell_ready(node.http.registry_urls()),
         false => greet(&node, storage, began.elapsed().as_millis()),
     }
     stop.wait(node)
@@ -127,12 +148,22 @@ fn greet(Node { running, http }: &Node, storage: Storage, ready_ms: u128) {
             "  HTTP     http://{address}  the console, in a browser; also /ready  /metrics"
         ));
     }
+    name_registry(http.registry_urls());
     let client = client_command(&addresses);
     say(&format!(
         "  Try:     echo hello | {client} produce greetings"
     ));
     say(&format!("           {client} consume greetings -n 1"));
     say("  Ctrl-C stops it cleanly");
+}
+
+fn name_registry(urls: &[String]) {
+    if !urls.is_empty() {
+        say(&format!(
+            "  Schemas  {}  the schema registry",
+            urls.join(",")
+        ));
+    }
 }
 
 /// How this program is called, and the address if it is not the one that clients ask anyway.

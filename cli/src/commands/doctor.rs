@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use clap::Args;
+use ottla_client::blocking::Client;
 use ottla_cluster_client::cluster::{ClientOptions, Cluster, Connection};
 use ottla_cluster_client::consumer::place::Place;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
@@ -22,8 +23,8 @@ use super::produce::counted;
 use super::produce::sender::{Sender, SenderOptions};
 use super::produce::tally::Tally;
 use super::{first_of, scratch_name};
-use crate::arguments::{BOOTSTRAP, ClientArgs};
-use crate::http;
+use crate::arguments::{BOOTSTRAP, ClientArgs, Properties};
+use crate::http::{Address, Site};
 use crate::output::{OutputFormat, Table, put, say};
 
 #[derive(Debug, Args)]
@@ -196,13 +197,13 @@ fn resolve(address: &str) -> Outcome<String> {
 }
 
 fn connect(address: &str, options: &ClientOptions) -> Outcome<String> {
-    http::connect(address, options.timeout).map_err(|why| {
+    Client::connect(address, &options.client_id, options.timeout).map_err(|why| {
         Fault::new(
             "E1101",
             Exit::Unreachable,
             format!("cannot connect to {address}"),
         )
-        .why(why)
+        .why(why.to_string())
         .hint(
             "start the broker; if it runs, compare its key listeners with this address, and \
                  see that the port is published and passes the firewall",
@@ -211,14 +212,19 @@ fn connect(address: &str, options: &ClientOptions) -> Outcome<String> {
     Ok(format!("{address} accepts connections"))
 }
 
+fn speaks_http(address: &str, options: &ClientOptions) -> bool {
+    let open = |address| Site::new(address, &Properties::new(), options.timeout);
+    let site = Address::named(address).and_then(open);
+    site.is_ok_and(|site| site.ask("GET", "/live", None).is_ok())
+}
+
 fn versions(address: &str, options: &ClientOptions) -> Outcome<String> {
     let opened = Connection::open(address, options);
-    let connection =
-        opened.map_err(|fault| match http::get(address, "/live", options.timeout) {
-            Ok(_) => Fault::new("E1104", Exit::Failed, format!("{address} speaks HTTP"))
-                .hint("Kafka's clients need the port of the key listeners, by default 9092"),
-            Err(_) => fault,
-        })?;
+    let connection = opened.map_err(|fault| match speaks_http(address, options) {
+        true => Fault::new("E1104", Exit::Failed, format!("{address} speaks HTTP"))
+            .hint("Kafka's clients need the port of the key listeners, by default 9092"),
+        false => fault,
+    })?;
     let served = ottla_protocol::api::all()
         .iter()
         .filter(|api| connection.serves(api.key));

@@ -22,6 +22,7 @@ use serde_json::json;
 use crate::arguments::ClientArgs;
 use crate::output::{OutputFormat, Table, say};
 use crate::record_format::RecordFormat;
+use crate::registry::encoding::{Encoder, KeySchemaArgs, ValueSchemaArgs};
 use input::Line;
 use sender::{Sender, SenderOptions};
 use tally::Tally;
@@ -83,6 +84,10 @@ pub(crate) struct ProduceArgs {
     /// Form of an input line, for example '%k:%v' (see `ottla consume --help` for the fields)
     #[arg(short, long, conflicts_with = "key_delimiter")]
     format: Option<String>,
+    #[command(flatten)]
+    key_schema: KeySchemaArgs,
+    #[command(flatten)]
+    value_schema: ValueSchemaArgs,
     /// Compression of the batches
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     compression: Codec,
@@ -102,7 +107,7 @@ pub(crate) struct ProduceArgs {
 }
 
 pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
-    let shape = Shape::of(args)?;
+    let shape = Shape::of(args, client)?;
     if args.transactional_id.is_some() && args.acks != Acks::All {
         return Err(Fault::usage("a transaction needs --acks all"));
     }
@@ -256,10 +261,12 @@ struct Shape {
     partition: Option<i32>,
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     tombstone: bool,
+    /// Of key and value.
+    encoders: [Option<Encoder>; 2],
 }
 
 impl Shape {
-    fn of(args: &ProduceArgs) -> Outcome<Self> {
+    fn of(args: &ProduceArgs, client: &ClientArgs) -> Outcome<Self> {
         let format = match (&args.format, &args.key_delimiter) {
             (Some(format), _) => RecordFormat::for_reading(format)?,
             (None, Some(delimiter)) => {
@@ -284,6 +291,10 @@ impl Shape {
             partition: args.partition,
             headers,
             tombstone: args.tombstone,
+            encoders: [
+                args.key_schema.encoder(client)?,
+                args.value_schema.encoder(client)?,
+            ],
         })
     }
 
@@ -297,6 +308,15 @@ impl Shape {
         }
         if self.tombstone && record.value.as_ref().is_none_or(Vec::is_empty) {
             record.value = None;
+        }
+        for (encoder, part) in self
+            .encoders
+            .iter()
+            .zip([&mut record.key, &mut record.value])
+        {
+            if let (Some(encoder), Some(json)) = (encoder, part) {
+                *json = encoder.encode(json)?;
+            }
         }
         record.headers.extend(self.headers.iter().cloned());
         Ok(record)

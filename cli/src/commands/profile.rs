@@ -12,7 +12,7 @@ use crate::profiles::{Profile, Profiles};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProfileCommand {
-    /// Keep the cluster of -b, the id of -X client.id and the path of --command-config under a name
+    /// Keep -b, --registry, -X client.id and the path of --command-config under a name
     Create {
         /// Name of the profile
         name: String,
@@ -55,6 +55,7 @@ fn create(name: &str, client: &ClientArgs) -> Outcome {
     let profile = Profile {
         bootstrap,
         client_id: given.remove(CLIENT_ID),
+        registry: client.registry_to_keep()?,
         command_config: client.file_to_keep()?,
         file: PathBuf::new(),
     };

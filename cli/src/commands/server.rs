@@ -14,7 +14,7 @@ use ottla_broker::start::{EndError, Running, StartError, Starting, Storage};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_config::load::{LoadError, Loaded, Sources};
 use ottla_config::{Config, LogFormat, Origin};
-use ottla_http::{Http, HttpError};
+use ottla_http::{Http, HttpError, REGISTRY_KEY};
 use ottla_storage::disk::LockError;
 use ottla_storage::image::{ImageHome, RocksHome};
 use ottla_storage::layout::{self, LayoutError, OpenError};
@@ -49,11 +49,13 @@ pub(super) struct Node {
 pub(super) struct PortFlags {
     pub(super) kafka: &'static str,
     pub(super) http: &'static str,
+    pub(super) registry: &'static str,
 }
 
 const FLAGS: PortFlags = PortFlags {
     kafka: "--override listeners=PLAINTEXT://HOST:PORT",
     http: "--override ottla.http.listeners=http://HOST:PORT",
+    registry: "--override ottla.schema.registry.listeners=http://HOST:PORT",
 };
 
 const CHECK_HINT: &str = "`ottla config check FILE` explains a file key by key";
@@ -103,6 +105,7 @@ fn serve(sources: Sources) -> Outcome {
         version = %env!("CARGO_PKG_VERSION"),
         listeners = %listed(listeners),
         http = %listed(http.map(|(address, one)| format!("{}://{address}", scheme(one.tls)))),
+        schema_registry = %node.http.registry_urls().join(","),
         log_dirs = %data_of(config),
         "Transitioning from RECOVERY to RUNNING (Kafka Server started)"
     );
@@ -272,6 +275,7 @@ pub(super) fn refused(error: &LoadError) -> Fault {
 struct Hints {
     kafka: String,
     http: String,
+    registry: String,
 }
 
 impl Hints {
@@ -286,6 +290,7 @@ impl Hints {
         Hints {
             kafka: hint("listeners", flags.kafka),
             http: hint("ottla.http.listeners", flags.http),
+            registry: hint(REGISTRY_KEY, flags.registry),
         }
     }
 }
@@ -297,7 +302,10 @@ fn no_http(error: &HttpError, hints: &Hints) -> Fault {
     };
     Fault::new("E1407", exit, "the broker did not start")
         .why(error.to_string())
-        .hint(&hints.http)
+        .hint(match error {
+            HttpError::Bind { key, .. } if *key == REGISTRY_KEY => &hints.registry,
+            _ => &hints.http,
+        })
 }
 
 fn not_started(error: &StartError, hints: &Hints) -> Fault {

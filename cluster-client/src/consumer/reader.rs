@@ -493,6 +493,7 @@ fn owned(topic: &str, partition: i32, record: ottla_protocol::record::Record) ->
             .into_iter()
             .map(|(key, value)| (key.to_vec(), value.map(|bytes| bytes.to_vec())))
             .collect(),
+        ..Record::default()
     }
 }
 

@@ -191,6 +191,13 @@ pub(super) const KEYS: &[Key] = &[
         "JAAS file whose KafkaServer section stands in for a missing sasl.jaas.config.",
     )
     .combined(),
+    list(
+        "ottla.schema.registry.listeners",
+        "",
+        "Addresses that serve only the schema registry, such as http://127.0.0.1:8081. It is also \
+         below /schema-registry of ottla.http.listeners.",
+    )
+    .combined(),
     long(
         "ottla.scrub.interval.ms",
         "604800000",

@@ -102,6 +102,18 @@ pub const TOPIC_KEYS: &[Key] = &[
     .between(-131_072, 22)
     .synonyms(&[("compression.zstd.level", 1)])
     .sets_topic(|t, v| t.compression_zstd_level = v.i32()),
+    boolean(
+        "confluent.key.schema.validation",
+        "false",
+        "Refuse records whose key does not name a schema of the subject TOPIC-key.",
+    )
+    .sets_topic(|t, v| t.key_schema_validation = v.boolean()),
+    boolean(
+        "confluent.value.schema.validation",
+        "false",
+        "Refuse records whose value does not name a schema of the subject TOPIC-value.",
+    )
+    .sets_topic(|t, v| t.value_schema_validation = v.boolean()),
     long(
         "delete.retention.ms",
         "86400000",

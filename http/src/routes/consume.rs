@@ -15,6 +15,7 @@ use ottla_protocol::error::ErrorCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::decode::{Decode, decoder};
 use crate::input::{Body, Path, Query, check_name, check_topic, within};
 use crate::members::{Consumer, Seat, Subscription, enrol};
 use crate::message::RecordSchema;
@@ -143,6 +144,8 @@ pub(crate) struct Poll {
     /// How long to wait for the first record; 1,000 by default.
     #[schemars(range(max = 30_000))]
     timeout_ms: Option<u32>,
+    /// Shows keys and values that name a schema as `json`, or as that JSON in a `text`.
+    decode: Option<Decode>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -177,13 +180,21 @@ pub(crate) async fn consume(
             .saturating_duration_since(Instant::now())
             .min(PORTION.wait);
         let topic = topic.clone();
+        let mut decoder = decoder(&node, poll.decode);
         let take = move |seat: &mut Seat| {
-            seat.reader.poll_for(Portion {
-                wait,
-                records,
-                topic: Some(&topic),
-                ..PORTION
-            })
+            let topic = Some(topic.as_str());
+            let mut read = seat
+                .reader
+                .poll_for(Portion {
+                    wait,
+                    records,
+                    topic,
+                    ..PORTION
+                })?
+                .into_iter();
+            let taken = decoder.portion(&mut read).collect();
+            seat.reader.put_back(read.as_slice());
+            Ok(taken)
         };
         let put_back = |seat: &mut Seat, taken: Outcome<Vec<Record>>| {
             seat.reader.put_back(&taken.unwrap_or_default())

@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
+use crate::decode::decoder;
 use crate::input::{Path, Query, accepted, within};
 use crate::message::RecordSchema;
 use crate::problem::{Answer, Problem};
@@ -51,8 +52,15 @@ pub(crate) async fn page(
     Query(selection): Query<Selection>,
 ) -> Answer<Json<Page>> {
     let limit = within("limit", selection.limit, 100, (1, u32::MAX))? as usize;
+    let decoder = decoder(&node, selection.decode);
     node.with_client(move |cluster| {
-        let mut scan = Scan::begin(cluster, topic, selection, (Place::Start, Some(Place::End)))?;
+        let mut scan = Scan::begin(
+            cluster,
+            decoder,
+            topic,
+            selection,
+            (Place::Start, Some(Place::End)),
+        )?;
         let (began, mut records, mut size_bytes) = (Instant::now(), Vec::new(), 0);
         while !scan.is_done()
             && records.len() < limit
@@ -60,7 +68,8 @@ pub(crate) async fn page(
             && began.elapsed() < PAGE_TIME
         {
             let found = scan.next(limit - records.len())?;
-            size_bytes += found.iter().map(Record::size_bytes).sum::<usize>();
+            let size = |one: &Record| one.size_bytes() + one.decoded.size_bytes();
+            size_bytes += found.iter().map(size).sum::<usize>();
             records.extend(found);
         }
         Ok(Json(Page {
@@ -87,7 +96,8 @@ pub(crate) async fn stream(
     let place = Arc::clone(&node.streams).try_acquire_owned();
     let place =
         place.map_err(|_| Problem::busy(format!("this broker sends {STREAMS_MAX} streams")))?;
-    let begin = move |cluster| Scan::begin(cluster, topic, selection, (Place::End, None));
+    let decoder = decoder(&node, selection.decode);
+    let begin = move |cluster| Scan::begin(cluster, decoder, topic, selection, (Place::End, None));
     let scan = node.with_client(begin).await?;
     let has_events = accepted(&headers).contains(EVENTS);
     // A slow reader holds the scan back.

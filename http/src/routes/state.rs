@@ -19,6 +19,7 @@ use serde::Serialize;
 
 use self::asked::{Between, Listing, OfKey, When};
 use super::records::NDJSON;
+use crate::decode::decoder;
 use crate::input::{Path, Query, within};
 use crate::problem::{Answer, Problem};
 use crate::rebuilds::{Rebuild, Step};
@@ -86,13 +87,17 @@ pub(crate) async fn list(
     if last.is_some() {
         node.rebuilds.keep((node.principal(), prefix), state);
     }
+    let mut decoder = decoder(&node, asked.decode);
     let lines = rebuild.lines(move |brokers, piece| {
+        decoder.begin_portion();
         while piece.len() < PIECE_BYTES
             && let Some(page) = pages.next(brokers)?
         {
             piece.reserve(page.batches.len() * 3 / 2);
             page.each(|record| {
-                row::of_page(page.partition, record).put_line(piece);
+                decoder
+                    .row(&topic, || row::of_page(page.partition, record))
+                    .put_line(piece);
                 Ok::<_, StateError>(())
             })?;
         }
@@ -106,10 +111,13 @@ pub(crate) async fn key(node: Visit, uri: Uri, Query(asked): Query<OfKey>) -> An
     let mut rebuild = Rebuild::begin(&node)?;
     let moment = rebuild.moment(&topic, asked.when.parse()?).await?;
     let head = Head::of(&moment);
+    let mut decoder = decoder(&node, asked.decode);
     let found = rebuild.step(Step::Key, move |brokers| {
         let (found, mut line) = (moment.get(brokers, &key)?, Vec::new());
         if let Some(entry) = &found.entry {
-            row::of_entry(entry).put_line(&mut line);
+            decoder
+                .row(&moment.topic, || row::of_entry(entry))
+                .put_line(&mut line);
         }
         Ok((line, found.others))
     });
@@ -138,11 +146,15 @@ pub(crate) async fn history(node: Visit, uri: Uri, Query(asked): Query<OfKey>) -
     let mut entries = rebuild
         .step(Step::Key, move |brokers| moment.history(brokers, &key))
         .await?;
+    let mut decoder = decoder(&node, asked.decode);
     let lines = rebuild.lines(move |brokers, piece| {
+        decoder.begin_portion();
         while piece.len() < PIECE_BYTES
             && let Some(entry) = entries.next(brokers)?
         {
-            row::of_entry(&entry).put_line(piece);
+            decoder
+                .row(&topic, || row::of_entry(&entry))
+                .put_line(piece);
         }
         Ok(())
     });
@@ -180,12 +192,15 @@ pub(crate) async fn diff(
         .with("ottla-added", diff.added)
         .with("ottla-changed", diff.changed)
         .with("ottla-removed", diff.removed);
+    let mut decoder = decoder(&node, asked.decode);
     let lines = rebuild.lines(move |brokers, piece| {
+        decoder.begin_portion();
         let _held_until_done = &place;
         while piece.len() < PIECE_BYTES
             && let Some(change) = diff.next(brokers)?
         {
-            put_json(&Changed::from(&change), piece);
+            let decoded = decoder.sides(&topic, row::of_change(&change));
+            put_json(&Changed::new(&change, &decoded), piece);
             piece.push(b'\n');
         }
         Ok(())

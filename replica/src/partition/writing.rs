@@ -99,6 +99,33 @@ impl Partition {
         self.append_from(Origin::Client, batch, times, wait, |_| Ok(()))
     }
 
+    /// The same, only if nobody has appended since its writer saw the log end at `expected`.
+    pub fn append_at_end(
+        &self,
+        expected: Offset,
+        batch: RecordBatch,
+        times: (Instant, i64),
+        wait: Option<&mut LazyWait<'_>>,
+    ) -> Result<Appended, PartitionError> {
+        self.append_from(Origin::Client, batch, times, wait, |inner| {
+            inner.check_leads()?;
+            match inner.log()?.log_end_offset() {
+                end if end == expected => Ok(()),
+                end => Err(PartitionError::EndsElsewhere(end)),
+            }
+        })
+    }
+
+    pub fn validates_schemas(&self) -> bool {
+        let config = self.config.load();
+        config.key_schema_validation || config.value_schema_validation
+    }
+
+    /// Its client will send this batch again: the next one must not take its place.
+    pub fn put_off(&self, header: &BatchHeader) {
+        self.refused.note(header);
+    }
+
     /// Appends a batch of the broker's own; see [`Partition::watch_promise`].
     pub fn append_own(
         &self,

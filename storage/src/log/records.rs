@@ -14,7 +14,7 @@
 //! size must fit. Memory is bounded by the codecs' windows and the limits of the configuration.
 
 use ottla_protocol::batch::{BatchHeader, Compression, RecordBatch, TimestampType};
-use ottla_protocol::record::{Codec, inspect, is_common, rewrite};
+use ottla_protocol::record::{Codec, RecordError, Records, inspect, is_common, rewrite};
 
 use super::error::AppendError;
 use super::validate::{self, Rules};
@@ -101,6 +101,11 @@ impl RecordWork {
     /// How far the batch may expand; what a codec keeps in memory of it at most.
     pub fn plain_bytes_max(&self, batch: &RecordBatch) -> u64 {
         self.config.record_limits.for_compressed(batch.size_bytes())
+    }
+
+    /// For checks that a log knows nothing of.
+    pub fn records<'a>(&self, batch: &'a RecordBatch) -> Result<Records<'a>, RecordError> {
+        Records::open(batch.view(), self.config.record_limits)
     }
 
     /// Checks the batch and its records; answers the batch to append.

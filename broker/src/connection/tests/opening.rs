@@ -8,7 +8,7 @@ use super::*;
 const TOPIC: i8 = 2;
 const HOUR_MS: i64 = 3_600_000;
 
-fn wire_of_topic(keys: &[(&str, &str)]) -> Wire {
+pub(super) fn wire_of_topic(keys: &[(&str, &str)]) -> Wire {
     let wire = wire("memory");
     for (key, value) in keys {
         wire.world.set_config(TOPIC, "t", key, value);
@@ -32,7 +32,7 @@ fn stored(wire: &mut Wire, partition: i32) -> Vec<u8> {
     records.unwrap().to_vec()
 }
 
-fn result(wire: &mut Wire, id: i32) -> (i16, i64) {
+pub(super) fn result(wire: &mut Wire, id: i32) -> (i16, i64) {
     let response: ProduceResponse = wire.answer(id, 9);
     let answer = &response.responses[0].partition_responses[0];
     (answer.error_code, answer.base_offset)

@@ -38,6 +38,7 @@ use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_internal;
 use crate::reply::{Answer, CloseReason, Reply};
+use crate::schemas::SchemaRefusal;
 use crate::traces::{RequestId, Trace};
 use opening::{Opening, ParkedProduce};
 use transaction::Beginning;
@@ -100,6 +101,7 @@ struct Produce {
     version: i16,
     sender: Sender,
     transactional_id: Option<String>,
+    expected_end: Option<Offset>,
     correlation_id: i32,
     topics: Vec<(TopicKey, usize)>,
     partitions: Vec<Outcome>,
@@ -139,8 +141,18 @@ enum Refused {
     Checksum,
     #[error("the batch cannot become part of its transaction now ({0:?})")]
     Transaction(ErrorCode),
+    #[error("a transaction cannot ask where the log ends")]
+    ConditionInTransaction,
+    #[error(transparent)]
+    Schema(#[from] SchemaRefusal),
     #[error(transparent)]
     Partition(#[from] PartitionError),
+}
+
+impl From<AppendError> for Refused {
+    fn from(error: AppendError) -> Refused {
+        Refused::Partition(error.into())
+    }
 }
 
 impl ToErrorCode for Refused {
@@ -152,6 +164,10 @@ impl ToErrorCode for Refused {
             Refused::NoTransactionalId => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
             Refused::Checksum => ErrorCode::CORRUPT_MESSAGE,
             Refused::Transaction(error) => *error,
+            Refused::ConditionInTransaction => ErrorCode::INVALID_REQUEST,
+            // Every client sends again after this one, and knows that nothing was stored.
+            Refused::Schema(SchemaRefusal::Away(_)) => ErrorCode::NOT_ENOUGH_REPLICAS,
+            Refused::Schema(_) => ErrorCode::INVALID_RECORD,
             Refused::Partition(error) => error.error_code(),
         }
     }
@@ -256,6 +272,9 @@ impl Records {
         if batch.header().is_transactional() && !view.is_transactional() {
             return Err(Refused::NoTransactionalId);
         }
+        if view.is_transactional() && view.expected_end.is_some() {
+            return Err(Refused::ConditionInTransaction);
+        }
         Ok(batch)
     }
 }
@@ -270,6 +289,7 @@ impl Produce {
             version: ctx.version,
             sender: sender(ctx),
             transactional_id: None,
+            expected_end: view.expected_end,
             correlation_id: ctx.correlation_id,
             topics: Vec::with_capacity(view.topics().len()),
             partitions: Vec::with_capacity(view.all_partitions().len()),
@@ -294,9 +314,10 @@ impl Produce {
         self.link(&batch);
         let beginning = Beginning::of(partition, batch.header());
         let work = partition.record_work();
-        let is_long = work.is_long(batch.header(), self.sender);
+        let is_long = work.is_long(batch.header(), self.sender)
+            || !self.broker.schemas.passes_at_once(partition, &batch);
         if !is_long && beginning.is_none() {
-            let opened = work.run(batch, self.sender, times.1);
+            let opened = work.run(batch, self.sender, times.1).map_err(Refused::from);
             return self.append_opened(partition, index, opened, times, &mut waits.commits);
         }
         let wait = waits.opens.add_one();
@@ -306,7 +327,10 @@ impl Produce {
             Opening::begin(self, place, (work, batch), times.1, wait)
         } else {
             wait.complete_one();
-            Opening::done(place, work.run(batch, self.sender, times.1))
+            Opening::done(
+                place,
+                work.run(batch, self.sender, times.1).map_err(Refused::from),
+            )
         };
         Outcome {
             opening: Some(opening),
@@ -325,14 +349,16 @@ impl Produce {
         &self,
         partition: &Arc<Partition>,
         index: i32,
-        opened: Result<RecordBatch, AppendError>,
+        opened: Result<RecordBatch, Refused>,
         times: (Instant, i64),
         wait: &mut LazyWait<'_>,
     ) -> Outcome {
         let commit = (self.acks != 0).then_some(&mut *wait);
-        let appended = opened
-            .map_err(PartitionError::from)
-            .and_then(|batch| partition.append(batch, times, commit));
+        let appended = match (opened, self.expected_end) {
+            (Err(refused), _) => return self.refused(partition, index, &refused),
+            (Ok(batch), None) => partition.append(batch, times, commit),
+            (Ok(batch), Some(end)) => partition.append_at_end(end, batch, times, commit),
+        };
         self.appended(partition, index, appended, wait)
     }
 
@@ -436,6 +462,12 @@ impl Drop for Produce {
 
 /// The records at fault, each with what is wrong with it (KIP-467).
 fn record_errors(refused: &Refused) -> Vec<(i32, Option<String>)> {
+    if let Refused::Schema(SchemaRefusal::Records(named)) = refused {
+        return named
+            .iter()
+            .map(|(at, why)| (*at, Some(why.clone())))
+            .collect();
+    }
     let Refused::Partition(PartitionError::Append(error)) = refused else {
         return Vec::new();
     };

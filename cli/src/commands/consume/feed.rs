@@ -12,6 +12,7 @@ use ottla_cluster_client::consumer::place::Place;
 use ottla_cluster_client::consumer::reader::{Reader, Reading, spans};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::record::Record;
+use ottla_registry::codec::Decoder;
 
 use super::filter::Filter;
 use crate::output::say;
@@ -31,6 +32,8 @@ pub(crate) struct Feed {
     /// Of records that pass the filter.
     pub(crate) count: Option<u64>,
     pub(crate) filter: Filter,
+    /// The filter also sees what it decodes.
+    pub(crate) decoder: Decoder,
 }
 
 impl Default for Feed {
@@ -45,6 +48,7 @@ impl Default for Feed {
             read_committed: false,
             count: None,
             filter: Filter::default(),
+            decoder: Decoder::default(),
         }
     }
 }
@@ -148,8 +152,10 @@ impl OpenFeed {
             let records = reader.poll()?;
             let is_idle = records.is_empty();
             let mut records = records.into_iter();
-            let wanted = records
-                .by_ref()
+            let wanted = self
+                .feed
+                .decoder
+                .portion(&mut records)
                 .filter(|record| self.feed.filter.passes(record));
             let wanted: Vec<Record> = wanted
                 .take(usize::try_from(left).unwrap_or(usize::MAX))

@@ -93,9 +93,9 @@ fn csv_line(record: &Record, into: &mut Vec<u8>) {
     csv_field(record.topic.as_bytes(), into);
     let (partition, offset, time) = (record.partition, record.offset, record.timestamp_ms);
     into.extend_from_slice(format!(",{partition},{offset},{time}").as_bytes());
-    for bytes in [&record.key, &record.value] {
+    for shown in [record.shown_key(), record.shown_value()] {
         into.push(b',');
-        match bytes.as_deref() {
+        match shown.text() {
             None => {}
             Some(b"") => into.extend_from_slice(b"\"\""),
             Some(bytes) => csv_field(bytes, into),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
-use super::DevArgs;
+use super::{DevArgs, name_registry};
 use crate::commands::server::Stop;
 use crate::output::say;
 use crate::tips::program;
@@ -34,16 +34,16 @@ pub(super) fn end_with_parent() {
 }
 
 /// What the process that started this one waits for.
-pub(super) fn tell_ready() {
-    let _ = writeln!(std::io::stdout(), "ready");
+pub(super) fn tell_ready(registry_urls: &[String]) {
+    let _ = writeln!(std::io::stdout(), "{}", registry_urls.join(","));
 }
 
 struct Plan<'a> {
     args: &'a DevArgs,
     kafka: u16,
     http: u16,
-    /// Told by a broker when it serves, or that it has ended before.
-    ready: Sender<(u16, bool)>,
+    /// Told by a broker when it serves, with the URL of its registry; or that it has ended before.
+    ready: Sender<(u16, Option<String>)>,
 }
 
 struct Member {
@@ -59,6 +59,13 @@ impl Plan<'_> {
 
     fn http(&self, number: u16) -> u16 {
         self.http + STEP * (number - 1)
+    }
+
+    fn registry(&self, number: u16) -> u16 {
+        match self.args.registry_port() {
+            0 => 0,
+            first => first.saturating_add(STEP * (number - 1)),
+        }
     }
 
     fn keys(&self, number: u16) -> Vec<String> {
@@ -100,6 +107,7 @@ impl Plan<'_> {
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
         let http = self.http(number).to_string();
         command.args(["dev", "--member", "--http-port", &http]);
+        command.args(["--registry-port", &self.registry(number).to_string()]);
         match self.args.memory {
             true => command.arg("--memory"),
             false => command.args(["--data", &self.data(number)]),
@@ -113,7 +121,7 @@ impl Plan<'_> {
             let ready = self.ready.clone();
             std::thread::spawn(move || {
                 let mut lines = BufReader::new(stdout).lines();
-                let _ = ready.send((number, matches!(lines.next(), Some(Ok(_)))));
+                let _ = ready.send((number, lines.next().and_then(Result::ok)));
                 lines.for_each(drop);
             });
         }
@@ -175,24 +183,28 @@ pub(super) fn run(args: &DevArgs) -> Outcome {
         Ok(())
     });
     let outcome = started.and_then(|()| wait_ready(&told, args.brokers, &mut stop));
-    if outcome.is_ok() {
-        greet(&plan, &members, began.elapsed().as_millis());
+    if let Ok(registries) = &outcome {
+        greet(&plan, &members, registries, began.elapsed().as_millis());
         while !stop.is_asked(LOOK) {
             members.iter_mut().for_each(|member| plan.revive(member));
         }
     }
     end(members);
-    outcome
+    outcome.map(drop)
 }
 
-fn wait_ready(told: &Receiver<(u16, bool)>, brokers: u16, stop: &mut Stop) -> Outcome {
+fn wait_ready(
+    told: &Receiver<(u16, Option<String>)>,
+    brokers: u16,
+    stop: &mut Stop,
+) -> Outcome<Vec<String>> {
     #[allow(clippy::disallowed_methods)] // a program that waits, not the broker's logic
     let give_up_at = Instant::now() + READY_MAX;
-    let mut missing = brokers;
-    while missing > 0 {
+    let mut registries = Vec::new();
+    while registries.len() < brokers.into() {
         match told.recv_timeout(LOOK) {
-            Ok((_, true)) => missing -= 1,
-            Ok((number, false)) => {
+            Ok((_, Some(url))) => registries.push(url),
+            Ok((number, None)) => {
                 let what = format!("broker {number} did not start");
                 let why = "what it said itself is above";
                 return Err(Fault::new("E1410", Exit::Failed, what).why(why));
@@ -214,7 +226,9 @@ fn wait_ready(told: &Receiver<(u16, bool)>, brokers: u16, stop: &mut Stop) -> Ou
             }
         }
     }
-    Ok(())
+    registries.retain(|url| !url.is_empty());
+    registries.sort();
+    Ok(registries)
 }
 
 fn end(mut members: Vec<Member>) {
@@ -228,7 +242,7 @@ fn end(mut members: Vec<Member>) {
 }
 
 /// Where the brokers are, and what to try.
-fn greet(plan: &Plan<'_>, members: &[Member], ready_ms: u128) {
+fn greet(plan: &Plan<'_>, members: &[Member], registries: &[String], ready_ms: u128) {
     let kept = match plan.args.memory {
         true => "data in memory (gone at the end)".to_owned(),
         false => format!("data in {} (kept)", plan.data(1)),
@@ -247,6 +261,7 @@ fn greet(plan: &Plan<'_>, members: &[Member], ready_ms: u128) {
         addresses.push(format!("localhost:{kafka}"));
     }
     say("  Console  at each of these HTTP addresses, in a browser");
+    name_registry(registries);
     let client = format!("{} -b {}", program(), addresses.join(","));
     say(&format!(
         "  Try:     echo hello | {client} produce greetings"

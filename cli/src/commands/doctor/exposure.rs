@@ -45,6 +45,7 @@ fn open_among(keys: &BTreeMap<&str, &str>) -> Vec<String> {
         list("listeners").partition(|one| authenticates(one));
     if closed.is_empty() || keys.get("ottla.http.anonymous") == Some(&"true") {
         open.extend(list("ottla.http.listeners"));
+        open.extend(list("ottla.schema.registry.listeners"));
     }
     open.into_iter()
         .filter(|one| is_for_others(one))

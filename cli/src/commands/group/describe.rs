@@ -143,7 +143,7 @@ fn look(
         let mut seen = Vec::new();
         let mut failures = Vec::new();
         for group in &groups {
-            match see(&mut cluster, group, rebalances, client.timeout) {
+            match see(&mut cluster, group, rebalances, client) {
                 Ok(one) => seen.push(one),
                 Err(fault) => failures.push(fault),
             }
@@ -191,12 +191,12 @@ fn see(
     cluster: &mut Cluster,
     group: &str,
     rebalances: Option<Option<&str>>,
-    timeout: Duration,
+    client: &ClientArgs,
 ) -> Outcome<Seen> {
     let view = GroupView::of(cluster, group)?;
     let rows = lag::rows(cluster, &view)?;
     let last_rebalance = match rebalances {
-        Some(http) => rebalance::last(cluster, &view, http, timeout)?,
+        Some(http) => rebalance::last(cluster, &view, http, client)?,
         None => None,
     };
     Ok(Seen {

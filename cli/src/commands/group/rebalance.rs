@@ -10,7 +10,8 @@ use ottla_cluster_client::group::view::GroupView;
 use ottla_cluster_client::values::show_time;
 use serde_json::{Value, json};
 
-use crate::http::{get_json, listener, path_segment};
+use crate::arguments::ClientArgs;
+use crate::http::{Address, Site, path_segment};
 
 /// HTTP is an extra that is not waited for, unless `--http` asks for it.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -36,31 +37,34 @@ pub(super) fn last(
     cluster: &mut Cluster,
     view: &GroupView,
     http: Option<&str>,
-    timeout: Duration,
+    client: &ClientArgs,
 ) -> Outcome<Option<LastRebalance>> {
+    let properties = client.properties()?;
     if let Some(address) = http {
-        let address = address.trim_start_matches("http://").trim_end_matches('/');
-        return ask(cluster, view, address, timeout).map_err(|why| {
+        let site = Site::new(Address::named(address)?, &properties, client.timeout)?;
+        let address = &site.address.url;
+        return ask(cluster, view, &site).map_err(|why| {
             let what = format!("{address} does not tell about group \"{}\"", view.group);
             Fault::new("E1107", Exit::Unreachable, what)
                 .why(why)
                 .hint("--http wants the HTTP listener of an Ottla broker")
         });
     }
-    let Some(address) = listener(cluster, view.coordinator, &view.coordinator_address)? else {
+    let coordinator = (view.coordinator, view.coordinator_address.as_str());
+    let Some(address) = Address::of_broker(cluster, coordinator, &properties)? else {
         return Ok(None);
     };
-    Ok(ask(cluster, view, &address, PATIENCE).unwrap_or_default())
+    let site = Site::new(address, &properties, PATIENCE).ok();
+    Ok(site.and_then(|site| ask(cluster, view, &site).ok()?))
 }
 
 fn ask(
     cluster: &mut Cluster,
     view: &GroupView,
-    address: &str,
-    timeout: Duration,
+    site: &Site,
 ) -> Result<Option<LastRebalance>, String> {
     let path = format!("/admin/consumer-groups/{}", path_segment(&view.group));
-    let (status, body) = get_json(address, &path, timeout)?;
+    let (status, body) = site.json("GET", &path)?;
     if status != 200 {
         let detail = body["detail"].as_str().unwrap_or("no reason given");
         return Err(format!("it answered {status}: {detail}"));

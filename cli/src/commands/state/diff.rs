@@ -3,6 +3,8 @@
 use clap::Args;
 use ottla_cluster_client::cut;
 use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::row;
+use ottla_registry::codec::Decoder;
 use ottla_state::topic::{Diff, State};
 use serde_json::json;
 
@@ -11,6 +13,7 @@ use super::printer::Printer;
 use super::session::{Session, shown, tell, tell_left_out};
 use crate::arguments::ClientArgs;
 use crate::output::{OutputFormat, Table};
+use crate::registry::decoding::DecodeArgs;
 
 #[derive(Debug, Args)]
 pub(crate) struct DiffArgs {
@@ -33,6 +36,8 @@ pub(crate) struct DiffArgs {
     /// Print only the counts
     #[arg(long)]
     count: bool,
+    #[command(flatten)]
+    decode: DecodeArgs,
 }
 
 pub(super) fn run(args: &DiffArgs, client: &ClientArgs) -> Outcome {
@@ -49,7 +54,12 @@ pub(super) fn run(args: &DiffArgs, client: &ClientArgs) -> Outcome {
     let (from, to) = (session.state(&from, &prefix)?, session.state(&to, &prefix)?);
     let diff = between(&mut session, &from, &to)?;
     if !args.count {
-        return print(&mut session, diff, client.output);
+        return print(
+            &mut session,
+            diff,
+            (&args.topic, args.decode.decoder(client)),
+            client.output,
+        );
     }
     let mut table = Table::new(&["added", "changed", "removed"]);
     table.row(vec![
@@ -79,10 +89,15 @@ pub(super) fn between(session: &mut Session, from: &State, to: &State) -> Outcom
     Ok(diff)
 }
 
-pub(super) fn print(session: &mut Session, mut diff: Diff, output: OutputFormat) -> Outcome {
+pub(super) fn print(
+    session: &mut Session,
+    mut diff: Diff,
+    (topic, mut decoder): (&str, Decoder),
+    output: OutputFormat,
+) -> Outcome {
     let mut printer = Printer::of_changes(output);
     while let Some(change) = session.ask(|brokers| diff.next(brokers))? {
-        printer.change(&change)?;
+        printer.change(&change, &decoder.sides(topic, row::of_change(&change)))?;
     }
     printer.finish()
 }

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _, Write as _};
 
 use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::record::decoded::{Decoded, Shown};
 use ottla_cluster_client::record::put_json;
 use ottla_cluster_client::row::{self, Changed, Headers, Row, put_headers};
 use ottla_cluster_client::values::show_time;
@@ -63,7 +64,7 @@ impl Printer {
         }
     }
 
-    pub(super) fn record<'a>(&mut self, row: Row<'a, impl Headers<'a>>) -> Outcome {
+    pub(super) fn record<'a>(&mut self, mut row: Row<'a, impl Headers<'a>>) -> Outcome {
         match self.format {
             OutputFormat::Json | OutputFormat::Ndjson => row.put_line(&mut self.text),
             OutputFormat::Csv => {
@@ -72,19 +73,18 @@ impl Printer {
                     self.text.push(b',');
                 }
                 self.headers.clear();
-                put_headers(row.headers, &mut self.headers);
-                put_csv(
-                    &[Some(row.key), row.value, Some(&self.headers)],
-                    &mut self.text,
-                );
+                put_headers(&mut row.headers, &mut self.headers);
+                let [key, value] = row.shown().map(Shown::text);
+                put_csv(&[key, value, Some(&self.headers)], &mut self.text);
             }
             OutputFormat::Table => {
+                let [key, value] = row.shown().map(Shown::text);
                 let cells = vec![
                     row.partition.to_string(),
                     row.offset.to_string(),
                     show_time(row.timestamp_ms),
-                    brief(row.key),
-                    row.value.map_or_else(|| "(deleted)".to_owned(), brief),
+                    brief(key.unwrap_or_default()),
+                    value.map_or_else(|| "(deleted)".to_owned(), brief),
                     listed(row.headers),
                 ];
                 self.columns.row(cells, &mut self.text);
@@ -93,17 +93,28 @@ impl Printer {
         self.write_from(PIECE_BYTES)
     }
 
-    pub(super) fn change(&mut self, change: &Change) -> Outcome {
-        let whole = Changed::from(change);
-        let values = [whole.before.0, whole.after.0];
+    pub(super) fn change(&mut self, change: &Change, decoded: &[Decoded; 2]) -> Outcome {
+        let whole = Changed::new(change, decoded);
+        let values = [whole.before, whole.after].map(Shown::text);
         let fields = fields::between(values[0], values[1]);
         if matches!(self.format, OutputFormat::Json | OutputFormat::Ndjson) {
             put_json(&ByField { whole, fields }, &mut self.text);
             self.text.push(b'\n');
             return self.write_from(PIECE_BYTES);
         }
-        if fields.is_empty() && values[0] != values[1] {
+        let ids = whole.before.schema_id().zip(whole.after.schema_id());
+        let ids = ids.filter(|(old, new)| old != new);
+        let only_bytes_differ = ids.is_none() && whole.before.bytes != whole.after.bytes;
+        if fields.is_empty() && (values[0] != values[1] || only_bytes_differ) {
             self.part(&whole, None, values);
+        }
+        if let Some((old, new)) = ids {
+            let ids = [old, new].map(ToString::to_string);
+            self.part(
+                &whole,
+                Some("schema"),
+                ids.each_ref().map(|id| Some(id.as_bytes())),
+            );
         }
         for one in &fields {
             let sides = [&one.before, &one.after].map(|side| Some(side.as_ref()?.get().as_bytes()));
@@ -125,7 +136,7 @@ impl Printer {
     fn part(&mut self, of: &Changed<'_>, field: Option<&str>, [old, new]: [Option<&[u8]>; 2]) {
         let cells = [
             Some(of.change.as_bytes()),
-            of.key.0,
+            of.key.text(),
             field.map(str::as_bytes),
             old,
             new,

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::row::{self, Headers, Row};
+use ottla_registry::codec::Decoder;
 use ottla_state::topic::{Moment, Place};
 
 use super::cells::brief;
@@ -16,6 +17,8 @@ use super::{PrefixArgs, StateArgs, sqlite};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::output::put_bytes;
+use crate::registry::decoding::DecodeArgs;
+use crate::registry::encoding::KeySchemaArgs;
 
 #[derive(Debug, Args)]
 struct KeyArgs {
@@ -25,8 +28,29 @@ struct KeyArgs {
     #[arg(allow_negative_numbers = true)]
     key: String,
     /// The key is given in base64
-    #[arg(long)]
+    #[arg(long, conflicts_with = "key_schema")]
     base64: bool,
+    #[command(flatten)]
+    schema: KeySchemaArgs,
+}
+
+impl KeyArgs {
+    /// With the bytes of the key.
+    fn open(&self, client: &ClientArgs) -> Outcome<(Session, Moment, Vec<u8>)> {
+        let typed = decoded(&self.key, self.base64)?;
+        let (mut session, moment) = Session::at(&self.state, client)?;
+        let Some(encoder) = self.schema.encoder(client)? else {
+            return Ok((session, moment, typed));
+        };
+        let mut key = encoder.encode(&typed).map_err(Fault::usage)?;
+        if session
+            .ask(|brokers| moment.history(brokers, &key)?.next(brokers))?
+            .is_none()
+        {
+            key = encoder.encode_bare(&typed).map_err(Fault::usage)?;
+        }
+        Ok((session, moment, key))
+    }
 }
 
 #[derive(Debug, Args)]
@@ -34,13 +58,15 @@ struct Destination {
     /// Write a new SQLite file instead of printing
     #[arg(long, value_name = "sqlite:FILE", value_parser = sqlite::destination)]
     to: Option<PathBuf>,
+    #[command(flatten)]
+    decode: DecodeArgs,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {
     #[command(flatten)]
     of: KeyArgs,
-    /// Print only the value, byte for byte
+    /// Print only the value, byte for byte; with --decode, its JSON
     #[arg(long, conflicts_with = "to")]
     raw: bool,
     #[command(flatten)]
@@ -83,6 +109,13 @@ impl Sink<'_> {
 }
 
 impl Destination {
+    fn decoder(&self, client: &ClientArgs) -> Decoder {
+        match self.to {
+            Some(_) => self.decode.decoder_on_demand(client),
+            None => self.decode.decoder(client),
+        }
+    }
+
     fn write<T>(
         &self,
         (session, client): (&mut Session, &ClientArgs),
@@ -114,8 +147,7 @@ pub(super) fn decoded(text: &str, is_base64: bool) -> Outcome<Vec<u8>> {
 }
 
 pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
-    let key = decoded(&args.of.key, args.of.base64)?;
-    let (mut session, moment) = Session::at(&args.of.state, client)?;
+    let (mut session, moment, key) = args.of.open(client)?;
     let found = session.ask(|brokers| moment.get(brokers, &key))?;
     for Place { partition, offset } in found.others {
         tell(&format!(
@@ -123,14 +155,20 @@ pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
         ));
     }
     let Some(entry) = found.entry else {
-        let (key, topic, at) = (brief(&key), &moment.topic, shown(&moment));
+        let typed = decoded(&args.of.key, args.of.base64)?;
+        let (key, topic, at) = (brief(&typed), &moment.topic, shown(&moment));
         let what = format!("\"{topic}\" has no key \"{key}\" at {at}");
         return Err(Fault::new("E1721", Exit::NotFound, what));
     };
-    let row = row::of_entry(&entry);
+    let mut decoder = match args.raw {
+        true => args.destination.decode.decoder_on_demand(client),
+        false => args.destination.decoder(client),
+    };
+    let row = decoder.row(&moment.topic, || row::of_entry(&entry));
     if args.raw {
         clear_progress();
-        put_bytes(row.value.unwrap_or_default());
+        let [_, value] = row.shown();
+        put_bytes(value.text().unwrap_or_default());
         return Ok(());
     }
     args.destination
@@ -142,12 +180,13 @@ pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
 pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
     let prefix = args.prefix.bytes()?;
     let (mut session, moment) = Session::at(&args.state, client)?;
+    let mut decoder = args.destination.decoder(client);
     let fill = |session: &mut Session, mut sink: Sink<'_>| {
         let state = session.state(&moment, &prefix)?;
         let first = args.limit.map(|limit| state.page(None, limit).0);
         let pages = first.as_ref().unwrap_or(&state).records();
         session.each(pages, |partition, record| {
-            sink.add(row::of_page(partition, record))
+            sink.add(decoder.row(&moment.topic, || row::of_page(partition, record)))
         })?;
         Ok(state)
     };
@@ -166,12 +205,12 @@ pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
 }
 
 pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
-    let key = decoded(&args.of.key, args.of.base64)?;
-    let (mut session, moment) = Session::at(&args.of.state, client)?;
+    let (mut session, moment, key) = args.of.open(client)?;
+    let mut decoder = args.destination.decoder(client);
     let fill = |session: &mut Session, mut sink: Sink<'_>| {
         let (mut entries, mut count) = (session.ask(|brokers| moment.history(brokers, &key))?, 0);
         while let Some(entry) = session.ask(|brokers| entries.next(brokers))? {
-            sink.add(row::of_entry(&entry))?;
+            sink.add(decoder.row(&moment.topic, || row::of_entry(&entry)))?;
             count += 1;
         }
         Ok(count)

@@ -11,6 +11,7 @@ use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::producer::Producer;
 use ottla_cluster_client::record::Record;
 use ottla_cluster_client::row;
+use ottla_registry::codec::Decoder;
 use ottla_state::At;
 use ottla_state::topic::{Change, Diff, Place, State, window};
 
@@ -22,6 +23,7 @@ use super::{PrefixArgs, diff};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::commands::produce::sender::TRANSACTION_MS;
+use crate::registry::decoding::DecodeArgs;
 
 #[derive(Debug, Args)]
 pub(crate) struct RevertArgs {
@@ -62,8 +64,9 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
         tell("nothing to put back: the latest state is that state");
         return Ok(());
     }
+    let decoder = DecodeArgs::default().decoder(client);
     let Some(producer) = producer else {
-        diff::print(&mut session, diff, client.output)?;
+        diff::print(&mut session, diff, (topic, decoder), client.output)?;
         tell(&format!(
             "nothing was written; --at {} --yes makes these changes",
             cut::name(&then)
@@ -77,7 +80,7 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
         &latest,
         diff,
         &mut writer,
-        Printer::of_changes(client.output),
+        (Printer::of_changes(client.output), decoder),
     );
     let ended = writer.producer.end_transaction(sent.is_ok());
     sent.inspect_err(|_| tell("the transaction is aborted: the state is as it was"))?;
@@ -103,7 +106,7 @@ fn send(
     latest: &State,
     mut diff: Diff,
     writer: &mut Writer<'_>,
-    mut printer: Printer,
+    (mut printer, mut decoder): (Printer, Decoder),
 ) -> Outcome {
     // A consumer reads partitions in any order, so a key gets the same last record in each one.
     let mut scattered = BTreeMap::<Vec<u8>, BTreeSet<i32>>::new();
@@ -114,7 +117,8 @@ fn send(
     })?;
     session.doing = "appending";
     while let Some(change) = session.ask(|brokers| diff.next(brokers))? {
-        printer.change(&change)?;
+        let decoded = decoder.sides(&latest.moment.topic, row::of_change(&change));
+        printer.change(&change, &decoded)?;
         let Change { before, after } = &change;
         let Some(row) = after.as_ref().or(before.as_ref()).map(row::of_entry) else {
             continue;

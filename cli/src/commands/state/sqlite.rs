@@ -84,10 +84,11 @@ pub(super) fn write<T>(
 }
 
 impl Rows<'_> {
-    pub(super) fn add<'a>(&mut self, row: Row<'a, impl Headers<'a>>) -> Outcome {
+    pub(super) fn add<'a>(&mut self, mut row: Row<'a, impl Headers<'a>>) -> Outcome {
         self.headers.clear();
-        put_headers(row.headers, &mut self.headers);
-        let (key, value, headers) = (cell(row.key), row.value.map(cell), cell(&self.headers));
+        put_headers(&mut row.headers, &mut self.headers);
+        let [key, value] = row.shown().map(|part| part.text().map(cell));
+        let headers = cell(&self.headers);
         let cells = (
             key,
             value,

@@ -6,7 +6,7 @@ use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
-use crate::http::{listener, path_segment, post_json, without_scheme};
+use crate::http::{Address, Site, path_segment};
 use crate::output::Table;
 
 const HTTP_HINT: &str = "--http names the address that the broker prints at start";
@@ -16,20 +16,26 @@ pub(crate) struct CompactArgs {
     /// Names of the topics
     #[arg(required = true)]
     topics: Vec<String>,
-    /// HTTP address of the broker; without it the broker is asked (ottla.http.listeners)
+    /// HTTP address or URL of the broker; without it the broker is asked (ottla.http.listeners)
     #[arg(long, value_name = "HOST:PORT", env = "OTTLA_HTTP")]
     http: Option<String>,
 }
 
 pub(crate) fn run(args: &CompactArgs, client: &ClientArgs) -> Outcome {
+    let properties = client.properties()?;
     let address = match &args.http {
-        Some(address) => without_scheme(address).to_owned(),
-        None => ask_for_address(client)?,
+        Some(address) => Address::named(address)?,
+        None => Address::of_cluster(&mut client.connect()?, &properties)?.ok_or_else(|| {
+            let what = "no broker tells where it answers HTTP";
+            Fault::new("E1101", Exit::Unreachable, what).hint(HTTP_HINT)
+        })?,
     };
+    let site = Site::new(address, &properties, client.timeout)?;
+    let address = &site.address.url;
     let mut table = Table::new(&["topic", "partitions", "status"]);
     for topic in &args.topics {
         let path = format!("/admin/topics/{}/compact", path_segment(topic));
-        let (status, answer) = post_json(&address, &path, client.timeout()).map_err(|why| {
+        let (status, answer) = site.json("POST", &path).map_err(|why| {
             Fault::new(
                 "E1101",
                 Exit::Unreachable,
@@ -38,8 +44,10 @@ pub(crate) fn run(args: &CompactArgs, client: &ClientArgs) -> Outcome {
             .why(why)
             .hint(HTTP_HINT)
         })?;
-        if status != 202 {
-            return Err(refused(topic, status, &answer));
+        match status {
+            202 => {}
+            401 => return Err(refused(topic, status, &answer).hint(site.login_hint("--http"))),
+            _ => return Err(refused(topic, status, &answer)),
         }
         let partitions = answer["partitions"].clone();
         table.row(vec![
@@ -52,22 +60,10 @@ pub(crate) fn run(args: &CompactArgs, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-/// Where the first broker that tells it answers HTTP.
-fn ask_for_address(client: &ClientArgs) -> Outcome<String> {
-    let mut cluster = client.connect()?;
-    let metadata = cluster.metadata(Some(&[]), false)?;
-    for broker in &metadata.brokers {
-        let address = format!("{}:{}", broker.host.as_str(), broker.port);
-        if let Some(found) = listener(&mut cluster, broker.node_id.0, &address)? {
-            return Ok(found);
-        }
-    }
-    let what = "no broker tells where it answers HTTP";
-    Err(Fault::new("E1101", Exit::Unreachable, what).hint(HTTP_HINT))
-}
-
 fn refused(topic: &str, status: u16, answer: &Value) -> Fault {
     let (id, exit) = match status {
+        401 => ("E1610", Exit::Auth),
+        403 => ("E1611", Exit::Auth),
         404 => ("E1204", Exit::NotFound),
         409 => ("E1205", Exit::Conflict),
         _ => ("E1107", Exit::Failed),

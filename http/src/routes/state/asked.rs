@@ -10,6 +10,7 @@ use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::decode::Decode;
 use crate::input::check_topic;
 use crate::problem::{Answer, Problem};
 
@@ -30,6 +31,8 @@ pub(crate) struct OfKey {
     pub(super) when: When,
     /// The key is given in base64. Needs no value.
     base64: Option<String>,
+    /// Shows keys and values that name a schema as `json`, or as that JSON in a `text`.
+    pub(super) decode: Option<Decode>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -46,6 +49,8 @@ pub(crate) struct Listing {
     pub(super) limit: Option<u32>,
     /// `Ottla-Next` of the page before. It holds that page's cut, which goes before `at`.
     after: Option<String>,
+    /// Shows keys and values that name a schema as `json`, or as that JSON in a `text`.
+    pub(super) decode: Option<Decode>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -57,6 +62,8 @@ pub(crate) struct Between {
     pub(super) to: Option<String>,
     /// Only keys that begin so.
     pub(super) prefix: Option<String>,
+    /// Shows keys and values that name a schema as `json`, or as that JSON in a `text`.
+    pub(super) decode: Option<Decode>,
 }
 
 impl When {

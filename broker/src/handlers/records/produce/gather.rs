@@ -13,10 +13,10 @@ use bytes::BytesMut;
 use ottla_protocol::batch::{BatchHeader, RecordBatch};
 use ottla_protocol::produce_view::ProduceView;
 use ottla_replica::metadata::TopicKey;
-use ottla_replica::partition::{Partition, PartitionError};
+use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::{ConnectionSignal, LazyWait};
 
-use super::{ALL_IN_SYNC, Produce, Records, reply, sender, topic_key};
+use super::{ALL_IN_SYNC, Produce, Records, Refused, reply, sender, topic_key};
 use crate::authorize::{self, Asker};
 use crate::context::RequestContext;
 use crate::handlers::records::hosted;
@@ -58,7 +58,7 @@ impl Gather {
             produce.link(&batch);
             let work = partition.record_work();
             let kept = work.run(batch, produce.sender, now_ms);
-            kept.map_err(|error| PartitionError::from(error).into())
+            kept.map_err(Refused::from)
         });
         match looked_at {
             Ok(batch) => self.push(
@@ -127,7 +127,7 @@ fn simple(
     let ([topic], [asked]) = (view.topics(), view.all_partitions()) else {
         return None;
     };
-    if !matches!(view.acks, -1 | 1) {
+    if !matches!(view.acks, -1 | 1) || view.expected_end.is_some() {
         return None;
     }
     let logs = ctx.broker.logs();
@@ -141,8 +141,9 @@ fn simple(
     let header = BatchHeader::parse(body.get(asked.records()?)?);
     let work = partition.record_work();
     // The coordinator of a transaction may have to be asked.
-    let is_special =
-        header.is_ok_and(|header| header.is_transactional() || work.is_long(&header, sender(ctx)));
+    let is_special = partition.validates_schemas()
+        || header
+            .is_ok_and(|header| header.is_transactional() || work.is_long(&header, sender(ctx)));
     let is_allowed = |asker| authorize::records::may_gather(&asker, &hosted.name);
     (!is_special && Asker::of(ctx).is_none_or(is_allowed)).then_some((view, key, partition))
 }

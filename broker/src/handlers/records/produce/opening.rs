@@ -18,11 +18,12 @@ use ottla_protocol::error::ErrorCode;
 use ottla_replica::clock::deadline_after_ms;
 use ottla_replica::partition::{Partition, PartitionError};
 use ottla_replica::purgatory::{LOOK_AGAIN, LazyWait, ProduceWait, Waiter};
-use ottla_storage::log::{AppendError, RecordWork};
+use ottla_storage::log::RecordWork;
 use parking_lot::Mutex;
 
 use super::transaction::Beginning;
-use super::{ALL_IN_SYNC, Outcome, Produce};
+use super::{ALL_IN_SYNC, Outcome, Produce, Refused};
+use crate::broker::Broker;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
 use crate::reply::{Answer, CloseReason, Parked, Reply};
@@ -31,7 +32,7 @@ use crate::reply::{Answer, CloseReason, Parked, Reply};
 pub(super) struct Opening {
     partition: Arc<Partition>,
     beginning: Option<Beginning>,
-    opened: Mutex<Option<Result<RecordBatch, AppendError>>>,
+    opened: Mutex<Option<Result<RecordBatch, Refused>>>,
 }
 
 /// Tells the request when it is dropped: also when the work ended by a defect.
@@ -58,18 +59,38 @@ impl Opening {
         });
         let (result, sender) = (Arc::clone(&opening), produce.sender);
         let plain_bytes_max = work.plain_bytes_max(&batch);
+        let broker = Arc::downgrade(&produce.broker);
         produce.broker.openers.push(plain_bytes_max, move || {
-            let _tell = Tell(wait);
-            let opened = work.run(batch, sender, now_ms);
-            *result.opened.lock() = Some(opened);
+            let tell = Tell(wait);
+            let Some(broker) = broker.upgrade() else {
+                return;
+            };
+            match work.run(batch, sender, now_ms) {
+                Ok(batch) if broker.schemas.check(&result.partition, &batch).is_err() => {
+                    result.check_schemas_again(&broker, batch, tell);
+                }
+                opened => *result.opened.lock() = Some(opened.map_err(Refused::from)),
+            }
         });
         opening
+    }
+
+    fn check_schemas_again(self: Arc<Self>, broker: &Arc<Broker>, batch: RecordBatch, tell: Tell) {
+        let weak = Arc::downgrade(broker);
+        broker.schemas.after_catching_up(move |caught_up| {
+            let _tell = tell;
+            let Some(broker) = weak.upgrade() else { return };
+            let checked = caught_up
+                .inspect_err(|_| self.partition.put_off(batch.header()))
+                .and_then(|()| broker.schemas.check(&self.partition, &batch));
+            *self.opened.lock() = Some(checked.map(|()| batch).map_err(Refused::from));
+        });
     }
 
     /// One that waits for the coordinator alone.
     pub(super) fn done(
         (partition, beginning): (&Arc<Partition>, Option<Beginning>),
-        opened: Result<RecordBatch, AppendError>,
+        opened: Result<RecordBatch, Refused>,
     ) -> Arc<Opening> {
         Arc::new(Opening {
             partition: Arc::clone(partition),

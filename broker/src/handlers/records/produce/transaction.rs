@@ -8,9 +8,8 @@ use ottla_coordinator::transactions::{Generation, Partitions, Producer};
 use ottla_protocol::batch::{BatchHeader, RecordBatch};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
-use ottla_replica::partition::{Guard, Partition, PartitionError, Standing};
+use ottla_replica::partition::{Guard, Partition, Standing};
 use ottla_replica::purgatory::{LazyWait, Waiter};
-use ottla_storage::log::AppendError;
 
 use super::{Outcome, Produce, Refused};
 use crate::reply::Reply;
@@ -96,7 +95,7 @@ impl Produce {
         &self,
         (partition, index): (&Arc<Partition>, i32),
         (beginning, joined): (Beginning, Result<(), ErrorCode>),
-        opened: Result<RecordBatch, AppendError>,
+        opened: Result<RecordBatch, Refused>,
         times: (Instant, i64),
         wait: &mut LazyWait<'_>,
     ) -> Outcome {
@@ -109,9 +108,10 @@ impl Produce {
             Generation::Explicit => Guard::Marker(beginning.last_marker),
             Generation::Implicit => Guard::Epoch,
         };
-        let appended = opened
-            .map_err(PartitionError::from)
-            .and_then(|batch| partition.append_participant(batch, times, commit, guard));
+        let appended = match opened {
+            Ok(batch) => partition.append_participant(batch, times, commit, guard),
+            Err(refused) => return self.refused(partition, index, &refused),
+        };
         self.appended(partition, index, appended, wait)
     }
 }

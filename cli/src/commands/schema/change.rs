@@ -1,0 +1,222 @@
+//! `ottla schema create`, `check` and `delete`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_registry::bodies::{Config, Level, Registered, Verdict, Version};
+use serde_json::{Value, json};
+
+use super::file::FileArgs;
+use super::show::{level, put_document};
+use crate::commands::may_delete;
+use crate::output::{OutputFormat, Table, put, say};
+use crate::registry::named::Subject;
+use crate::registry::{Registry, if_there, incompatible};
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
+    /// Name of the subject; serializers look for TOPIC-value and TOPIC-key
+    subject: Subject,
+    /// The schema; - is standard input
+    #[arg(required_unless_present = "compatibility")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    reading: FileArgs,
+    /// The subject's level from now on: none, backward, forward, full, or one of the last three
+    /// with _transitive
+    #[arg(long, value_name = "LEVEL", value_parser = level_named)]
+    compatibility: Option<Level>,
+    /// Make no new version where only an order without meaning differs
+    #[arg(long)]
+    normalize: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CheckArgs {
+    /// SUBJECT for the versions that its level asks for, or SUBJECT:VERSION for one
+    subject: Subject,
+    /// The schema; - is standard input
+    file: PathBuf,
+    #[command(flatten)]
+    reading: FileArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DeleteArgs {
+    /// SUBJECT for all its versions, or SUBJECT:VERSION
+    subject: Subject,
+    /// Forget it altogether: its records cannot be decoded any more
+    #[arg(long)]
+    permanent: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+}
+
+fn level_named(text: &str) -> Result<Level, String> {
+    text.replace('-', "_")
+        .parse::<Level>()
+        .map_err(|error| error.message)
+}
+
+pub(super) fn create(args: &CreateArgs, registry: &Registry, output: OutputFormat) -> Outcome {
+    let subject = &args.subject;
+    if subject.version.is_some() {
+        return Err(
+            Fault::usage("the registry numbers the versions").hint("name the subject alone")
+        );
+    }
+    let content = args
+        .file
+        .as_ref()
+        .map(|path| args.reading.read(path, &subject.name, registry));
+    let content = content.transpose()?;
+    let work = || {
+        content
+            .as_ref()
+            .map(|content| register(args, &json!(content), registry))
+            .transpose()
+    };
+    let made = match args.compatibility {
+        Some(level) => with_level(subject, level, registry, work)?,
+        None => work()?,
+    };
+    let mut table = Table::new(&[
+        "subject",
+        "version",
+        "id",
+        "type",
+        "compatibility",
+        "status",
+    ]);
+    table.row(vec![
+        json!(subject.name),
+        json!(made.as_ref().map(|(one, _)| one.version)),
+        json!(made.as_ref().map(|(one, _)| one.id)),
+        json!(content.map(|content| content.schema_type)),
+        json!(level(subject, registry)),
+        json!(made.map_or("CONFIGURED", |(_, status)| status)),
+    ]);
+    table.print(output);
+    Ok(())
+}
+
+fn register(
+    args: &CreateArgs,
+    schema: &Value,
+    registry: &Registry,
+) -> Outcome<(Registered, &'static str)> {
+    let query = if args.normalize {
+        "?normalize=true"
+    } else {
+        ""
+    };
+    let post = |path: String| registry.ask::<Registered>("POST", &(path + query), Some(schema));
+    if let Some(known) = if_there(post(args.subject.path()))? {
+        return Ok((known, "EXISTS"));
+    }
+    match post(args.subject.versions_path())? {
+        // Older registries tell only the id.
+        Registered { version: 0, .. } => Ok((post(args.subject.path())?, "CREATED")),
+        made => Ok((made, "CREATED")),
+    }
+}
+
+/// The new level judges the new version, and does not stay if that is refused.
+fn with_level<T>(
+    subject: &Subject,
+    level: Level,
+    registry: &Registry,
+    work: impl FnOnce() -> Outcome<T>,
+) -> Outcome<T> {
+    let path = subject.config_path();
+    let set = |level| registry.ask::<Value>("PUT", &path, Some(&json!({ "compatibility": level })));
+    let before = if_there(registry.get::<Config>(&path))?;
+    set(level)?;
+    work().inspect_err(|_| {
+        let is_undone = match before {
+            Some(config) => config
+                .compatibility_level
+                .is_some_and(|level| set(level).is_ok()),
+            None => registry.ask::<Value>("DELETE", &path, None).is_ok(),
+        };
+        if !is_undone {
+            say(&format!("the subject's level is {level} all the same"));
+        }
+    })
+}
+
+pub(super) fn check(args: &CheckArgs, registry: &Registry, output: OutputFormat) -> Outcome {
+    let Subject { name, version } = &args.subject;
+    let content = args.reading.read(&args.file, name, registry)?;
+    // Some registries call a text that is no schema incompatible, and some do not look at a first.
+    registry.parsed(&content, name)?;
+    let (path, is_first) = match (version, registry.version(&args.subject)) {
+        (Some(_), found) => (found.map(|_| args.subject.version_path())?, false),
+        (None, found) => (args.subject.versions_path(), if_there(found)?.is_none()),
+    };
+    let Verdict {
+        is_compatible,
+        messages,
+    } = match is_first {
+        true => Verdict {
+            is_compatible: true,
+            messages: None,
+        },
+        false => registry.ask(
+            "POST",
+            &format!("/compatibility{path}?verbose=true"),
+            Some(&json!(content)),
+        )?,
+    };
+    let reasons = messages.unwrap_or_default();
+    if output != OutputFormat::Table {
+        let verdict = json!({
+            "subject": name, "compatible": is_compatible, "first": is_first, "reasons": reasons,
+        });
+        put_document(&verdict, output)?;
+    } else if is_first {
+        put(&format!("compatible: \"{name}\" has no version yet\n"));
+    } else if is_compatible {
+        put("compatible\n");
+    }
+    match is_compatible {
+        true => Ok(()),
+        false if reasons.is_empty() => Err(incompatible()),
+        false => Err(incompatible().why(reasons.join("\n"))),
+    }
+}
+
+pub(super) fn delete(args: &DeleteArgs, registry: &Registry, output: OutputFormat) -> Outcome {
+    let name = &args.subject.name;
+    let number = match args.subject.version {
+        // After the first of two steps, another one would be the latest.
+        Some(Version::Latest) => Some(registry.version(&args.subject)?.version),
+        Some(Version::Number(number)) => Some(number),
+        None => None,
+    };
+    let (path, what) = match number {
+        Some(number) => (
+            Subject::at(name, number).version_path(),
+            format!("version {number}"),
+        ),
+        None => (args.subject.path(), "all versions".to_owned()),
+    };
+    let how = if args.permanent { " permanently" } else { "" };
+    may_delete(&format!("{what} of \"{name}\"{how}"), args.yes)?;
+    let mut deleted = registry.ask::<Value>("DELETE", &path, None);
+    if args.permanent {
+        if_there(deleted)?;
+        deleted = registry.ask("DELETE", &(path + "?permanent=true"), None);
+    }
+    let deleted = deleted?;
+    let mut table = Table::new(&["subject", "versions", "status"]);
+    table.row(vec![
+        json!(name),
+        number.map_or(deleted, |number| json!([number])),
+        json!(format!("deleted{how}").to_uppercase()),
+    ]);
+    table.print(output);
+    Ok(())
+}

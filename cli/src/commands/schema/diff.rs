@@ -1,0 +1,140 @@
+//! `ottla schema diff`: the lines in which two schemas differ once they are laid out alike, and
+//! what that means for their records.
+
+use std::path::Path;
+
+use clap::Args;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_registry::bodies::Registered;
+use ottla_schema::Schema;
+use serde_json::json;
+
+use super::file::FileArgs;
+use super::lines::{difference, laid_out};
+use super::show::put_document;
+use crate::output::{OutputFormat, put};
+use crate::registry::named::{Named, Subject};
+use crate::registry::{ABSENT, Registry};
+
+#[derive(Debug, Args)]
+pub(crate) struct DiffArgs {
+    /// SUBJECT, SUBJECT:VERSION or an id; alone, it is compared with the version before it
+    old: Named,
+    /// Another, or a file; without --reference that has the references of OLD
+    new: Option<String>,
+    #[command(flatten)]
+    reading: FileArgs,
+    /// End with exit code 8 if they differ
+    #[arg(long)]
+    exit_code: bool,
+}
+
+struct Side {
+    name: String,
+    schema: Schema,
+    text: String,
+}
+
+impl Side {
+    fn of(one: &Registered, file: Option<&str>, registry: &Registry) -> Outcome<Side> {
+        let schema = registry.parsed(&one.content, &one.subject)?;
+        let mut text = laid_out(schema.format(), &schema.canonical());
+        for used in &one.content.references {
+            text += &format!(
+                "reference {}={}:{}\n",
+                used.name, used.subject, used.version
+            );
+        }
+        let name = match file {
+            Some(file) => file.to_owned(),
+            None if one.subject.is_empty() => one.id.to_string(),
+            None => format!("{}:{}", one.subject, one.version),
+        };
+        Ok(Side { name, schema, text })
+    }
+
+    fn cannot_read(&self, writer: &Side) -> Vec<String> {
+        self.schema
+            .cannot_read(&writer.schema)
+            .iter()
+            .map(ToString::to_string)
+            .collect()
+    }
+}
+
+pub(super) fn run(args: &DiffArgs, registry: &Registry, output: OutputFormat) -> Outcome {
+    let first = registry.named(&args.old)?;
+    let is_file =
+        |text: &&str| *text == "-" || Path::new(text).metadata().is_ok_and(|one| !one.is_dir());
+    let file = args.new.as_deref().filter(is_file);
+    let (old, new) = match (&args.new, file) {
+        (_, Some(file)) => {
+            let mut content = args
+                .reading
+                .read(Path::new(file), &first.subject, registry)?;
+            if content.references.is_empty() && content.schema_type == first.content.schema_type {
+                content.references.clone_from(&first.content.references);
+            }
+            (first.clone(), Registered { content, ..first })
+        }
+        (Some(named), None) => (
+            first,
+            registry.named(&named.parse().map_err(Fault::usage)?)?,
+        ),
+        (None, None) => (before(&first, registry)?, first),
+    };
+    let (old, new) = (
+        Side::of(&old, None, registry)?,
+        Side::of(&new, file, registry)?,
+    );
+    let lines = difference(&old.text, &new.text);
+    if output != OutputFormat::Table {
+        let document = json!({
+            "old": old.name, "new": new.name, "lines": lines,
+            "backward": new.cannot_read(&old), "forward": old.cannot_read(&new),
+        });
+        put_document(&document, output)?;
+    } else if lines.is_empty() {
+        put("no difference\n");
+    } else {
+        put(&format!(
+            "--- {}\n+++ {}\n{}\n\n",
+            old.name,
+            new.name,
+            lines.join("\n")
+        ));
+        for (way, reader, writer) in [("backward", &new, &old), ("forward", &old, &new)] {
+            let reasons = reader.cannot_read(writer);
+            let can = if reasons.is_empty() { "can" } else { "cannot" };
+            put(&format!(
+                "{way}: {} {can} read the records of {}\n",
+                reader.name, writer.name
+            ));
+            for reason in reasons {
+                put(&format!("  {reason}\n"));
+            }
+        }
+    }
+    match args.exit_code && !lines.is_empty() {
+        true => Err(Fault::new("E1909", Exit::Unhealthy, "the schemas differ")),
+        false => Ok(()),
+    }
+}
+
+fn before(one: &Registered, registry: &Registry) -> Outcome<Registered> {
+    let versions: Vec<i32> = match one.subject.as_str() {
+        "" => Vec::new(),
+        name => registry.get(&Subject::whole(name).versions_path())?,
+    };
+    match versions
+        .into_iter()
+        .filter(|version| *version < one.version)
+        .max()
+    {
+        Some(version) => registry.version(&Subject::at(&one.subject, version)),
+        None => Err(
+            Fault::new(ABSENT, Exit::NotFound, "there is no version before it")
+                .hint("name a second schema, or a file"),
+        ),
+    }
+}

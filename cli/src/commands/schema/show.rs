@@ -1,0 +1,87 @@
+//! `ottla schema list` and `get`.
+
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_registry::bodies::{Config, Level};
+use serde_json::{Value, json};
+
+use super::lines::laid_out;
+use crate::output::{OutputFormat, Table, put, say};
+use crate::registry::named::{Named, Subject};
+use crate::registry::{FORBIDDEN, Registry, if_there};
+
+pub(super) fn list(subject: Option<&str>, registry: &Registry, output: OutputFormat) -> Outcome {
+    let all: Vec<Subject> = match subject {
+        Some(name) => {
+            let versions: Vec<i32> = registry.get(&Subject::whole(name).versions_path())?;
+            versions
+                .into_iter()
+                .map(|version| Subject::at(name, version))
+                .collect()
+        }
+        None => {
+            let mut names: Vec<String> = registry.get("/subjects")?;
+            names.sort_unstable();
+            names.iter().map(|name| Subject::whole(name)).collect()
+        }
+    };
+    let mut table = Table::new(&["subject", "version", "id", "type", "compatibility"]);
+    let of_all = subject.map(|name| level(&Subject::whole(name), registry));
+    for subject in all {
+        // It may have been deleted meanwhile, or be one that this user may only see.
+        let one = match if_there(registry.version(&subject)) {
+            Err(fault) if fault.id == FORBIDDEN => None,
+            one => one?,
+        };
+        table.row(vec![
+            json!(subject.name),
+            json!(one.as_ref().map(|one| one.version)),
+            json!(one.as_ref().map(|one| one.id)),
+            json!(one.map(|one| one.content.schema_type)),
+            json!(of_all.unwrap_or_else(|| level(&subject, registry))),
+        ]);
+    }
+    table.print(output);
+    if table.is_empty() && output == OutputFormat::Table {
+        say("no subjects yet; `ottla schema create TOPIC-value FILE` makes one");
+    }
+    Ok(())
+}
+
+/// The one that holds for it, as far as the registry tells this user.
+pub(super) fn level(subject: &Subject, registry: &Registry) -> Option<Level> {
+    let config = registry.get::<Config>(&(subject.config_path() + "?defaultToGlobal=true"));
+    config.ok()?.compatibility_level
+}
+
+pub(super) fn get(named: &Named, registry: &Registry, output: OutputFormat) -> Outcome {
+    let one = registry.named(named)?;
+    let (content, has_subject) = (&one.content, matches!(named, Named::Subject(_)));
+    if output == OutputFormat::Table {
+        put(&laid_out(content.schema_type, &content.schema));
+        for used in &content.references {
+            say(&format!(
+                "with --reference {}={}:{}",
+                used.name, used.subject, used.version
+            ));
+        }
+        return Ok(());
+    }
+    let document = json!({
+        "subject": has_subject.then_some(&one.subject),
+        "version": has_subject.then_some(one.version),
+        "id": one.id,
+        "type": content.schema_type,
+        "references": content.references,
+        "schema": content.schema,
+    });
+    put_document(&document, output)
+}
+
+pub(super) fn put_document(document: &Value, output: OutputFormat) -> Outcome {
+    match output {
+        OutputFormat::Csv => return Err(Fault::usage("this is no table").hint("use -o json")),
+        OutputFormat::Ndjson => put(&format!("{document}\n")),
+        OutputFormat::Json | OutputFormat::Table => put(&format!("{document:#}\n")),
+    };
+    Ok(())
+}

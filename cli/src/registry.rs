@@ -1,0 +1,239 @@
+//! A client of any schema registry that speaks Confluent's REST: where it is, its schemas with all
+//! that they refer to, and its refusals as faults.
+
+pub(crate) mod decoding;
+pub(crate) mod encoding;
+pub(crate) mod named;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_protocol::schema_id::SchemaId;
+use ottla_registry::bodies::{Content, Reference, Registered};
+use ottla_schema::{Referenced, Schema};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::arguments::{ClientArgs, Properties, client_options};
+use crate::http::{Address, Site, basic, bearer};
+use named::{Named, Subject};
+
+/// The ids of faults that callers tell apart.
+pub(crate) const ABSENT: &str = "E1902";
+const INVALID: &str = "E1903";
+pub(crate) const FORBIDDEN: &str = "E1906";
+const FOREIGN: &str = "E1910";
+const REFERENCES_MAX: usize = 1_000;
+const REFERENCED_BYTES_MAX: usize = 64 << 20;
+
+pub(crate) struct Registry(Site);
+
+impl Registry {
+    pub(crate) fn find(client: &ClientArgs, timeout: Duration) -> Outcome<Registry> {
+        let properties = client.properties()?;
+        if let Some(address) = client.registry()? {
+            return Registry::at(address, &properties, timeout);
+        }
+        let below = |mut address: Address| {
+            address.url += "/schema-registry";
+            Registry::at(address, &properties, timeout)
+        };
+        let of_brokers = std::env::var("OTTLA_HTTP").unwrap_or_default();
+        if let Some(first) = of_brokers.split(',').find(|one| !one.is_empty()) {
+            return below(Address::named(first)?);
+        }
+        let mut cluster = Cluster::connect(client_options(&properties, client.timeout)?)?;
+        let untold = || not_reached("no broker tells this user where it answers HTTP");
+        let registry = below(Address::of_cluster(&mut cluster, &properties)?.ok_or_else(untold)?)?;
+        // Behind a mapped port, the one that a broker tells may be another cluster's.
+        let ours = cluster.metadata(Some(&[]), false)?.cluster_id;
+        let (_, told) = registry
+            .0
+            .json("GET", "/v1/metadata/id")
+            .map_err(not_reached)?;
+        match (ours, told["scope"]["clusters"]["kafka-cluster"].as_str()) {
+            (Some(ours), Some(theirs)) if ours.as_str() != theirs => Err(not_reached(format!(
+                "{} belongs to another cluster",
+                registry.0.address.url
+            ))),
+            _ => Ok(registry),
+        }
+    }
+
+    /// As for Confluent's serializers, a key with `schema.registry.` in front is for the registry
+    /// alone.
+    fn at(address: Address, all: &Properties, timeout: Duration) -> Outcome<Registry> {
+        let own = all.iter().filter_map(|(key, value)| {
+            Some((
+                key.strip_prefix("schema.registry.")?.to_owned(),
+                value.clone(),
+            ))
+        });
+        let (own, mut properties) = (Properties::from_iter(own), all.clone());
+        if own.keys().any(|key| key.starts_with("ssl.")) {
+            properties.retain(|key, _| !key.starts_with("ssl."));
+        }
+        properties.extend(own);
+        let mut site = Site::new(address, &properties, timeout)?;
+        let value = |key| properties.get(key).map(String::as_bytes);
+        let (pair, token) = (
+            value("basic.auth.user.info").map(basic),
+            value("bearer.auth.token").map(bearer),
+        );
+        site.own_login = site.own_login.or(pair).or(token);
+        Ok(Registry(site))
+    }
+
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
+        self.ask("GET", path, None)
+    }
+
+    pub(crate) fn ask<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Outcome<T> {
+        let (status, answer) = self.0.ask(method, path, body).map_err(not_reached)?;
+        let foreign = || {
+            let url = &self.0.address.url;
+            Fault::new(
+                FOREIGN,
+                Exit::Unreachable,
+                format!("{url} is no schema registry"),
+            )
+            .why(format!(
+                "{method} {path} got status {status}, and not a registry's answer"
+            ))
+        };
+        if (200..300).contains(&status) {
+            let answer = if answer.is_empty() {
+                &b"null"[..]
+            } else {
+                &answer
+            };
+            return serde_json::from_slice(answer).map_err(|_| foreign());
+        }
+        let told: Value = serde_json::from_slice(&answer).unwrap_or_default();
+        let mut fault = match (status, told["error_code"].as_i64()) {
+            (401, _) => Fault::new(
+                "E1905",
+                Exit::Auth,
+                "the registry wants a login, or another one",
+            )
+            .hint(self.0.login_hint("--registry")),
+            (403, _) => Fault::new(FORBIDDEN, Exit::Auth, "the registry does not allow it"),
+            (_, None | Some(404)) => return Err(foreign()),
+            (404, _) => Fault::new(ABSENT, Exit::NotFound, "the registry has no such schema"),
+            (409, _) => incompatible(),
+            (_, Some(42201)) => invalid(),
+            (_, Some(42206)) => Fault::new("E1907", Exit::Conflict, "another schema refers to it"),
+            (_, Some(50002..=50004)) | (503, _) => {
+                not_reached("it cannot answer now").hint("try again")
+            }
+            _ => Fault::new("E1908", Exit::Failed, "the registry has refused"),
+        };
+        fault.why = told["message"].as_str().map(str::to_owned);
+        Err(fault)
+    }
+
+    pub(crate) fn by_id(&self, id: SchemaId) -> Outcome<Content> {
+        self.get(&match id {
+            SchemaId::Number(_) => format!("/schemas/ids/{id}"),
+            SchemaId::Guid(_) => format!("/schemas/guids/{id}"),
+        })
+    }
+
+    pub(crate) fn version(&self, subject: &Subject) -> Outcome<Registered> {
+        self.get(&subject.version_path())
+    }
+
+    /// By an id it has neither subject nor version.
+    pub(crate) fn named(&self, named: &Named) -> Outcome<Registered> {
+        match *named {
+            Named::Subject(ref subject) => self.version(subject),
+            Named::Id(id) => Ok(Registered {
+                id,
+                content: self.by_id(SchemaId::Number(id))?,
+                ..Registered::default()
+            }),
+        }
+    }
+
+    /// Its references are looked for in the context of `subject`.
+    pub(crate) fn parsed(&self, content: &Content, subject: &str) -> Outcome<Schema> {
+        let texts = self.referenced(content, subject)?;
+        let referenced = texts.iter().map(|(name, one)| Referenced {
+            name,
+            text: &one.schema,
+        });
+        let parsed = Schema::parse(
+            content.schema_type,
+            &content.schema,
+            &Vec::from_iter(referenced),
+        );
+        parsed.map_err(|why| invalid().why(why.0))
+    }
+
+    /// Each once, after what it needs.
+    fn referenced(&self, content: &Content, subject: &str) -> Outcome<Vec<(String, Content)>> {
+        enum Step {
+            Fetch(String, Subject),
+            Done(String, Box<Content>),
+        }
+        let steps_of = |content: &Content, user: &str| {
+            let step = |one: &Reference| {
+                Step::Fetch(
+                    one.name.clone(),
+                    Subject::at(&one.subject, one.version).beside(user),
+                )
+            };
+            Vec::from_iter(content.references.iter().rev().map(step))
+        };
+        let mut steps = steps_of(content, subject);
+        let (mut seen, mut all, mut size_bytes) = (BTreeSet::new(), Vec::new(), 0);
+        while let Some(step) = steps.pop() {
+            match step {
+                Step::Done(name, content) => all.push((name, *content)),
+                Step::Fetch(name, subject) if seen.insert(name.clone()) => {
+                    let one: Content = self.get(&(subject.version_path() + "?deleted=true"))?;
+                    size_bytes += one.schema.len();
+                    if seen.len() > REFERENCES_MAX || size_bytes > REFERENCED_BYTES_MAX {
+                        return Err(invalid().why("it refers to more than 1,000 schemas or 64 MiB"));
+                    }
+                    let needed = steps_of(&one, &subject.name);
+                    steps.push(Step::Done(name, one.into()));
+                    steps.extend(needed);
+                }
+                Step::Fetch(..) => {}
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// `None` for what the registry does not have.
+pub(crate) fn if_there<T>(answer: Outcome<T>) -> Outcome<Option<T>> {
+    match answer {
+        Err(fault) if fault.id == ABSENT => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+pub(crate) fn incompatible() -> Fault {
+    Fault::new(
+        "E1904",
+        Exit::Unhealthy,
+        "the schema is not compatible with the subject's",
+    )
+}
+
+fn invalid() -> Fault {
+    Fault::new(INVALID, Exit::Usage, "the schema is not valid")
+}
+
+fn not_reached(why: impl Into<String>) -> Fault {
+    Fault::new("E1901", Exit::Unreachable, "no schema registry answers").why(why)
+}

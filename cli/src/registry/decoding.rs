@@ -1,0 +1,135 @@
+//! Whether a command decodes records, and the registry as the source of its schemas. Nobody looks
+//! for the registry before a record names a schema.
+
+use std::io::IsTerminal as _;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use clap::Args;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_protocol::schema_id::SchemaId;
+use ottla_registry::codec::{Decoder, Missing, Source};
+use ottla_schema::Schema;
+
+use super::{ABSENT, FORBIDDEN, FOREIGN, INVALID, Registry};
+use crate::arguments::ClientArgs;
+use crate::output::{OutputFormat, say};
+
+/// For decoding that nobody has asked for.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Why `--decode` could not have a schema that may exist.
+static NOT_DECODED: OnceLock<Fault> = OnceLock::new();
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct DecodeArgs {
+    /// Show keys and values that name a schema as JSON [default: on a terminal, without -o]
+    #[arg(long, overrides_with = "no_decode")]
+    decode: bool,
+    /// Show their bytes, also on a terminal
+    #[arg(long)]
+    no_decode: bool,
+}
+
+impl DecodeArgs {
+    /// For what is printed.
+    pub(crate) fn decoder(&self, client: &ClientArgs) -> Decoder {
+        let is_for_people = client.output == OutputFormat::Table && std::io::stdout().is_terminal();
+        self.decoder_if(is_for_people && !self.no_decode, client)
+    }
+
+    /// For what is promised to be the bytes unless `--decode` says otherwise.
+    pub(crate) fn decoder_on_demand(&self, client: &ClientArgs) -> Decoder {
+        self.decoder_if(false, client)
+    }
+
+    fn decoder_if(&self, by_default: bool, client: &ClientArgs) -> Decoder {
+        if !(self.decode || by_default) {
+            return Decoder::default();
+        }
+        Decoder::new(Remote {
+            client: client.clone(),
+            registry: None,
+            is_demanded: self.decode,
+            has_complained: false,
+        })
+    }
+}
+
+/// A script that has asked for JSON must not take bytes for it.
+pub(crate) fn all_decoded() -> Outcome {
+    NOT_DECODED.get().cloned().map_or(Ok(()), Err)
+}
+
+struct Remote {
+    client: ClientArgs,
+    registry: Option<Registry>,
+    is_demanded: bool,
+    has_complained: bool,
+}
+
+impl Remote {
+    fn fetch(&mut self, id: SchemaId) -> Outcome<Schema> {
+        let timeout = match self.is_demanded {
+            true => self.client.timeout,
+            false => self.client.timeout.min(PATIENCE),
+        };
+        let registry = match &self.registry {
+            Some(registry) => registry,
+            None => self.registry.insert(Registry::find(&self.client, timeout)?),
+        };
+        registry.parsed(&registry.by_id(id)?, "")
+    }
+
+    fn complain(&mut self, id: SchemaId, fault: Fault) {
+        let is_read = matches!(self.client.output, OutputFormat::Table | OutputFormat::Csv);
+        if is_read && !std::mem::replace(&mut self.has_complained, true) {
+            let (what, why) = (&fault.what, fault.why.as_deref().unwrap_or(fault.id));
+            let step = if fault.exit == Exit::Unreachable {
+                "; --registry names one"
+            } else {
+                ""
+            };
+            say(&format!(
+                "bytes that seem to have schema {id} are not decoded: {what} ({why}){step}"
+            ));
+        }
+        if self.is_demanded {
+            let what = format!("some records are not decoded: {}", fault.what);
+            NOT_DECODED.get_or_init(|| Fault {
+                what,
+                exit: Exit::Partial,
+                ..fault
+            });
+        }
+    }
+}
+
+impl Source for Remote {
+    fn schema(&mut self, id: SchemaId) -> Result<Arc<Schema>, Missing> {
+        self.fetch(id).map(Arc::new).map_err(|fault| {
+            // An older registry has no route for guids, and many binary keys look like one.
+            let is_guid = matches!(id, SchemaId::Guid(_));
+            if fault.id == ABSENT || (is_guid && fault.id == FOREIGN) {
+                return Missing::Schema;
+            }
+            let is_of_schema = [FORBIDDEN, INVALID].contains(&fault.id);
+            self.complain(id, fault);
+            if is_of_schema {
+                return Missing::Schema;
+            }
+            // Next time another broker may be found.
+            self.registry = None;
+            Missing::Registry
+        })
+    }
+
+    fn subjects(&mut self, id: i32) -> Vec<String> {
+        let path = format!("/schemas/ids/{id}/subjects?deleted=true");
+        let told = self
+            .registry
+            .as_ref()
+            .and_then(|registry| registry.get(&path).ok());
+        told.unwrap_or_default()
+    }
+}

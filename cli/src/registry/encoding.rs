@@ -1,0 +1,149 @@
+//! JSON as the bytes that Confluent's serializers would write: `--key-schema` and `--value-schema`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use ottla_cluster_client::fault::Outcome;
+use ottla_protocol::schema_id::{Part, SchemaId};
+use ottla_schema::{Format, Schema};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::Registry;
+use super::named::Named;
+use crate::arguments::ClientArgs;
+
+/// Each step reads its part of the JSON again.
+const PATH_STEPS_MAX: usize = 16;
+
+#[derive(Debug, Args)]
+pub(crate) struct KeySchemaArgs {
+    /// Keys are JSON, to be encoded with this schema: SUBJECT, SUBJECT:VERSION or an id
+    #[arg(long, value_name = "SCHEMA")]
+    key_schema: Option<Named>,
+    /// The Protobuf message of keys [default: the schema's first]
+    #[arg(long, value_name = "NAME", requires = "key_schema")]
+    key_message: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ValueSchemaArgs {
+    /// Values are JSON, to be encoded with this schema: SUBJECT, SUBJECT:VERSION or an id
+    #[arg(long, value_name = "SCHEMA")]
+    value_schema: Option<Named>,
+    /// The Protobuf message of values [default: the schema's first]
+    #[arg(long, value_name = "NAME", requires = "value_schema")]
+    value_message: Option<String>,
+}
+
+impl KeySchemaArgs {
+    pub(crate) fn encoder(&self, client: &ClientArgs) -> Outcome<Option<Encoder>> {
+        let of = |named| Encoder::new(Part::Key, named, self.key_message.clone(), client);
+        self.key_schema.as_ref().map(of).transpose()
+    }
+}
+
+impl ValueSchemaArgs {
+    pub(crate) fn encoder(&self, client: &ClientArgs) -> Outcome<Option<Encoder>> {
+        let of = |named| Encoder::new(Part::Value, named, self.value_message.clone(), client);
+        self.value_schema.as_ref().map(of).transpose()
+    }
+}
+
+pub(crate) struct Encoder {
+    part: Part,
+    id: i32,
+    schema: Schema,
+    message: Option<String>,
+}
+
+impl Encoder {
+    fn new(
+        part: Part,
+        named: &Named,
+        message: Option<String>,
+        client: &ClientArgs,
+    ) -> Outcome<Self> {
+        let registry = Registry::find(client, client.timeout)?;
+        let found = registry.named(named)?;
+        let schema = registry.parsed(&found.content, &found.subject)?;
+        Ok(Encoder {
+            part,
+            id: found.id,
+            schema,
+            message,
+        })
+    }
+
+    /// With the id in front.
+    pub(crate) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+        Ok([&SchemaId::prefix(self.id)[..], &self.payload(json)?].concat())
+    }
+
+    /// As in a record whose id is in a header, and with it Protobuf's indexes of the message.
+    pub(crate) fn encode_bare(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+        let mut bytes = self.payload(json)?.into_iter();
+        if self.schema.format() == Format::Protobuf {
+            // Zig-zag varints: how many there are, then each of them.
+            for _ in 0..bytes.next().unwrap_or(0) / 2 {
+                bytes.find(|byte| *byte < 0x80);
+            }
+        }
+        Ok(bytes.collect())
+    }
+
+    fn payload(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+        let (part, id) = (self.part.name(), self.id);
+        let json =
+            str::from_utf8(json).map_err(|_| format!("the {part} is not UTF-8, as JSON is"))?;
+        let encode = |json: &str| self.schema.encode(json, self.message.as_deref());
+        // Nobody puts quotes around a key that is a word.
+        let is_word = self.part == Part::Key && !json.trim_start().starts_with(['{', '[', '"']);
+        let encoded = match encode(json) {
+            Err(why) if is_word => encode(&Value::from(json).to_string()).or(Err(why)),
+            encoded => encoded,
+        };
+        encoded.map_err(|why| {
+            let why = by_field(&why.0, json).unwrap_or(why.0);
+            format!("the {part} does not fit schema {id}: {why}")
+        })
+    }
+}
+
+/// serde_json tells where in `json` it stopped, and its "line 1" is not the input's. People look
+/// for a field.
+fn by_field(why: &str, json: &str) -> Option<String> {
+    let (what, place) = why.rsplit_once(" at line ")?;
+    let (line, column) = place.split_once(" column ")?;
+    let (line, column): (usize, usize) = (line.parse().ok()?, column.parse().ok()?);
+    let above = json.split_inclusive('\n').take(line.saturating_sub(1));
+    let stop = json.as_ptr().addr() + above.map(str::len).sum::<usize>() + column.min(json.len());
+    let (mut path, mut within) = (String::new(), json);
+    for _ in 0..PATH_STEPS_MAX {
+        let members = match serde_json::from_str::<Vec<&RawValue>>(within) {
+            Ok(items) => (0_usize..)
+                .map(|index| index.to_string())
+                .zip(items)
+                .collect(),
+            Err(_) => serde_json::from_str::<BTreeMap<_, &RawValue>>(within).unwrap_or_default(),
+        };
+        // It may have read the space and the bracket behind the value, too.
+        let has_stop = |value: &str| {
+            let start = value.as_ptr().addr();
+            let rest = &json[start - json.as_ptr().addr() + value.len()..];
+            (start..=rest.trim_start().as_ptr().addr() + 1).contains(&stop)
+        };
+        let found = members
+            .into_iter()
+            .filter(|(_, value)| has_stop(value.get()));
+        let Some((name, value)) = found.max_by_key(|(_, value)| value.get().as_ptr()) else {
+            break;
+        };
+        path += &format!("/{}", name.escape_debug());
+        within = value.get();
+    }
+    Some(match path.is_empty() {
+        true => format!("{what} at column {column}"),
+        false => format!("{what} at {path}"),
+    })
+}

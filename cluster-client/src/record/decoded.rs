@@ -1,0 +1,94 @@
+//! What a schema makes of a key or a value. It stands beside the bytes and is only ever shown:
+//! whatever produces, copies or sums up a record takes the bytes.
+
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::Text;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Json {
+    /// A number, or a guid as text.
+    pub schema_id: Value,
+    /// One line.
+    pub text: String,
+    /// Inside other JSON it is a string, for readers that would round its numbers.
+    pub is_quoted: bool,
+}
+
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Decoded {
+    pub key: Option<Box<Json>>,
+    pub value: Option<Box<Json>>,
+}
+
+impl Decoded {
+    pub fn size_bytes(&self) -> usize {
+        let both = self.key.iter().chain(&self.value);
+        both.map(|json| json.text.len()).sum()
+    }
+}
+
+/// A key or a value: its JSON if it has been decoded, or else its bytes.
+#[derive(Clone, Copy)]
+pub struct Shown<'a> {
+    pub bytes: Option<&'a [u8]>,
+    pub json: Option<&'a Json>,
+}
+
+impl<'a> Shown<'a> {
+    pub fn new(bytes: Option<&'a [u8]>, json: &'a Option<Box<Json>>) -> Self {
+        let json = json.as_deref();
+        Shown { bytes, json }
+    }
+
+    pub fn text(self) -> Option<&'a [u8]> {
+        self.json.map(|json| json.text.as_bytes()).or(self.bytes)
+    }
+
+    pub fn schema_id(self) -> Option<&'a Value> {
+        self.json.map(|json| &json.schema_id)
+    }
+
+    /// Whether this is what a person means by `typed`. A string needs no quotes.
+    pub(super) fn is(self, typed: &str) -> bool {
+        let is_meant = |json: &Json| {
+            json.text == typed
+                || serde_json::from_str::<String>(&json.text).is_ok_and(|text| text == typed)
+        };
+        self.bytes == Some(typed.as_bytes()) || self.json.is_some_and(is_meant)
+    }
+}
+
+impl Serialize for Shown<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let nested = self.json.filter(|json| !json.is_quoted);
+        match nested.and_then(|json| serde_json::from_str::<&RawValue>(&json.text).ok()) {
+            Some(json) => json.serialize(serializer),
+            None => Text(self.text()).serialize(serializer),
+        }
+    }
+}
+
+/// The fields that say which parts of a record are decoded.
+#[derive(Serialize)]
+pub(crate) struct Marks<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_schema_id: Option<&'a Value>,
+    /// By these a state is asked for the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_bytes: Option<Text<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_schema_id: Option<&'a Value>,
+}
+
+impl<'a> Marks<'a> {
+    pub(crate) fn of(key: Shown<'a>, value: Option<Shown<'a>>) -> Self {
+        Marks {
+            key_schema_id: key.schema_id(),
+            key_bytes: key.json.map(|_| Text(key.bytes)),
+            value_schema_id: value.and_then(Shown::schema_id),
+        }
+    }
+}

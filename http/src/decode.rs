@@ -1,0 +1,51 @@
+//! `?decode`: records as JSON by the schemas of this node's registry that the user may read.
+
+use std::sync::Arc;
+
+use ottla_protocol::schema_id::SchemaId;
+use ottla_registry::bodies::Deleted;
+use ottla_registry::codec::{Decoder, Missing, Source};
+use ottla_schema::Schema;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::visit::Visit;
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub(crate) enum Decode {
+    #[serde(alias = "", alias = "true", alias = "1")]
+    Json,
+    Text,
+    #[serde(alias = "false", alias = "0")]
+    No,
+}
+
+/// It waits when it is used, so not on the thread of the listeners.
+pub(crate) fn decoder(node: &Visit, asked: Option<Decode>) -> Decoder {
+    match asked {
+        None | Some(Decode::No) => Decoder::default(),
+        Some(form) => Decoder::new(node.clone()).quoted(form == Decode::Text),
+    }
+}
+
+impl Source for Visit {
+    fn schema(&mut self, id: SchemaId) -> Result<Arc<Schema>, Missing> {
+        Visit::schema(self, id).map_err(|error| match error.error_code.status() {
+            500.. => Missing::Registry,
+            _ => Missing::Schema,
+        })
+    }
+
+    fn subjects(&mut self, id: i32) -> Vec<String> {
+        let versions = self
+            .registry
+            .read(|view| view.versions_of_id(id, None, Deleted::With));
+        versions
+            .into_iter()
+            .flatten()
+            .map(|one| one.subject)
+            .collect()
+    }
+}

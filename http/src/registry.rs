@@ -1,0 +1,65 @@
+//! The REST surface of Confluent's schema registry, at the root of its own listeners and below
+//! [`PREFIX`] of the others. What a schema is and may become is decided in `ottla_registry`; here
+//! are the routes, the rights, and on which thread the work is done.
+
+mod asked;
+mod caller;
+pub(crate) mod host;
+mod ids;
+mod refusal;
+mod rights;
+mod settings;
+mod subjects;
+pub(crate) mod table;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::{Method, Uri};
+
+use crate::routes::behind_door;
+use crate::state::Node;
+use refusal::Refusal;
+use table::API;
+
+pub(crate) const PREFIX: &str = "/schema-registry";
+
+/// For a listener of its own.
+pub(crate) fn router(node: &Arc<Node>) -> Router {
+    routes(node, "")
+        .fallback(not_found)
+        .with_state(Arc::clone(node))
+}
+
+pub(crate) fn routes(node: &Arc<Node>, prefix: &str) -> Router<Arc<Node>> {
+    let mut router = Router::new();
+    for route in API.routes {
+        let (path, served) = (
+            route.path.trim_end_matches('/'),
+            behind_door(node, &API, route),
+        );
+        // Clients end a path with a slash, or append it to a URL that ends with one.
+        let spellings = [
+            format!("{prefix}{path}"),
+            format!("{prefix}{path}/"),
+            format!("{prefix}/{}", route.path),
+        ];
+        for path in spellings.iter().filter(|path| !path.is_empty()) {
+            router = router.route(path, served.clone());
+        }
+    }
+    router.method_not_allowed_fallback(async |method: Method, uri: Uri| {
+        Refusal::new(405, format!("{method} is not served at {}", uri.path()))
+    })
+}
+
+pub(crate) async fn not_found(uri: Uri) -> Refusal {
+    let hint = "its /openapi.json has the routes, and a slash in a subject is written %2F";
+    Refusal::new(
+        404,
+        format!(
+            "The schema registry serves nothing at {}; {hint}",
+            uri.path()
+        ),
+    )
+}

@@ -1,0 +1,118 @@
+//! What a request to the registry says, read as leniently as its clients write it: unknown and
+//! empty parameters are ignored, and Python's `True` is true.
+
+use std::sync::Arc;
+
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::http::request::Parts;
+use ottla_registry::MAX_SCHEMA_BYTES;
+use ottla_registry::bodies::Deleted;
+use schemars::JsonSchema;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::refusal::Refusal;
+use crate::input::{Query, Text, object};
+use crate::state::{Node, in_turn};
+
+/// The largest schema, with every letter escaped.
+pub(super) const SCHEMA_BODY_BYTES_MAX: usize = 2 * MAX_SCHEMA_BYTES;
+
+/// The parameters of the query.
+pub(super) struct Asked<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Refusal> {
+        let Query::<Vec<(String, String)>>(pairs) = Query::from_request_parts(parts, state).await?;
+        let given = pairs.into_iter().filter(|(_, value)| !value.is_empty());
+        serde_json::from_value(given.collect())
+            .map(Asked)
+            .map_err(|why| Refusal::new(400, format!("The query is not understood: {why}")))
+    }
+}
+
+/// A body that may be as large as a schema, with its part of the room for large bodies.
+pub(super) struct Sent<T>(pub(super) T, pub(super) Option<OwnedSemaphorePermit>);
+
+impl<T: DeserializeOwned + Send + 'static> FromRequest<Arc<Node>> for Sent<T> {
+    type Rejection = Refusal;
+
+    async fn from_request(request: Request, node: &Arc<Node>) -> Result<Self, Refusal> {
+        let Text { utf8, room } =
+            Text::read(request.into_body(), SCHEMA_BODY_BYTES_MAX, node).await?;
+        let is_large = room.is_some();
+        let parse = move || Ok(Sent(object(&utf8, "the body")?, room));
+        Ok(match is_large {
+            true => in_turn(&node.schema_reads, parse).await?,
+            false => parse()?,
+        })
+    }
+}
+
+pub(super) fn flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
+    Ok(String::deserialize(from)?.eq_ignore_ascii_case("true"))
+}
+
+fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
+    let text = String::deserialize(from)?;
+    let wrong = |_| D::Error::custom(format!("offset and limit are numbers, not '{text:.40}'"));
+    text.parse().map(Some).map_err(wrong)
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct Page {
+    /// So many entries are left out at the start.
+    #[serde(default, deserialize_with = "number")]
+    offset: Option<i64>,
+    /// At most so many entries; all unless it is above 0.
+    #[serde(default, deserialize_with = "number")]
+    limit: Option<i64>,
+}
+
+impl Page {
+    pub(super) fn of<T>(&self, all: impl IntoIterator<Item = T>) -> Vec<T> {
+        let count = |given: Option<i64>| usize::try_from(given?).ok().filter(|count| *count > 0);
+        let rest = all.into_iter().skip(count(self.offset).unwrap_or(0));
+        rest.take(count(self.limit).unwrap_or(usize::MAX)).collect()
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Listing {
+    /// Also what is soft-deleted.
+    #[serde(default, deserialize_with = "flag")]
+    deleted: bool,
+    /// Only what is soft-deleted.
+    #[serde(default, deserialize_with = "flag")]
+    deleted_only: bool,
+    #[serde(flatten)]
+    pub(super) page: Page,
+}
+
+impl Listing {
+    pub(super) fn deleted(&self) -> Deleted {
+        if self.deleted_only {
+            Deleted::Only
+        } else {
+            also_deleted(self.deleted)
+        }
+    }
+}
+
+pub(super) fn also_deleted(is_asked: bool) -> Deleted {
+    if is_asked {
+        Deleted::With
+    } else {
+        Deleted::Without
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct Form {
+    /// `resolved`: Avro with its references written out. `serialized`: Protobuf's descriptor.
+    pub(super) format: Option<String>,
+}

@@ -1,0 +1,230 @@
+//! One request to the registry, and where its work is done: a hit on the listeners' thread, all
+//! that parses, lists or waits in a turn on another. The time counts against the user's quota.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::extract::{self, FromRequestParts};
+use axum::http::header;
+use axum::http::request::Parts;
+use axum::response::IntoResponse as _;
+use ottla_broker::quotas::pause_after;
+use ottla_registry::bodies::{Content, Version};
+use ottla_registry::commands::{Command, Decision};
+use ottla_registry::{Code, Error, Subject, View};
+use ottla_security::Principal;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+use super::asked::Form;
+use super::refusal::{Refusal, Reply};
+use super::rights::Rights;
+use super::table::MEDIA;
+use crate::input::{BODY_BYTES_MAX, accepted};
+use crate::problem::Problem;
+use crate::state::{CLIENT_ID, Node, in_turn};
+use crate::visit::Visit;
+
+/// The body of an answer.
+pub(super) type Told = Result<Vec<u8>, Error>;
+
+pub(super) fn json(body: &impl Serialize) -> Told {
+    serde_json::to_vec(body).map_err(|_| Problem::defect().into())
+}
+
+/// Empty where the path has none, which of a subject means the registry as a whole.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Names {
+    pub(super) subject: String,
+    pub(super) version: Option<String>,
+    pub(super) id: String,
+    pub(super) guid: String,
+    pub(super) context: String,
+}
+
+pub(super) struct Caller {
+    pub(super) visit: Visit,
+    pub(super) rights: Rights,
+    pub(super) names: Names,
+    media: &'static str,
+    has_turn: bool,
+    worked: Cell<Duration>,
+}
+
+impl FromRequestParts<Arc<Node>> for Caller {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, node: &Arc<Node>) -> Result<Caller, Refusal> {
+        node.kafka()?;
+        let visit = Visit::from_request_parts(parts, node).await?;
+        let names = extract::Path::<Names>::from_request_parts(parts, node).await;
+        Ok(Caller {
+            names: names.map_err(|why| Refusal::new(400, why.body_text()))?.0,
+            media: media_for(&parts.headers),
+            rights: Rights::of(&visit)?,
+            visit,
+            has_turn: false,
+            worked: Cell::default(),
+        })
+    }
+}
+
+pub(super) fn media_for(headers: &header::HeaderMap) -> &'static str {
+    let taken = MEDIA.iter().find(|one| accepted(headers).contains(*one));
+    taken.unwrap_or(&MEDIA[0])
+}
+
+impl Caller {
+    pub(super) fn version(&self) -> Result<Version, Error> {
+        self.names.version.as_deref().unwrap_or_default().parse()
+    }
+
+    /// For one entry of the index: a turn is taken only if memory does not have the answer.
+    pub(super) async fn look(
+        self,
+        ask: impl Fn(&Caller, &View<'_>) -> Told + Send + 'static,
+    ) -> Reply {
+        match self
+            .visit
+            .registry
+            .peek(|view| self.timed(|| ask(&self, view)))
+        {
+            Some(body) => self.answer(Ok(body)).await,
+            None => self.work(ask).await,
+        }
+    }
+
+    pub(super) async fn work(
+        self,
+        ask: impl Fn(&Caller, &View<'_>) -> Told + Send + 'static,
+    ) -> Reply {
+        self.reading(move |caller| caller.read(|view| ask(caller, view)))
+            .await
+    }
+
+    pub(super) async fn reading(
+        self,
+        work: impl FnOnce(&Caller) -> Told + Send + 'static,
+    ) -> Reply {
+        let places = Arc::clone(&self.visit.schema_reads);
+        self.in_turn(&places, work).await
+    }
+
+    /// Writers that wait for a leader take no turn from readers.
+    pub(super) async fn writing(
+        self,
+        work: impl FnOnce(&Caller) -> Told + Send + 'static,
+    ) -> Reply {
+        let places = Arc::clone(&self.visit.schema_writes);
+        self.in_turn(&places, work).await
+    }
+
+    async fn in_turn(
+        mut self,
+        places: &Arc<Semaphore>,
+        work: impl FnOnce(&Caller) -> Told + Send + 'static,
+    ) -> Reply {
+        self.has_turn = true;
+        let (told, caller) = in_turn(places, move || Ok((work(&self), self))).await?;
+        caller.answer(told).await
+    }
+
+    /// Within a turn.
+    pub(super) fn read(&self, ask: impl Fn(&View<'_>) -> Told) -> Told {
+        self.rights
+            .read(&self.visit.registry, |view| self.timed(|| ask(view)))
+    }
+
+    /// Within a turn. `check` sees the view that the command is decided on, so that no alias can
+    /// change between the two.
+    pub(super) fn write<C: Command>(
+        &self,
+        command: &C,
+        check: impl Fn(&View<'_>) -> Result<(), Error>,
+    ) -> Result<C::Reply, Error> {
+        self.visit.registry.write(&Checked {
+            caller: self,
+            command,
+            check,
+        })
+    }
+
+    /// Makes a schema of `subject` ready to be sent.
+    pub(super) fn shape(
+        &self,
+        view: &View<'_>,
+        subject: &Subject,
+        content: &mut Content,
+        form: &Form,
+    ) -> Result<(), Error> {
+        if !self.has_turn && (form.format.is_some() || content.schema.len() > BODY_BYTES_MAX) {
+            // Nobody is told: `look` asks again in a turn.
+            return Err(Error::new(
+                Code::TIMEOUT,
+                "too much for the listeners' thread",
+            ));
+        }
+        if let Some(format) = form.format.as_deref().map(str::to_ascii_lowercase) {
+            self.rights
+                .need_references(view, subject, &content.references)?;
+            let context = subject.neighbour("").to_string();
+            content.schema = view.formatted(content, Some(&context), &format)?;
+        }
+        Ok(())
+    }
+
+    fn timed<T>(&self, work: impl FnOnce() -> T) -> T {
+        let (began, done) = (Instant::now(), work());
+        self.worked.set(self.worked.get() + began.elapsed());
+        done
+    }
+
+    pub(super) async fn answer(self, told: Told) -> Reply {
+        let Caller {
+            visit,
+            rights,
+            media,
+            worked,
+            ..
+        } = self;
+        drop(rights);
+        let broker = visit
+            .broker()
+            .ok()
+            .filter(|broker| broker.metadata.has_quotas());
+        let pause = broker.map_or(Duration::ZERO, |broker| {
+            let user = visit.principal().unwrap_or_else(Principal::anonymous);
+            pause_after(&broker, user.name(), CLIENT_ID, worked.get())
+        });
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+        Ok((
+            [(
+                header::CONTENT_TYPE,
+                header::HeaderValue::from_static(media),
+            )],
+            told?,
+        )
+            .into_response())
+    }
+}
+
+struct Checked<'a, C, F> {
+    caller: &'a Caller,
+    command: &'a C,
+    check: F,
+}
+
+impl<C: Command, F: Fn(&View<'_>) -> Result<(), Error>> Command for Checked<'_, C, F> {
+    type Reply = C::Reply;
+
+    const MAY_BE_A_LOOKUP: bool = C::MAY_BE_A_LOOKUP;
+
+    fn decide(&self, view: &View<'_>) -> Result<Decision<C::Reply>, Error> {
+        self.caller
+            .timed(|| (self.check)(view).and_then(|()| self.command.decide(view)))
+    }
+}

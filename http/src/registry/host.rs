@@ -1,0 +1,69 @@
+//! The registry in its node: it reads and writes its topic with the broker's own rights, and tells
+//! the broker which schemas there are.
+
+use std::sync::{Arc, Weak};
+
+use ottla_broker::broker::Broker;
+use ottla_broker::schemas::Catalog;
+use ottla_cluster_client::fault::{Exit, Fault};
+use ottla_protocol::schema_id::SchemaId;
+use ottla_registry::bodies::Level;
+use ottla_registry::{Options, Registry, TOPIC};
+
+use crate::state::{Node, TIMEOUT};
+use crate::visit::Visit;
+
+const CLIENT_ID: &str = "ottla-schema-registry";
+
+pub(crate) fn registry_of(node: &Weak<Node>) -> Registry {
+    let [for_client, for_id, for_factor] = [node; 3].map(Weak::clone);
+    let broker = |node: &Weak<Node>| node.upgrade()?.broker().ok();
+    let away = |why: &str| Fault::new("E1604", Exit::Unreachable, why);
+    Registry::new(Options {
+        connect: Box::new(move || {
+            let node = for_client
+                .upgrade()
+                .ok_or_else(|| away("the broker has stopped"))?;
+            let client = Visit { node, user: None }.connect(CLIENT_ID, TIMEOUT);
+            client.map_err(|problem| away(&problem.detail))
+        }),
+        topic_id: Box::new(move || {
+            Some(
+                broker(&for_id)?
+                    .metadata
+                    .image()
+                    .topics
+                    .by_name(TOPIC)?
+                    .id
+                    .0,
+            )
+        }),
+        replication_factor: Box::new(move || broker(&for_factor).as_deref().map_or(1, replicas)),
+        compatibility: Level::Backward,
+        timeout: TIMEOUT,
+    })
+}
+
+/// As many as the offsets of groups get: in a young cluster also the voters that are yet to come.
+fn replicas(broker: &Broker) -> i16 {
+    let replication = &broker.config.replication;
+    let voters = match replication.is_controller {
+        true => replication.voters.len().max(1),
+        false => 1,
+    };
+    let brokers = broker.metadata.image().brokers.iter().count().max(voters);
+    let wanted = broker.config.offsets_topic.replication_factor;
+    wanted.min(i16::try_from(brokers).unwrap_or(i16::MAX))
+}
+
+pub(crate) struct ForBroker(pub(crate) Arc<Registry>);
+
+impl Catalog for ForBroker {
+    fn belongs(&self, id: SchemaId, subject: &str) -> Option<bool> {
+        self.0.belongs(id, subject)
+    }
+
+    fn catch_up(&self) -> Result<(), String> {
+        self.0.catch_up().map_err(|error| error.message)
+    }
+}

@@ -1,0 +1,164 @@
+//! The routes below `/schemas`: a schema by its id or its GUID, and where it is used.
+
+use ottla_protocol::schema_id::SchemaId;
+use ottla_registry::bodies::{SchemaText, SubjectVersion};
+use ottla_registry::{Code, Error, Subject, View};
+use ottla_schema::Format;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::asked::{Asked, Form, Listing, flag};
+use super::caller::{Caller, json};
+use super::refusal::Reply;
+use super::rights::no_schema;
+use super::subjects::Prefixed;
+
+/// An answer is made whole in memory.
+const LISTED_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ById {
+    /// The id is one of this subject's context.
+    subject: Option<String>,
+    /// Adds `maxId`, the highest id of the context.
+    #[serde(default, deserialize_with = "flag")]
+    fetch_max_id: bool,
+    #[serde(flatten)]
+    form: Form,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct Uses {
+    /// The id is one of this subject's context.
+    subject: Option<String>,
+    #[serde(flatten)]
+    listing: Listing,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct All {
+    /// Only the latest version of each subject.
+    #[serde(default, deserialize_with = "flag")]
+    latest_only: bool,
+    #[serde(flatten)]
+    subjects: Prefixed,
+}
+
+pub(super) fn text_of(
+    view: &View<'_>,
+    id: SchemaId,
+    subject: Option<&str>,
+) -> Result<SchemaText, Error> {
+    match id {
+        SchemaId::Number(id) => view.by_id(id, subject),
+        SchemaId::Guid(guid) => view.by_guid(&guid.to_string()),
+    }
+}
+
+impl Caller {
+    fn number(&self) -> Result<i32, Error> {
+        self.names.id.parse().map_err(|_| no_schema(&self.names.id))
+    }
+
+    fn id(&self) -> Result<SchemaId, Error> {
+        match self.names.guid.as_str() {
+            "" => self.number().map(SchemaId::Number),
+            guid => guid
+                .parse()
+                .map(SchemaId::Guid)
+                .map_err(|_| no_schema(guid)),
+        }
+    }
+
+    fn by_id(&self, view: &View<'_>, asked: &ById) -> Result<SchemaText, Error> {
+        let (id, subject) = (self.id()?, asked.subject.as_deref());
+        let holder = self.rights.need_id(view, id, subject)?;
+        let mut text = text_of(view, id, subject)?;
+        self.shape(view, holder, &mut text.content, &asked.form)?;
+        text.max_id = asked.fetch_max_id.then(|| view.max_id(subject));
+        Ok(text)
+    }
+
+    fn uses(&self, view: &View<'_>, asked: &Uses) -> Result<Vec<SubjectVersion>, Error> {
+        let (id, subject) = (self.number()?, asked.subject.as_deref());
+        self.rights.need_id(view, SchemaId::Number(id), subject)?;
+        let mut all = view.versions_of_id(id, subject, asked.listing.deleted())?;
+        all.retain(|one| self.rights.sees(&Subject::parse(&one.subject)));
+        Ok(all)
+    }
+}
+
+pub(super) async fn get(caller: Caller, Asked(asked): Asked<ById>) -> Reply {
+    caller
+        .look(move |caller, view| json(&caller.by_id(view, &asked)?))
+        .await
+}
+
+pub(super) async fn text(caller: Caller, Asked(asked): Asked<ById>) -> Reply {
+    caller
+        .look(move |caller, view| Ok(caller.by_id(view, &asked)?.content.schema.as_bytes().into()))
+        .await
+}
+
+pub(super) async fn versions(caller: Caller, Asked(asked): Asked<Uses>) -> Reply {
+    caller
+        .look(move |caller, view| json(&asked.listing.page.of(caller.uses(view, &asked)?)))
+        .await
+}
+
+pub(super) async fn subjects(caller: Caller, Asked(asked): Asked<Uses>) -> Reply {
+    let reply = caller.look(move |caller, view| {
+        let mut all = caller.uses(view, &asked)?;
+        all.dedup_by(|one, other| one.subject == other.subject);
+        json(&asked.listing.page.of(all.iter().map(|one| &one.subject)))
+    });
+    reply.await
+}
+
+pub(super) async fn of_guid(caller: Caller) -> Reply {
+    let reply = caller.look(|caller, view| {
+        caller.rights.need_id(view, caller.id()?, None)?;
+        let mut all = view.ids_of_guid(&caller.names.guid)?;
+        all.retain(|one| {
+            caller
+                .rights
+                .sees_id(view, one.id, &format!(":{}:", one.context))
+        });
+        json(&all)
+    });
+    reply.await
+}
+
+pub(super) async fn all(caller: Caller, Asked(asked): Asked<All>) -> Reply {
+    let reply = caller.work(move |caller, view| {
+        let Prefixed {
+            subject_prefix,
+            listing,
+        } = &asked.subjects;
+        let mut all = view.schemas(
+            subject_prefix.as_deref(),
+            listing.deleted(),
+            asked.latest_only,
+        );
+        all.retain(|one| caller.rights.sees(&Subject::parse(&one.subject)));
+        let page = listing.page.of(all);
+        if page
+            .iter()
+            .map(|one| one.content.schema.len())
+            .sum::<usize>()
+            > LISTED_BYTES_MAX
+        {
+            let hint = "ask for fewer with subjectPrefix, latestOnly, offset and limit";
+            let message = format!("These schemas have more than {LISTED_BYTES_MAX} bytes; {hint}");
+            return Err(Error::new(Code::TOO_LARGE, message));
+        }
+        json(&page)
+    });
+    reply.await
+}
+
+pub(super) async fn types(caller: Caller) -> Reply {
+    caller.answer(json(&Format::ALL)).await
+}

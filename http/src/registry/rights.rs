@@ -1,0 +1,191 @@
+//! Who may do what with a subject, by the ACLs of topics: Kafka has no resource for subjects, and
+//! its tools could not manage a new one.
+//!
+//! A name has the same rights in every context. An alias needs them on both of its ends, and
+//! whatever is made from references needs Describe on all that they lead to.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_broker::authorize::{allows, would_allow};
+use ottla_broker::broker::Broker;
+use ottla_protocol::schema_id::SchemaId;
+use ottla_registry::bodies::Reference;
+use ottla_registry::{Code, Error, Registry, Subject, View};
+use ottla_schema::Schema;
+use ottla_security::Identity;
+use ottla_security::acl::{CLUSTER, Operation, ResourceType};
+
+use super::refusal::FORBIDDEN;
+use crate::visit::Visit;
+
+/// Those of one request.
+pub(super) struct Rights {
+    /// `None` without an authorizer.
+    user: Option<(Arc<Broker>, Identity)>,
+    /// A request may be decided several times, and is in the audit log once.
+    recorded: RefCell<BTreeSet<(Operation, Subject, bool)>>,
+    was_refused_an_id: Cell<bool>,
+}
+
+fn resource(subject: &Subject) -> (ResourceType, String) {
+    let name = &*subject.name;
+    let topic = name
+        .strip_suffix("-key")
+        .or_else(|| name.strip_suffix("-value"));
+    match topic.filter(|topic| !topic.is_empty()).unwrap_or(name) {
+        "" => (ResourceType::Cluster, CLUSTER.to_owned()),
+        // The authorizer would take `a@b` for a view of topic `a`.
+        topic => (ResourceType::Topic, topic.replace('@', "%40")),
+    }
+}
+
+impl Rights {
+    pub(super) fn of(visit: &Visit) -> Result<Rights, Error> {
+        let user = match &visit.user {
+            Some(user) if visit.config.rights.has_authorizer => {
+                Some((visit.broker()?, user.clone()))
+            }
+            _ => None,
+        };
+        Ok(Rights {
+            user,
+            recorded: RefCell::default(),
+            was_refused_an_id: Cell::default(),
+        })
+    }
+
+    /// For listings: it is not recorded.
+    pub(super) fn sees(&self, subject: &Subject) -> bool {
+        self.user.as_ref().is_none_or(|(broker, user)| {
+            let (kind, name) = resource(subject);
+            would_allow(broker, user, Operation::Describe, kind, &name)
+        })
+    }
+
+    pub(super) fn sees_id(&self, view: &View<'_>, id: i32, subject: &str) -> bool {
+        let mut holders = view.subjects_of(SchemaId::Number(id), Some(subject));
+        self.user.is_none() || holders.any(|one| self.sees(one))
+    }
+
+    pub(super) fn need(&self, operation: Operation, subject: &Subject) -> Result<(), Error> {
+        let Some((broker, user)) = &self.user else {
+            return Ok(());
+        };
+        let (kind, name) = resource(subject);
+        let mut is_allowed = would_allow(broker, user, operation, kind, &name);
+        if self
+            .recorded
+            .borrow_mut()
+            .insert((operation, subject.clone(), is_allowed))
+        {
+            is_allowed = allows(broker, user, operation, kind, &name);
+        }
+        if is_allowed {
+            return Ok(());
+        }
+        let (who, operation, kind) = (&user.principal, operation.name(), kind.name());
+        let message =
+            format!("{who} lacks {operation} on {kind} {name:.300}; ask the cluster's operator");
+        Err(Error::new(FORBIDDEN, message))
+    }
+
+    /// Whoever chooses ids can use up those of all subjects.
+    pub(super) fn need_to_import(&self) -> Result<(), Error> {
+        self.need(Operation::AlterConfigs, &Subject::parse(""))
+    }
+
+    /// On `subject` and on what it is an alias of, which is given back.
+    pub(super) fn need_through(
+        &self,
+        view: &View<'_>,
+        operation: Operation,
+        subject: &str,
+    ) -> Result<Subject, Error> {
+        let (named, meant) = (
+            Subject::parse(subject),
+            Subject::parse(&view.resolve(subject)),
+        );
+        self.need(operation, &named)?;
+        if meant != named {
+            self.need(operation, &meant)?;
+        }
+        Ok(meant)
+    }
+
+    pub(super) fn need_references<'a>(
+        &self,
+        view: &View<'a>,
+        subject: &Subject,
+        references: impl IntoIterator<Item = &'a Reference>,
+    ) -> Result<(), Error> {
+        if self.user.is_none() {
+            return Ok(());
+        }
+        let reached = view.reached_by(subject, references);
+        reached
+            .iter()
+            .try_for_each(|one| self.need(Operation::Describe, one))
+    }
+
+    /// Gives the first subject of the id, in whose context its references are meant.
+    pub(super) fn need_id<'a>(
+        &self,
+        view: &View<'a>,
+        id: SchemaId,
+        subject: Option<&str>,
+    ) -> Result<&'a Subject, Error> {
+        let mut holders = view.subjects_of(id, subject).peekable();
+        let first = *holders.peek().ok_or_else(|| no_schema(&shown(id)))?;
+        let best = holders.find(|one| self.sees(one)).unwrap_or(first);
+        self.need(Operation::Describe, best).map_err(|_| {
+            self.was_refused_an_id.set(true);
+            // It does not name the subjects: ids are easy to guess.
+            let why = "needs DESCRIBE on the topic of one of its subjects";
+            Error::new(
+                FORBIDDEN,
+                format!("Schema {} {why}; ask the cluster's operator", shown(id)),
+            )
+        })?;
+        Ok(first)
+    }
+
+    /// An id that is refused may just have got a subject of this user at another node.
+    pub(super) fn read<T>(
+        &self,
+        registry: &Registry,
+        ask: impl Fn(&View<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        match registry.read(&ask) {
+            Err(_) if self.was_refused_an_id.get() => {
+                registry.catch_up().and_then(|()| registry.read(ask))
+            }
+            answer => answer,
+        }
+    }
+}
+
+fn shown(id: SchemaId) -> String {
+    match id {
+        SchemaId::Number(number) => number.to_string(),
+        SchemaId::Guid(guid) => guid.to_string(),
+    }
+}
+
+pub(super) fn no_schema(id: &str) -> Error {
+    Error::new(Code::SCHEMA_NOT_FOUND, format!("Schema {id:.40} not found"))
+}
+
+impl Visit {
+    /// If this user may read it and all that it refers to. Not for the thread of the listeners.
+    pub(crate) fn schema(&self, id: SchemaId) -> Result<Arc<Schema>, Error> {
+        let rights = Rights::of(self)?;
+        rights.read(&self.registry, |view| {
+            let subject = rights.need_id(view, id, None)?;
+            let text = super::ids::text_of(view, id, None)?;
+            rights.need_references(view, subject, &text.content.references)?;
+            view.schema(id)
+        })
+    }
+}

@@ -1,0 +1,183 @@
+//! The routes for configurations, modes and contexts, and those by which a registry is recognised.
+//! Settings belong to the name itself, also where that is an alias.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::response::IntoResponse as _;
+use ottla_registry::bodies::{ConfigChange, Deleted, Mode, ModeBody};
+use ottla_registry::commands::{
+    Command, DeleteConfig, DeleteContext, DeleteMode, SetConfig, SetMode,
+};
+use ottla_registry::{Error, Subject};
+use ottla_security::acl::Operation::{self, AlterConfigs, Describe};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::asked::{Asked, Page, flag};
+use super::caller::{Caller, Told, json, media_for};
+use super::refusal::Reply;
+use super::table::API;
+use crate::input::Body;
+use crate::openapi::document;
+use crate::problem::Answer;
+use crate::state::This;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Inherited {
+    /// What holds for the subject, also if it has no setting of its own.
+    #[serde(default, deserialize_with = "flag")]
+    default_to_global: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct Forced {
+    /// Sets IMPORT although there are schemas.
+    #[serde(default, deserialize_with = "flag")]
+    force: bool,
+}
+
+impl Caller {
+    /// Whose settings are meant, if the user has this right there.
+    fn scope(&self, operation: Operation) -> Result<Option<String>, Error> {
+        let subject = &self.names.subject;
+        self.rights.need(operation, &Subject::parse(subject))?;
+        Ok((!subject.is_empty()).then(|| subject.clone()))
+    }
+
+    async fn change<C: Command + Send + 'static>(
+        self,
+        command: C,
+        tell: fn(&C::Reply) -> Told,
+    ) -> Reply {
+        self.writing(move |caller| tell(&caller.write(&command, |_| Ok(()))?))
+            .await
+    }
+}
+
+fn mode_body(mode: &impl ToString) -> Told {
+    json(&ModeBody {
+        mode: mode.to_string(),
+    })
+}
+
+pub(super) async fn config(caller: Caller, Asked(asked): Asked<Inherited>) -> Reply {
+    let subject = caller.scope(Describe)?;
+    caller
+        .look(move |_, view| json(&view.config(subject.as_deref(), asked.default_to_global)?))
+        .await
+}
+
+pub(super) async fn set_config(caller: Caller, body: Answer<Body<ConfigChange>>) -> Reply {
+    let (subject, Body(change)) = (caller.scope(AlterConfigs)?, body?);
+    if let Some(alias) = change
+        .settings
+        .alias
+        .as_deref()
+        .filter(|one| !one.is_empty())
+    {
+        caller.rights.need(Describe, &Subject::parse(alias))?;
+    }
+    caller.change(SetConfig { subject, change }, json).await
+}
+
+pub(super) async fn delete_config(caller: Caller) -> Reply {
+    let subject = caller.scope(AlterConfigs)?;
+    caller.change(DeleteConfig { subject }, json).await
+}
+
+pub(super) async fn mode(caller: Caller, Asked(asked): Asked<Inherited>) -> Reply {
+    let subject = caller.scope(Describe)?;
+    caller
+        .look(move |_, view| mode_body(&view.mode(subject.as_deref(), asked.default_to_global)?))
+        .await
+}
+
+pub(super) async fn set_mode(
+    caller: Caller,
+    Asked(Forced { force }): Asked<Forced>,
+    body: Answer<Body<ModeBody>>,
+) -> Reply {
+    let (subject, mode) = (caller.scope(AlterConfigs)?, body?.0.mode.parse()?);
+    if matches!(mode, Mode::Import | Mode::Forward) {
+        caller.rights.need_to_import()?;
+    }
+    caller
+        .change(
+            SetMode {
+                subject,
+                mode,
+                force,
+            },
+            mode_body,
+        )
+        .await
+}
+
+pub(super) async fn delete_mode(caller: Caller) -> Reply {
+    let subject = caller.scope(AlterConfigs)?;
+    caller.change(DeleteMode { subject }, mode_body).await
+}
+
+pub(super) async fn contexts(caller: Caller, Asked(page): Asked<Page>) -> Reply {
+    let reply = caller.work(move |caller, view| {
+        let (mut all, top) = (view.contexts(), Subject::parse(""));
+        if !caller.rights.sees(&top) {
+            let subjects = view.subjects(None, Deleted::With);
+            let seen = subjects
+                .iter()
+                .map(|one| Subject::parse(one))
+                .filter(|one| caller.rights.sees(one));
+            let seen = BTreeSet::from_iter(seen.chain([top]).map(|one| one.context));
+            all.retain(|context| seen.contains(context.as_str()));
+        }
+        json(&page.of(all))
+    });
+    reply.await
+}
+
+pub(super) async fn delete_context(caller: Caller) -> Reply {
+    let context = caller.names.context.clone();
+    caller.change(DeleteContext { context }, json).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+pub(super) async fn root(node: This, headers: HeaderMap) -> Reply {
+    node.kafka()?;
+    Ok(([(header::CONTENT_TYPE, media_for(&headers))], "{}").into_response())
+}
+
+pub(super) async fn cluster_id(caller: Caller) -> Reply {
+    let id = caller
+        .visit
+        .broker()?
+        .metadata
+        .image()
+        .cluster_id
+        .to_string();
+    let clusters = json!({"kafka-cluster": id, "schema-registry-cluster": "schema-registry"});
+    caller
+        .answer(json(
+            &json!({"id": id, "scope": {"path": [], "clusters": clusters}}),
+        ))
+        .await
+}
+
+pub(super) async fn version(caller: Caller) -> Reply {
+    caller
+        .answer(json(
+            &json!({"version": env!("CARGO_PKG_VERSION"), "commitId": ""}),
+        ))
+        .await
+}
+
+pub(super) async fn openapi(uri: Uri) -> Json<Value> {
+    let mut described = document(&API);
+    if uri.path().starts_with(super::PREFIX) {
+        described["servers"] = json!([{"url": super::PREFIX}]);
+    }
+    Json(described)
+}

@@ -1,0 +1,266 @@
+//! The routes below `/subjects` and `/compatibility`: versions are listed, read, looked up,
+//! checked, registered and deleted.
+
+use ottla_registry::bodies::{Mode, NewSchema, Registered, Verdict};
+use ottla_registry::commands::{DeleteSubject, DeleteVersion, Register};
+use ottla_registry::{Error, Subject, View};
+use ottla_security::acl::Operation::{self, Delete, Describe, Write};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::asked::{Asked, Form, Listing, Page, Sent, also_deleted, flag};
+use super::caller::{Caller, json};
+use super::refusal::{Refusal, Reply};
+use crate::input::Query;
+use crate::problem::Answer;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Prefixed {
+    /// Only subjects that begin so; after `:*:`, in any context.
+    pub(super) subject_prefix: Option<String>,
+    #[serde(flatten)]
+    pub(super) listing: Listing,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct One {
+    /// Also if it is soft-deleted.
+    #[serde(default, deserialize_with = "flag")]
+    deleted: bool,
+    #[serde(flatten)]
+    form: Form,
+}
+
+/// Beside the other parameters of a route that is sent a schema.
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct Normalize<T> {
+    /// An order without meaning makes no difference.
+    #[serde(default, deserialize_with = "flag")]
+    normalize: bool,
+    #[serde(flatten)]
+    rest: T,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct Verbose {
+    /// Adds `messages`, each with a rule and a field.
+    #[serde(default, deserialize_with = "flag")]
+    verbose: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct Deletion {
+    /// Removes what was soft-deleted before. Records with an id that is gone cannot be decoded.
+    #[serde(default, deserialize_with = "flag")]
+    permanent: bool,
+}
+
+impl Caller {
+    fn need(&self, view: &View<'_>, operation: Operation) -> Result<Subject, Error> {
+        self.rights
+            .need_through(view, operation, &self.names.subject)
+    }
+
+    /// The reasons of a comparison name fields of what either side refers to.
+    fn need_to_compare(
+        &self,
+        view: &View<'_>,
+        operation: Operation,
+        new: &NewSchema,
+    ) -> Result<Subject, Error> {
+        let subject = self.need(view, operation)?;
+        let all = new.references.iter().chain(view.references_of(&subject));
+        self.rights.need_references(view, &subject, all)?;
+        Ok(subject)
+    }
+
+    fn shaped(
+        &self,
+        view: &View<'_>,
+        mut one: Registered,
+        form: &Form,
+    ) -> Result<Registered, Error> {
+        self.shape(view, &Subject::parse(&one.subject), &mut one.content, form)?;
+        Ok(one)
+    }
+
+    fn by_version(&self, view: &View<'_>, asked: &One) -> Result<Registered, Error> {
+        self.need(view, Describe)?;
+        let found = view.version(
+            &self.names.subject,
+            self.version()?,
+            also_deleted(asked.deleted),
+        )?;
+        self.shaped(view, found, &asked.form)
+    }
+}
+
+pub(super) async fn list(caller: Caller, Asked(asked): Asked<Prefixed>) -> Reply {
+    let reply = caller.work(move |caller, view| {
+        let mut all = view.subjects(asked.subject_prefix.as_deref(), asked.listing.deleted());
+        all.retain(|one| caller.rights.sees(&Subject::parse(one)));
+        json(&asked.listing.page.of(all))
+    });
+    reply.await
+}
+
+pub(super) async fn versions(caller: Caller, Asked(asked): Asked<Listing>) -> Reply {
+    let reply = caller.look(move |caller, view| {
+        caller.need(view, Describe)?;
+        json(
+            &asked
+                .page
+                .of(view.versions(&caller.names.subject, asked.deleted())?),
+        )
+    });
+    reply.await
+}
+
+pub(super) async fn get(caller: Caller, Asked(asked): Asked<One>) -> Reply {
+    caller
+        .look(move |caller, view| json(&caller.by_version(view, &asked)?))
+        .await
+}
+
+pub(super) async fn text(caller: Caller, Asked(asked): Asked<One>) -> Reply {
+    let reply = caller.look(move |caller, view| {
+        let found = caller.by_version(view, &asked)?;
+        Ok(found.content.schema.as_bytes().into())
+    });
+    reply.await
+}
+
+pub(super) async fn referenced_by(caller: Caller, Asked(page): Asked<Page>) -> Reply {
+    let reply = caller.work(move |caller, view| {
+        caller.need(view, Describe)?;
+        let mut ids = view.referenced_by(&caller.names.subject, caller.version()?)?;
+        ids.retain(|id| caller.rights.sees_id(view, *id, &caller.names.subject));
+        json(&page.of(ids))
+    });
+    reply.await
+}
+
+pub(super) async fn with_metadata(
+    caller: Caller,
+    Asked(asked): Asked<One>,
+    pairs: Answer<Query<Vec<(String, String)>>>,
+) -> Reply {
+    let Query(pairs) = pairs?;
+    let [keys, values] = ["key", "value"].map(|name| {
+        let given = pairs.iter().filter(|pair| pair.0 == name);
+        Vec::from_iter(given.map(|pair| pair.1.clone()))
+    });
+    if keys.len() != values.len() {
+        return Err(Refusal::new(
+            400,
+            "Each parameter key needs one parameter value",
+        ));
+    }
+    let wanted = Vec::from_iter(keys.into_iter().zip(values));
+    let reply = caller.work(move |caller, view| {
+        caller.need(view, Describe)?;
+        let found =
+            view.with_metadata(&caller.names.subject, &wanted, also_deleted(asked.deleted))?;
+        json(&caller.shaped(view, found, &asked.form)?)
+    });
+    reply.await
+}
+
+pub(super) async fn lookup(
+    caller: Caller,
+    Asked(asked): Asked<Normalize<One>>,
+    Sent(schema, _room): Sent<NewSchema>,
+) -> Reply {
+    let reply = caller.work(move |caller, view| {
+        let (subject, deleted) = (
+            caller.need(view, Describe)?,
+            also_deleted(asked.rest.deleted),
+        );
+        caller
+            .rights
+            .need_references(view, &subject, &schema.references)?;
+        let found = view.lookup(&caller.names.subject, &schema, asked.normalize, deleted)?;
+        json(&caller.shaped(view, found, &asked.rest.form)?)
+    });
+    reply.await
+}
+
+pub(super) async fn check(
+    caller: Caller,
+    Asked(asked): Asked<Normalize<Verbose>>,
+    Sent(schema, _room): Sent<NewSchema>,
+) -> Reply {
+    let version = caller
+        .names
+        .version
+        .as_deref()
+        .map(str::parse)
+        .transpose()?;
+    let reply = caller.reading(move |caller| {
+        caller.visit.registry.catch_up()?;
+        caller.read(|view| {
+            caller.need_to_compare(view, Describe, &schema)?;
+            let reasons =
+                view.compatibility(&caller.names.subject, version, &schema, asked.normalize)?;
+            json(&Verdict {
+                is_compatible: reasons.is_empty(),
+                messages: asked.rest.verbose.then_some(reasons),
+            })
+        })
+    });
+    reply.await
+}
+
+pub(super) async fn register(
+    caller: Caller,
+    Asked(asked): Asked<Normalize<Form>>,
+    Sent(schema, _room): Sent<NewSchema>,
+) -> Reply {
+    let command = Register {
+        subject: caller.names.subject.clone(),
+        schema,
+        normalize: asked.normalize,
+    };
+    let reply = caller.writing(move |caller| {
+        let stored = caller.write(&command, |view| {
+            let subject = caller.need_to_compare(view, Write, &command.schema)?;
+            match view.mode(Some(&subject.to_string()), true)? {
+                Mode::Import | Mode::Forward => caller.rights.need_to_import(),
+                _ => Ok(()),
+            }
+        })?;
+        // It is stored, so a form that cannot be made must not look like a refusal.
+        let shaped = caller.read(|view| json(&caller.shaped(view, stored.clone(), &asked.rest)?));
+        shaped.or_else(|_| json(&stored))
+    });
+    reply.await
+}
+
+pub(super) async fn delete(
+    caller: Caller,
+    Asked(Deletion { permanent }): Asked<Deletion>,
+) -> Reply {
+    let reply = caller.writing(move |caller| {
+        let subject = caller.names.subject.clone();
+        let check = |view: &View<'_>| caller.need(view, Delete).map(drop);
+        match caller
+            .names
+            .version
+            .as_deref()
+            .map(str::parse)
+            .transpose()?
+        {
+            Some(version) => json(&caller.write(
+                &DeleteVersion {
+                    subject,
+                    version,
+                    permanent,
+                },
+                check,
+            )?),
+            None => json(&caller.write(&DeleteSubject { subject, permanent }, check)?),
+        }
+    });
+    reply.await
+}

@@ -1,0 +1,228 @@
+//! The registry's routes, one row per method and path. Its router, `/openapi.json` and reference
+//! page are made from them. A test runs the examples in the order of the rows.
+
+use std::sync::Arc;
+
+use axum::response::IntoResponse as _;
+use axum::routing::{MethodRouter, delete, get, post, put};
+use ottla_registry::Error;
+use ottla_registry::bodies::{
+    Config, ConfigChange, ContextId, ModeBody, NewSchema, Registered, SchemaText, SubjectVersion,
+    Verdict,
+};
+use ottla_security::acl::Operation;
+use schemars::SchemaGenerator;
+
+use super::asked::{Form, Listing, Page, SCHEMA_BODY_BYTES_MAX};
+use super::refusal::Refusal;
+use super::subjects::{Deletion, Normalize, One, Prefixed, Verbose};
+use super::{ids, settings, subjects};
+use crate::state::Node;
+use crate::table::{Api, JSON, Route, route};
+
+/// The first, unless a client accepts only another.
+pub(super) const MEDIA: &[&str] = &[
+    "application/vnd.schemaregistry.v1+json",
+    "application/vnd.schemaregistry+json",
+    JSON,
+];
+
+pub(crate) static API: Api = Api {
+    title: "Ottla's schema registry",
+    address: "localhost:8081",
+    routes: ROUTES,
+    answers_of_all: &[
+        (400, "the request is not understood"),
+        (401, "it needs a login, or that is wrong"),
+        (
+            403,
+            "its user lacks a right, or it comes from another site or by an unknown name",
+        ),
+        (404, "what it names does not exist"),
+        (408, "its body did not arrive within 30 s"),
+        (413, "its body is too large"),
+        (422, "it asks for what cannot be"),
+        (500, "the topic `_schemas` cannot be read or written now"),
+        (503, "this broker starts or stops"),
+    ],
+    error_media: MEDIA[0],
+    error: SchemaGenerator::subschema_for::<Error>,
+    refuse: |problem| Refusal::from(problem).into_response(),
+};
+
+const fn row(
+    method: &'static str,
+    path: &'static str,
+    served_by: fn() -> MethodRouter<Arc<Node>>,
+) -> Route {
+    route(method, path, served_by).media(MEDIA)
+}
+
+impl Route {
+    const fn schema(mut self, example: &'static str) -> Route {
+        self.body_bytes_max = SCHEMA_BODY_BYTES_MAX;
+        self.body::<NewSchema>(example)
+    }
+}
+
+const INT: &str = r#"{"schema": "\"int\""}"#;
+const TEXT: &str = r#"{"guid":"...","schemaType":"AVRO","schema":"\"int\""}"#;
+const FIRST: &str = r#"{"subject":"events-value","version":1,"id":1,..."schema":"\"int\""}"#;
+const FULL: &str = r#"{"compatibilityLevel":"FULL"}"#;
+const NONE: &str = r#"{"compatibilityLevel":"NONE"}"#;
+const READONLY: &str = r#"{"mode":"READONLY"}"#;
+
+#[rustfmt::skip]
+const ROUTES: &[Route] = &[
+    row("POST", "/subjects/{subject}/versions", || post(subjects::register))
+        .help("Registers a schema as the next version, unless the subject has it already.")
+        .query::<Normalize<Form>>("")
+        .schema(INT)
+        .answers(&[(200, "it is stored"), (409, "it is not compatible")])
+        .result::<Registered>(FIRST),
+    row("POST", "/subjects/{subject}", || post(subjects::lookup))
+        .help("The version that is this schema.")
+        .query::<Normalize<One>>("")
+        .schema(INT)
+        .result::<Registered>(FIRST),
+    row("POST", "/compatibility/subjects/{subject}/versions", || post(subjects::check))
+        .help("Whether a schema fits the versions that a registration would compare it with.")
+        .query::<Normalize<Verbose>>("")
+        .schema(r#"{"schema": "\"long\""}"#)
+        .result::<Verdict>(r#"{"is_compatible":true}"#),
+    row("POST", "/compatibility/subjects/{subject}/versions/{version}", || post(subjects::check))
+        .help("Whether a schema fits one version.")
+        .query::<Normalize<Verbose>>("verbose=true")
+        .schema(r#"{"schema": "\"string\""}"#)
+        .result::<Verdict>(r#"{"is_compatible":false,"messages":["TYPE_MISMATCH at ..."]}"#),
+    row("GET", "/subjects", || get(subjects::list))
+        .help("The subjects of all contexts.")
+        .query::<Prefixed>("")
+        .result::<Vec<String>>(r#"["events-value"]"#),
+    row("GET", "/subjects/{subject}/versions", || get(subjects::versions))
+        .help("The numbers of a subject's versions.")
+        .query::<Listing>("")
+        .result::<Vec<i32>>("[1]"),
+    row("GET", "/subjects/{subject}/versions/{version}", || get(subjects::get))
+        .help("One version, by its number or as `latest`.")
+        .query::<One>("")
+        .result::<Registered>(FIRST),
+    row("GET", "/subjects/{subject}/versions/{version}/schema", || get(subjects::text))
+        .help("Only the text of its schema.")
+        .query::<One>("")
+        .prints(r#""int""#),
+    row("GET", "/subjects/{subject}/versions/{version}/referencedby", || {
+        get(subjects::referenced_by)
+    })
+        .help("The ids of the schemas that refer to a version.")
+        .query::<Page>("")
+        .result::<Vec<i32>>("[]"),
+    row("GET", "/subjects/{subject}/metadata", || get(subjects::with_metadata))
+        .help("The latest version whose metadata has each `key=K&value=V` of the query.")
+        .query::<One>("")
+        .result::<Registered>(FIRST),
+    row("GET", "/schemas", || get(ids::all))
+        .help("The versions of all subjects of a context, with their schemas.")
+        .query::<ids::All>("latestOnly=true")
+        .result::<Vec<Registered>>(r#"[{"subject":"events-value","version":1,"id":1,...}]"#),
+    row("GET", "/schemas/types", || get(ids::types))
+        .help("The values of `schemaType`.")
+        .result::<Vec<String>>(r#"["JSON","PROTOBUF","AVRO"]"#),
+    row("GET", "/schemas/ids/{id}", || get(ids::get))
+        .help("The schema of an id, also after a soft delete.")
+        .query::<ids::ById>("")
+        .result::<SchemaText>(TEXT),
+    row("GET", "/schemas/ids/{id}/schema", || get(ids::text))
+        .help("Only its text.")
+        .query::<ids::ById>("")
+        .prints(r#""int""#),
+    row("GET", "/schemas/ids/{id}/subjects", || get(ids::subjects))
+        .help("The subjects that have an id.")
+        .query::<ids::Uses>("")
+        .result::<Vec<String>>(r#"["events-value"]"#),
+    row("GET", "/schemas/ids/{id}/versions", || get(ids::versions))
+        .help("The versions that have an id.")
+        .query::<ids::Uses>("")
+        .result::<Vec<SubjectVersion>>(r#"[{"subject":"events-value","version":1}]"#),
+    row("GET", "/schemas/guids/{guid}", || get(ids::get))
+        .help("The schema of a GUID, which is the same in all contexts.")
+        .query::<Form>("")
+        .result::<SchemaText>(TEXT),
+    row("GET", "/schemas/guids/{guid}/ids", || get(ids::of_guid))
+        .help("Its id in each context.")
+        .result::<Vec<ContextId>>(r#"[{"context":".","id":1}]"#),
+    row("PUT", "/config", || put(settings::set_config))
+        .help("Changes the configuration that the subjects of the default context fall back on.")
+        .body::<ConfigChange>(r#"{"compatibility": "FULL"}"#)
+        .result::<ConfigChange>(r#"{"compatibility":"FULL"}"#),
+    row("GET", "/config", || get(settings::config))
+        .help("That configuration.")
+        .result::<Config>(FULL),
+    row("DELETE", "/config", || delete(settings::delete_config))
+        .help("Goes back to BACKWARD, and answers what was set.")
+        .result::<Config>(FULL),
+    row("PUT", "/config/{subject}", || put(settings::set_config))
+        .help("Changes the configuration of a subject, or as `:.CONTEXT:` of a context.")
+        .body::<ConfigChange>(r#"{"compatibility": "NONE"}"#)
+        .result::<ConfigChange>(r#"{"compatibility":"NONE"}"#),
+    row("GET", "/config/{subject}", || get(settings::config))
+        .help("That configuration.")
+        .query::<settings::Inherited>("")
+        .result::<Config>(NONE),
+    row("DELETE", "/config/{subject}", || delete(settings::delete_config))
+        .help("Removes it, and answers what was set.")
+        .result::<Config>(NONE),
+    row("PUT", "/mode", || put(settings::set_mode))
+        .help("Sets the mode that the subjects of the default context fall back on.")
+        .query::<settings::Forced>("")
+        .body::<ModeBody>(READONLY)
+        .result::<ModeBody>(READONLY),
+    row("GET", "/mode", || get(settings::mode))
+        .help("That mode.")
+        .result::<ModeBody>(READONLY),
+    row("DELETE", "/mode", || delete(settings::delete_mode))
+        .help("Goes back to READWRITE, and answers what was set.")
+        .result::<ModeBody>(READONLY),
+    row("PUT", "/mode/{subject}", || put(settings::set_mode))
+        .help("Sets the mode of a subject, or as `:.CONTEXT:` of a context.")
+        .query::<settings::Forced>("")
+        .body::<ModeBody>(READONLY)
+        .result::<ModeBody>(READONLY),
+    row("GET", "/mode/{subject}", || get(settings::mode))
+        .help("That mode.")
+        .query::<settings::Inherited>("")
+        .result::<ModeBody>(READONLY),
+    row("DELETE", "/mode/{subject}", || delete(settings::delete_mode))
+        .help("Removes it, and answers what was set.")
+        .result::<ModeBody>(READONLY),
+    row("DELETE", "/subjects/{subject}/versions/{version}", || delete(subjects::delete))
+        .help("Soft-deletes a version, and answers its number. Its id can still be read.")
+        .query::<Deletion>("")
+        .result::<i32>("1"),
+    row("DELETE", "/subjects/{subject}", || delete(subjects::delete))
+        .help("The same for all versions of a subject.")
+        .query::<Deletion>("permanent=true")
+        .result::<Vec<i32>>("[1]"),
+    row("GET", "/contexts", || get(settings::contexts))
+        .help("The contexts; `.` is the default one.")
+        .query::<Page>("")
+        .result::<Vec<String>>(r#"["."]"#),
+    row("DELETE", "/contexts/{context}", || delete(settings::delete_context))
+        .needs(Operation::AlterConfigs)
+        .help("Removes a context that has no subjects.")
+        .answers(&[(204, "it is gone")]),
+    row("GET", "/v1/metadata/id", || get(settings::cluster_id))
+        .help("The cluster's id.")
+        .prints(r#"{"id":"...","scope":{"clusters":{"kafka-cluster":"...",...},"path":[]}}"#),
+    row("GET", "/v1/metadata/version", || get(settings::version))
+        .help("Ottla's version.")
+        .prints(r#"{"commitId":"","version":"..."}"#),
+    row("GET", "/", || get(settings::root))
+        .help("For probes: it needs no login, and answers 503 until the broker is ready.")
+        .open()
+        .prints("{}"),
+    route("GET", "/openapi.json", || get(settings::openapi))
+        .help("These routes in OpenAPI 3.1.")
+        .open()
+        .prints(r#"{..."openapi":"3.1.0","paths":{...},"security":[...]}"#),
+];

@@ -1,0 +1,272 @@
+//! A schema that somebody sent: whether it is known already, and whether it fits the versions of
+//! its subject. Stored texts are compared as we would lay them out, whoever wrote them.
+
+use std::sync::Arc;
+
+use ottla_schema::Format;
+
+use crate::MAX_SCHEMA_BYTES;
+use crate::bodies::{Content, Deleted, Level, NewSchema, Reference, Registered, Settings, Version};
+use crate::contract::VERSION_PROPERTY;
+use crate::error::{Code, Error, Result};
+use crate::index::Found;
+use crate::parsed::{Form, Parsed, Source, target};
+use crate::stored::Stored;
+use crate::subject::Subject;
+use crate::view::View;
+
+pub(crate) struct Candidate<'a> {
+    view: &'a View<'a>,
+    pub subject: Subject,
+    pub sent: Stored,
+    /// With the metadata and rules that it would be stored with.
+    pub completed: Content,
+    pub normalize: bool,
+    pub level: Level,
+    pub settings: Settings,
+}
+
+impl View<'_> {
+    /// The latest version of the subject that is this schema.
+    pub fn lookup(
+        &self,
+        subject: &str,
+        schema: &NewSchema,
+        normalize: bool,
+        deleted: Deleted,
+    ) -> Result<Registered> {
+        let subject = self.named(subject);
+        let versions = self.existing(&subject, deleted)?;
+        let new = Candidate::new(self, subject, schema, normalize)?;
+        let found = new.version_among(&versions, &[&new.sent.content, &new.completed])?;
+        found
+            .map(Found::registered)
+            .ok_or_else(|| Error::new(Code::SCHEMA_NOT_FOUND, "Schema not found"))
+    }
+
+    /// Why it does not fit this version, or without one those that a registration would look at.
+    pub fn compatibility(
+        &self,
+        subject: &str,
+        version: Option<Version>,
+        schema: &NewSchema,
+        normalize: bool,
+    ) -> Result<Vec<String>> {
+        let subject = self.named(subject);
+        let versions = match version {
+            None => self.index.history(&subject, Deleted::Without).collect(),
+            Some(version) => match self.index.get(&subject, version, Deleted::Without) {
+                None if version != Version::Latest => return Err(Error::no_version(version)),
+                found => Vec::from_iter(found),
+            },
+        };
+        Candidate::new(self, subject, schema, normalize)?.objections(&versions)
+    }
+}
+
+impl<'a> Candidate<'a> {
+    pub(crate) fn new(
+        view: &'a View<'a>,
+        subject: Subject,
+        new: &NewSchema,
+        normalize: bool,
+    ) -> Result<Self> {
+        let latest = view.index.get(&subject, Version::Latest, Deleted::Without);
+        let latest = latest.map(|one| &one.entry.stored.content);
+        let mut content = content_of(new, latest)?;
+        for reference in content
+            .references
+            .iter_mut()
+            .filter(|one| one.version == -1)
+        {
+            reference.version = target(view.index, &subject, reference, Deleted::Without)?.version;
+        }
+        let (level, settings) = view.config_in_force(&subject);
+        Ok(Candidate {
+            completed: content.completed(latest, &settings),
+            sent: Stored::new(content),
+            normalize: normalize || settings.normalize == Some(true),
+            view,
+            subject,
+            level,
+            settings,
+        })
+    }
+
+    fn source(&self) -> Result<Source<'_>> {
+        Source::gather(self.view.index, &self.subject, &self.sent)
+    }
+
+    pub(crate) fn parsed(&self) -> Result<Arc<Parsed>> {
+        self.view.cache.parse(&self.source()?)
+    }
+
+    /// The first that is this schema, with the metadata and rules of one of `contracts`.
+    pub(crate) fn version_among<'b>(
+        &self,
+        versions: &[Found<'b>],
+        contracts: &[&Content],
+    ) -> Result<Option<Found<'b>>> {
+        let with = |contract: &Content| -> Vec<Found<'b>> {
+            let all = versions.iter().copied();
+            all.filter(|one| contract.has_contract_of(&one.entry.stored.content))
+                .collect()
+        };
+        let mut versions: Vec<_> = contracts
+            .iter()
+            .flat_map(|contract| with(contract))
+            .collect();
+        let found = self.same_among(versions.clone())?;
+        if found.is_some() || !self.sent.content.references.is_empty() {
+            return Ok(found);
+        }
+        versions.retain(|one| !one.entry.stored.content.references.is_empty());
+        self.same_in(Form::Resolved, &versions)
+    }
+
+    /// The first whose id can stand for this schema as it is completed.
+    pub(crate) fn id_among<'b>(&self, mut all: Vec<Found<'b>>) -> Result<Option<Found<'b>>> {
+        all.retain(|one| {
+            let (new, old) = (&self.completed, &one.entry.stored.content);
+            new.has_contract_of(old)
+                && new.property(VERSION_PROPERTY) == old.property(VERSION_PROPERTY)
+        });
+        self.same_among(all)
+    }
+
+    fn same_among<'b>(&self, mut all: Vec<Found<'b>>) -> Result<Option<Found<'b>>> {
+        let references = sorted(&self.sent.content.references);
+        all.retain(|one| {
+            let old = &one.entry.stored.content;
+            old.schema_type == self.sent.content.schema_type
+                && sorted(&old.references) == references
+        });
+        // This also finds what another registry took and our parser would not.
+        if let Some(exact) = all
+            .iter()
+            .find(|one| one.entry.stored.digest == self.sent.digest)
+        {
+            return Ok(Some(*exact));
+        }
+        self.same_in(
+            if self.normalize {
+                Form::Normalized
+            } else {
+                Form::Canonical
+            },
+            &all,
+        )
+    }
+
+    fn same_in<'b>(&self, form: Form, all: &[Found<'b>]) -> Result<Option<Found<'b>>> {
+        let parsed = self.parsed()?;
+        let is_same = |one: &Found<'_>| {
+            let stored = || self.view.cache.digest(self.view.index, *one, form);
+            parsed
+                .digest(form)
+                .is_some_and(|sent| stored() == Some(sent))
+        };
+        Ok(all.iter().copied().find(is_same))
+    }
+
+    /// All the reasons of the first of `versions` that it does not fit.
+    pub(crate) fn objections(&self, versions: &[Found<'_>]) -> Result<Vec<String>> {
+        let new = self.source()?;
+        self.view.cache.parse(&new)?;
+        let count = match self.level {
+            Level::None => 0,
+            Level::Backward | Level::Forward | Level::Full => 1,
+            _ => usize::MAX,
+        };
+        let group = self.settings.compatibility_group.as_deref();
+        let is_in_group = |old: &&Found<'_>| {
+            let old = &old.entry.stored.content;
+            group.is_none_or(|name| old.property(name) == self.completed.property(name))
+        };
+        let mut reasons = versions.iter().filter(is_in_group).take(count).map(|old| {
+            self.compare(&new, *old).unwrap_or_else(|error| {
+                let version = old.version;
+                vec![format!(
+                    "version {version} cannot be compared ({error}); delete it, or set the \
+                     level NONE for this registration"
+                )]
+            })
+        });
+        Ok(reasons
+            .find(|reasons| !reasons.is_empty())
+            .unwrap_or_default())
+    }
+
+    fn compare(&self, new: &Source<'_>, old: Found<'_>) -> Result<Vec<String>> {
+        let (source, name) = (
+            Source::of(self.view.index, old)?,
+            format!("version {}", old.version),
+        );
+        let (new, old) = ((new, "the new schema"), (&source, name.as_str()));
+        let pairs = match self.level {
+            Level::Backward | Level::BackwardTransitive => vec![(new, old)],
+            Level::Forward | Level::ForwardTransitive => vec![(old, new)],
+            _ => vec![(new, old), (old, new)],
+        };
+        let mut reasons = Vec::new();
+        for (reader, writer) in pairs {
+            for reason in self.view.cache.cannot_read(reader.0, writer.0)? {
+                reasons.push(format!(
+                    "{reason} (reader: {}, writer: {})",
+                    reader.1, writer.1
+                ));
+            }
+        }
+        Ok(reasons)
+    }
+}
+
+fn sorted(references: &[Reference]) -> Vec<&Reference> {
+    let mut sorted = Vec::from_iter(references);
+    sorted.sort();
+    sorted
+}
+
+fn content_of(new: &NewSchema, latest: Option<&Content>) -> Result<Content> {
+    let (metadata, mut rule_set) = (new.metadata.clone(), new.rule_set.clone());
+    rule_set.iter_mut().try_for_each(|rules| rules.check())?;
+    let Some(text) = new.schema.as_deref().filter(|text| !text.trim().is_empty()) else {
+        // An empty file must not pass for the latest version.
+        let latest = latest.filter(|_| metadata.is_some() || rule_set.is_some());
+        let latest = latest.ok_or_else(|| Error::invalid_schema("it is empty"))?;
+        return Ok(Content {
+            metadata,
+            rule_set,
+            ..latest.clone()
+        });
+    };
+    check_size(text)?;
+    let schema_type = match new.schema_type.as_deref() {
+        None | Some("") => Format::Avro,
+        Some(name) => {
+            let known = Format::ALL
+                .into_iter()
+                .find(|one| one.name().eq_ignore_ascii_case(name));
+            let why = || format!("schemaType '{name:.40}' is not AVRO, JSON or PROTOBUF");
+            known.ok_or_else(|| Error::invalid_schema(why()))?
+        }
+    };
+    Ok(Content {
+        schema_type,
+        references: new.references.clone(),
+        metadata,
+        rule_set,
+        schema: text.into(),
+    })
+}
+
+pub(crate) fn check_size(text: &str) -> Result<()> {
+    if text.len() <= MAX_SCHEMA_BYTES {
+        return Ok(());
+    }
+    let message = format!(
+        "The schema has {} bytes, and the limit is {MAX_SCHEMA_BYTES}; split it with references",
+        text.len()
+    );
+    Err(Error::new(Code::TOO_LARGE, message))
+}

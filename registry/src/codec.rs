@@ -1,0 +1,252 @@
+//! Records as JSON by the schemas that they name, for the command line and for HTTP.
+//!
+//! Any bytes may look like an id, so nothing here fails: what does not decode stays as it is. Each
+//! schema is asked for once, and questions in vain are rationed.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_cluster_client::record::Record;
+use ottla_cluster_client::record::decoded::{Decoded, Json};
+use ottla_cluster_client::row::{Headers, Row};
+use ottla_protocol::schema_id::{Part, SchemaId};
+use ottla_schema::Schema;
+
+const SCHEMAS_MAX: usize = 2_000;
+/// After so many unknown ids no other is asked for, until they are forgotten.
+const UNKNOWN_MAX: usize = 32;
+const FORGET_AFTER: Duration = Duration::from_secs(30);
+/// A few bytes may stand for a great deal of JSON.
+const PORTION_BYTES: usize = 64 << 20;
+const PORTION_TIME: Duration = Duration::from_secs(10);
+
+/// Why a source has no answer.
+pub enum Missing {
+    /// Not for this id.
+    Schema,
+    /// Not for any id.
+    Registry,
+}
+
+/// A registry, in this process or elsewhere.
+pub trait Source: Send {
+    fn schema(&mut self, id: SchemaId) -> Result<Arc<Schema>, Missing>;
+    /// Empty if they cannot be had.
+    fn subjects(&mut self, id: i32) -> Vec<String>;
+}
+
+struct Known {
+    schema: Arc<Schema>,
+    /// Asked for when they matter.
+    subjects: Option<Vec<String>>,
+}
+
+#[derive(Default)]
+struct InVain {
+    last: Option<Instant>,
+    is_away: bool,
+    /// By [`Part`]: keys that only look like ids must not keep values from being decoded.
+    ids: [HashSet<SchemaId>; 2],
+}
+
+/// The default has no source, and decodes nothing.
+#[derive(Default)]
+pub struct Decoder {
+    source: Option<Box<dyn Source>>,
+    is_quoted: bool,
+    known: HashMap<SchemaId, Known>,
+    in_vain: InVain,
+    /// When it began, and the bytes of JSON since.
+    portion: Option<(Instant, usize)>,
+}
+
+impl Decoder {
+    pub fn new(source: impl Source + 'static) -> Decoder {
+        Decoder {
+            source: Some(Box::new(source)),
+            ..Decoder::default()
+        }
+    }
+
+    /// See [`Json::is_quoted`].
+    #[must_use]
+    pub fn quoted(self, is_quoted: bool) -> Decoder {
+        Decoder { is_quoted, ..self }
+    }
+
+    /// For whoever holds many records at once: those beyond the memory and time of one portion stay
+    /// as they are.
+    pub fn begin_portion(&mut self) {
+        self.portion = self.source.is_some().then(|| (Instant::now(), 0));
+    }
+
+    fn is_spent(&self) -> bool {
+        self.portion.is_some_and(|(began, size_bytes)| {
+            size_bytes > PORTION_BYTES || began.elapsed() > PORTION_TIME
+        })
+    }
+
+    /// One portion of `records`, decoded. What it has no room for stays in the iterator.
+    pub fn portion(
+        &mut self,
+        records: &mut impl Iterator<Item = Record>,
+    ) -> impl Iterator<Item = Record> {
+        self.begin_portion();
+        std::iter::from_fn(move || {
+            let mut record = (!self.is_spent()).then(|| records.next())??;
+            let headers = record.headers.iter();
+            let headers = headers.map(|(name, value)| (&name[..], value.as_deref()));
+            let parts = [record.key.as_deref(), record.value.as_deref()];
+            record.decoded = self.decode(&record.topic, parts, headers);
+            Some(record)
+        })
+    }
+
+    /// `make` is called twice, since the headers of a row can be read only once.
+    pub fn row<'a, H: Headers<'a>>(
+        &mut self,
+        topic: &str,
+        make: impl Fn() -> Row<'a, H>,
+    ) -> Row<'a, H> {
+        let mut row = make();
+        if self.source.is_some() {
+            row.decoded = self.of_row(topic, make());
+        }
+        row
+    }
+
+    fn of_row<'a>(&mut self, topic: &str, row: Row<'a, impl Headers<'a>>) -> Decoded {
+        match self.is_spent() {
+            true => Decoded::default(),
+            false => self.decode(topic, [Some(row.key), row.value], row.headers),
+        }
+    }
+
+    /// Both records of a change.
+    pub fn sides<'a>(
+        &mut self,
+        topic: &str,
+        rows: [Option<Row<'a, impl Headers<'a>>>; 2],
+    ) -> [Decoded; 2] {
+        rows.map(|row| row.map(|row| self.of_row(topic, row)).unwrap_or_default())
+    }
+
+    fn decode<'a>(
+        &mut self,
+        topic: &str,
+        [key, value]: [Option<&[u8]>; 2],
+        headers: impl Headers<'a>,
+    ) -> Decoded {
+        if self.source.is_none() {
+            return Decoded::default();
+        }
+        let (mut of_key, mut of_value) = (None, None);
+        for (name, id) in headers {
+            if name == Part::Key.header().as_bytes() {
+                of_key = id;
+            } else if name == Part::Value.header().as_bytes() {
+                of_value = id;
+            }
+        }
+        let decoded = Decoded {
+            key: key.and_then(|key| self.part(topic, Part::Key, key, of_key)),
+            value: value.and_then(|value| self.part(topic, Part::Value, value, of_value)),
+        };
+        if let Some((_, size_bytes)) = &mut self.portion {
+            *size_bytes += decoded.size_bytes();
+        }
+        decoded
+    }
+
+    fn part(
+        &mut self,
+        topic: &str,
+        part: Part,
+        bytes: &[u8],
+        header: Option<&[u8]>,
+    ) -> Option<Box<Json>> {
+        let (id, rest) = SchemaId::split(header.unwrap_or(bytes))?;
+        let schema = self.schema(id, part)?;
+        let text = match header {
+            // Protobuf's indexes of the message follow the id, wherever that is.
+            Some(_) => schema.decode(&[rest, bytes].concat()).ok()?,
+            None => schema.decode(rest).ok()?,
+        };
+        let may_be_long = header.is_none() && bytes.len() == size_of::<i64>();
+        if let (Part::Key, SchemaId::Number(number)) = (part, id)
+            && may_be_long
+            && !self.is_for_keys_of(topic, number)?
+        {
+            return None;
+        }
+        Some(Box::new(Json {
+            schema_id: match id {
+                SchemaId::Number(number) => number.into(),
+                SchemaId::Guid(guid) => guid.to_string().into(),
+            },
+            text,
+            is_quoted: self.is_quoted,
+        }))
+    }
+
+    fn schema(&mut self, id: SchemaId, part: Part) -> Option<Arc<Schema>> {
+        if let Some(known) = self.known.get(&id) {
+            return Some(Arc::clone(&known.schema));
+        }
+        // Every small number of eight bytes begins so.
+        if matches!(id, SchemaId::Number(..=0)) {
+            return None;
+        }
+        if self
+            .in_vain
+            .last
+            .is_some_and(|last| last.elapsed() > FORGET_AFTER)
+        {
+            self.in_vain = InVain::default();
+        }
+        let unknown = &mut self.in_vain.ids[part as usize];
+        if self.in_vain.is_away || unknown.len() >= UNKNOWN_MAX || unknown.contains(&id) {
+            return None;
+        }
+        match self.source.as_mut()?.schema(id) {
+            Ok(schema) => {
+                if self.known.len() >= SCHEMAS_MAX {
+                    self.known.clear();
+                }
+                let known = Known {
+                    schema: Arc::clone(&schema),
+                    subjects: None,
+                };
+                self.known.insert(id, known);
+                Some(schema)
+            }
+            Err(missing) => {
+                unknown.insert(id);
+                self.in_vain.is_away = matches!(missing, Missing::Registry);
+                self.in_vain.last = Some(Instant::now());
+                None
+            }
+        }
+    }
+
+    /// The long 16,777,216 reads as id 1 and three bytes, which a small schema may take. So a
+    /// schema whose subjects say that it is for values, or for another topic, is not believed.
+    fn is_for_keys_of(&mut self, topic: &str, number: i32) -> Option<bool> {
+        let (source, known) = (
+            self.source.as_mut()?,
+            self.known.get_mut(&SchemaId::Number(number))?,
+        );
+        let subjects = known
+            .subjects
+            .get_or_insert_with(|| source.subjects(number));
+        Some(
+            subjects
+                .iter()
+                .any(|subject| match subject.strip_suffix("-key") {
+                    Some(of) => of == topic,
+                    None => !subject.ends_with("-value"),
+                }),
+        )
+    }
+}

@@ -1,0 +1,221 @@
+//! A new version of a subject. A schema that its context knows keeps its id and its stored text.
+
+use std::sync::Arc;
+
+use ottla_schema::Format;
+
+use super::{Command, Decision, not_permitted};
+use crate::bodies::{Content, Deleted, Mode, NewSchema, Registered, Version};
+use crate::candidate::{Candidate, check_size};
+use crate::contract::VERSION_PROPERTY;
+use crate::error::{Code, Error, Result};
+use crate::index::Found;
+use crate::parsed::target;
+use crate::records::{Change, Entry};
+use crate::stored::Stored;
+use crate::subject::{DEFAULT_CONTEXT, Subject};
+use crate::view::View;
+
+#[derive(Clone, Debug)]
+pub struct Register {
+    pub subject: String,
+    pub schema: NewSchema,
+    pub normalize: bool,
+}
+
+impl Command for Register {
+    type Reply = Registered;
+
+    // Serializers register their schema at each start.
+    const MAY_BE_A_LOOKUP: bool = true;
+
+    fn decide(&self, view: &View<'_>) -> Result<Decision<Registered>> {
+        let subject = view.named(&self.subject);
+        subject.check_for_schemas()?;
+        let imports = matches!(view.mode_in_force(&subject), Mode::Import | Mode::Forward);
+        // Some clients send -1 or 0 for no id.
+        let id = self.schema.id.filter(|id| *id > 0 || imports && *id == 0);
+        let mut new = Candidate::new(view, subject.clone(), &self.schema, self.normalize)?;
+        if id.is_some() {
+            new.completed = new.sent.content.clone();
+        }
+        let live: Vec<_> = view.index.history(&subject, Deleted::Without).collect();
+        if let Some(known) = self.known(&new, &live, id)? {
+            return Ok(view.decision(&[], known.registered()));
+        }
+        let mode = view.writable(&subject)?;
+        if imports != id.is_some() {
+            let rule = if imports {
+                "a new schema needs its id"
+            } else {
+                "only IMPORT takes an id"
+            };
+            return Err(not_permitted(format!(
+                "Subject '{subject}' is in mode {mode}: {rule}"
+            )));
+        }
+        let version = self.version(view, &subject, imports)?;
+        let entry = match id {
+            Some(id) => imported(view, &new, id, version)?,
+            None => {
+                self.note_version(&mut new.completed, live.first(), version);
+                evolved(view, &new, &live)?
+            }
+        };
+        let made = Found {
+            subject: &subject,
+            version,
+            entry: &entry,
+        };
+        Ok(view.decision(&changes(view, made), made.registered()))
+    }
+}
+
+impl Register {
+    fn known<'a>(
+        &self,
+        new: &Candidate<'_>,
+        live: &[Found<'a>],
+        id: Option<i32>,
+    ) -> Result<Option<Found<'a>>> {
+        let mut versions = live.to_vec();
+        match self.schema.version {
+            Some(-1) => versions.truncate(1),
+            Some(number @ 1..) => versions.retain(|one| one.version == number),
+            _ => {}
+        }
+        versions.retain(|one| id.is_none_or(|id| id == one.entry.id));
+        match new.settings.adds_to_schemas() {
+            true => new.version_among(&versions, &[&new.completed]),
+            false => new.version_among(&versions, &[&new.sent.content, &new.completed]),
+        }
+    }
+
+    fn version(&self, view: &View<'_>, subject: &Subject, imports: bool) -> Result<i32> {
+        let last = view.index.get(subject, Version::Latest, Deleted::With);
+        let next = last.map_or(0, |one| one.version).checked_add(1);
+        match (self.schema.version, next) {
+            (Some(given @ 1..), _) if imports => Ok(given),
+            (Some(given @ 1..), Some(next)) if given != next => Err(Error::invalid_schema(
+                format!("the next version of subject '{subject}' is {next}, not {given}"),
+            )),
+            (_, Some(next)) => Ok(next),
+            (_, None) => Err(not_permitted(format!(
+                "Subject '{subject}' has no versions left"
+            ))),
+        }
+    }
+
+    /// Who names a version gets it into the metadata, and so do the versions that inherit those.
+    fn note_version(&self, content: &mut Content, latest: Option<&Found<'_>>, version: i32) {
+        let has_it = |content: &Content| content.property(VERSION_PROPERTY).is_some();
+        let inherits = self.schema.metadata.is_none()
+            && latest.is_some_and(|one| has_it(&one.entry.stored.content));
+        if inherits || has_it(content) || self.schema.version.is_some_and(|given| given != 0) {
+            let properties = &mut content.metadata.get_or_insert_default().properties;
+            properties.insert(VERSION_PROPERTY.to_owned(), version.to_string());
+        }
+    }
+}
+
+fn evolved(view: &View<'_>, new: &Candidate<'_>, live: &[Found<'_>]) -> Result<Entry> {
+    let (subject, context) = (&new.subject, &new.subject.context);
+    for reference in &new.completed.references {
+        target(view.index, subject, reference, Deleted::Without)?;
+    }
+    let reasons = new.objections(live)?;
+    if !reasons.is_empty() {
+        let message = format!(
+            "The schema is incompatible with an earlier schema of subject '{subject}' under {}: {}",
+            new.level,
+            reasons.join("; ")
+        );
+        return Err(Error::new(Code::INCOMPATIBLE, message));
+    }
+    let (id, stored) = match new.id_among(view.index.distinct(context))? {
+        Some(same) => (same.entry.id, same.entry.stored.clone()),
+        None => {
+            let used_up = || not_permitted(format!("Context '{context}' has no ids left"));
+            (
+                view.index
+                    .max_id(context)
+                    .checked_add(1)
+                    .ok_or_else(used_up)?,
+                laid_out(new, false)?,
+            )
+        }
+    };
+    Ok(Entry {
+        id,
+        deleted: false,
+        stored,
+    })
+}
+
+fn imported(view: &View<'_>, new: &Candidate<'_>, id: i32, version: i32) -> Result<Entry> {
+    let subject = &new.subject;
+    let stored = match view.index.with_id(&subject.context, id).next() {
+        None => laid_out(new, true)?,
+        Some(holder) if new.id_among(vec![holder])?.is_some() => holder.entry.stored.clone(),
+        Some(_) => {
+            let message = format!("Id {id} stands for another schema; import into a new context");
+            return Err(not_permitted(message));
+        }
+    };
+    match view
+        .index
+        .get(subject, Version::Number(version), Deleted::With)
+    {
+        Some(taken) if taken.entry.id != id => {
+            let message = format!(
+                "Version {version} of subject '{subject}' has id {}",
+                taken.entry.id
+            );
+            Err(Error::new(Code::ID_MISMATCH, message))
+        }
+        _ => Ok(Entry {
+            id,
+            deleted: false,
+            stored,
+        }),
+    }
+}
+
+fn laid_out(new: &Candidate<'_>, imports: bool) -> Result<Arc<Stored>> {
+    let (mut content, parsed) = (new.completed.clone(), new.parsed()?);
+    let is_descriptor =
+        content.schema_type == Format::Protobuf && !content.schema.contains([';', '{']);
+    // An import keeps its text, because the guid that records carry follows from it.
+    if new.normalize {
+        content.schema = parsed.schema.normalized().into();
+        content.references.sort();
+    } else if !imports || is_descriptor {
+        content.schema = parsed.schema.canonical().into();
+    }
+    check_size(&content.schema)?;
+    Ok(Stored::new(content).into())
+}
+
+fn changes(view: &View<'_>, made: Found<'_>) -> Vec<Change> {
+    let (mut changes, name) = (Vec::new(), made.subject.context.clone());
+    if &*name != DEFAULT_CONTEXT && !view.index.contexts.contains(&name) {
+        changes.push(Change::Context { name, exists: true });
+    }
+    changes.push(Change::Schema(
+        made.subject.clone(),
+        made.version,
+        Some(made.entry.clone()),
+    ));
+    // A schema that comes back takes the place of its soft-deleted version.
+    for old in view.index.history(made.subject, Deleted::Only) {
+        let is_needed = || {
+            view.index
+                .references(Deleted::With)
+                .any(|(_, to)| to == old.place())
+        };
+        if old.entry.id == made.entry.id && old.version < made.version && !is_needed() {
+            changes.push(old.tombstone());
+        }
+    }
+    changes
+}

@@ -1,0 +1,137 @@
+//! Metadata, rules and settings: how one layer is laid over another, and which rules are taken.
+
+use std::collections::HashSet;
+
+use crate::bodies::{Content, Metadata, Rule, RuleSet, Settings};
+use crate::error::{Code, Error, Result};
+
+/// The property in which a schema carries its own version.
+pub(crate) const VERSION_PROPERTY: &str = "confluent:version";
+
+impl Content {
+    pub(crate) fn property(&self, name: &str) -> Option<&String> {
+        self.metadata.as_ref()?.properties.get(name)
+    }
+
+    /// With the metadata and rules of `previous` if it has none, between defaults and overrides.
+    pub(crate) fn completed(&self, previous: Option<&Content>, by: &Settings) -> Content {
+        let metadata = self.metadata.clone().or_else(|| {
+            let mut inherited = previous?.metadata.clone()?;
+            inherited.properties.remove(VERSION_PROPERTY);
+            Some(inherited)
+        });
+        let rules = self.rule_set.clone().or_else(|| previous?.rule_set.clone());
+        let metadata = [
+            by.default_metadata.clone(),
+            metadata,
+            by.override_metadata.clone(),
+        ];
+        let rules = [
+            by.default_rule_set.clone(),
+            rules,
+            by.override_rule_set.clone(),
+        ];
+        Content {
+            metadata: metadata.into_iter().flatten().reduce(Metadata::under),
+            rule_set: rules.into_iter().flatten().reduce(RuleSet::under),
+            ..self.clone()
+        }
+    }
+
+    /// Empty is as good as absent, and who names no version takes any.
+    pub(crate) fn has_contract_of(&self, stored: &Content) -> bool {
+        if self.metadata == stored.metadata && self.rule_set == stored.rule_set {
+            return true;
+        }
+        let mut metadata = stored.metadata.clone().unwrap_or_default();
+        if self.property(VERSION_PROPERTY).is_none() {
+            metadata.properties.remove(VERSION_PROPERTY);
+        }
+        let (no_metadata, no_rules) = (Metadata::default(), RuleSet::default());
+        *self.metadata.as_ref().unwrap_or(&no_metadata) == metadata
+            && self.rule_set.as_ref().unwrap_or(&no_rules)
+                == stored.rule_set.as_ref().unwrap_or(&no_rules)
+    }
+}
+
+impl Metadata {
+    fn under(mut self, upper: Metadata) -> Metadata {
+        self.tags.extend(upper.tags);
+        self.properties.extend(upper.properties);
+        self.sensitive.extend(upper.sensitive);
+        self
+    }
+}
+
+impl RuleSet {
+    fn under(self, upper: RuleSet) -> RuleSet {
+        let join = |mut lower: Vec<Rule>, upper: Vec<Rule>| {
+            let replaced: HashSet<_> = upper.iter().map(|rule| &rule.name).collect();
+            lower.retain(|rule| !replaced.contains(&rule.name));
+            [lower, upper].concat()
+        };
+        RuleSet {
+            migration_rules: join(self.migration_rules, upper.migration_rules),
+            domain_rules: join(self.domain_rules, upper.domain_rules),
+            encoding_rules: join(self.encoding_rules, upper.encoding_rules),
+            enable_at: upper.enable_at.or(self.enable_at),
+        }
+    }
+
+    /// Also fills in the kinds and modes that were left out.
+    pub(crate) fn check(&mut self) -> Result<()> {
+        const OF_RECORDS: [&str; 3] = ["WRITE", "READ", "WRITEREAD"];
+        let mut names = HashSet::new();
+        for (rules, modes) in [
+            (
+                &mut self.migration_rules,
+                ["UPGRADE", "DOWNGRADE", "UPDOWN"],
+            ),
+            (&mut self.domain_rules, OF_RECORDS),
+            (&mut self.encoding_rules, OF_RECORDS),
+        ] {
+            for rule in rules {
+                let kind = rule.kind.get_or_insert_with(|| "TRANSFORM".to_owned());
+                let mode = rule.mode.get_or_insert_with(|| "WRITEREAD".to_owned());
+                let is_plain = |c: char| c.is_alphanumeric() || "_-".contains(c);
+                let needs = if rule.name.is_empty() || !rule.name.chars().all(is_plain) {
+                    "a name of letters, digits, _ and -".to_owned()
+                } else if !names.insert(&rule.name) {
+                    "a name that no other rule has".to_owned()
+                } else if rule.r#type.is_none() {
+                    "a type".to_owned()
+                } else if !matches!(kind.as_str(), "TRANSFORM" | "CONDITION") {
+                    "the kind TRANSFORM or CONDITION".to_owned()
+                } else if !modes.contains(&mode.as_str()) {
+                    format!("one of the modes {}", modes.join(", "))
+                } else {
+                    continue;
+                };
+                let message = format!("Rule '{}' needs {needs}", rule.name);
+                return Err(Error::new(Code::INVALID_RULE_SET, message));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Settings {
+    pub(crate) fn under(self, upper: Settings) -> Settings {
+        Settings {
+            alias: upper.alias.or(self.alias).filter(|alias| !alias.is_empty()),
+            normalize: upper.normalize.or(self.normalize),
+            compatibility_group: upper.compatibility_group.or(self.compatibility_group),
+            default_metadata: upper.default_metadata.or(self.default_metadata),
+            override_metadata: upper.override_metadata.or(self.override_metadata),
+            default_rule_set: upper.default_rule_set.or(self.default_rule_set),
+            override_rule_set: upper.override_rule_set.or(self.override_rule_set),
+        }
+    }
+
+    pub(crate) fn adds_to_schemas(&self) -> bool {
+        self.default_metadata.is_some()
+            || self.override_metadata.is_some()
+            || self.default_rule_set.is_some()
+            || self.override_rule_set.is_some()
+    }
+}

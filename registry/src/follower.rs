@@ -1,0 +1,228 @@
+//! Follows one `_schemas` topic into an index, from its start until the topic is deleted or its log
+//! has become shorter. One thread fetches, another asks the leader where the log ends. Callers only
+//! wait for those two, so no socket keeps them beyond their deadline or a stop. Nothing is written,
+//! and no group is joined.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::cluster::offsets::LATEST;
+use ottla_cluster_client::consumer::reader::{Reader, Reading, Span};
+use ottla_cluster_client::fault::Outcome;
+use ottla_protocol::error::ErrorCode;
+use parking_lot::{Condvar, Mutex};
+use uuid::Uuid;
+
+use crate::error::{Code, Error, Result};
+use crate::index::Index;
+use crate::records::Record;
+use crate::topic::told;
+use crate::{Options, TOPIC};
+
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The index of all records before `end`. While somebody holds it, new records go into a copy.
+#[derive(Clone, Default)]
+pub(crate) struct Snapshot {
+    pub index: Arc<Index>,
+    pub end: i64,
+    /// `None`: there is no topic.
+    pub topic_id: Option<Uuid>,
+}
+
+pub(crate) struct Follower {
+    options: Arc<Options>,
+    topic_id: Uuid,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    snapshot: Snapshot,
+    /// Questions for the end of the log are numbered; one serves all who came before it was sent.
+    wanted: u64,
+    sent: u64,
+    answered: u64,
+    told_end: i64,
+    /// The first answer: an index that ends before it is not shown.
+    loaded_at: Option<i64>,
+    trouble: Option<String>,
+    is_retired: bool,
+}
+
+impl Follower {
+    pub(crate) fn start(options: Arc<Options>, topic_id: Uuid) -> Result<Arc<Follower>> {
+        let mut state = State {
+            wanted: 1,
+            ..State::default()
+        };
+        state.snapshot.topic_id = Some(topic_id);
+        let follower = Arc::new(Follower {
+            options,
+            topic_id,
+            state: Mutex::new(state),
+            changed: Condvar::new(),
+        });
+        follower.spawn("schemas-fetch", Follower::fetch)?;
+        follower.spawn("schemas-end", Follower::ask_for_ends)?;
+        Ok(follower)
+    }
+
+    /// After each failure `work` begins again with new connections.
+    fn spawn(self: &Arc<Self>, name: &str, work: fn(&Follower, Cluster) -> Outcome) -> Result<()> {
+        let this = self.clone();
+        let spawned = std::thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || {
+                while this.follows((this.options.topic_id)()) {
+                    if let Err(fault) =
+                        (this.options.connect)().and_then(|cluster| work(&this, cluster))
+                    {
+                        this.state.lock().trouble = Some(told(&fault));
+                        std::thread::sleep(4 * RETRY_BACKOFF);
+                    }
+                }
+                this.retire();
+            });
+        spawned.map(drop).map_err(|error| {
+            self.retire();
+            Error::new(
+                Code::STORE,
+                format!("No thread can be started to read {TOPIC}: {error}"),
+            )
+        })
+    }
+
+    pub(crate) fn follows(&self, topic_id: Option<Uuid>) -> bool {
+        topic_id == Some(self.topic_id) && !self.state.lock().is_retired
+    }
+
+    pub(crate) fn retire(&self) {
+        self.state.lock().is_retired = true;
+        self.changed.notify_all();
+    }
+
+    pub(crate) fn loaded(&self) -> Option<Snapshot> {
+        let state = self.state.lock();
+        (state.loaded_at? <= state.snapshot.end).then(|| state.snapshot.clone())
+    }
+
+    /// `None` if it has retired meanwhile.
+    pub(crate) fn catch_up(&self, deadline: Instant) -> Result<Option<Snapshot>> {
+        let mut state = self.state.lock();
+        let (question, mut end) = (state.sent + 1, None);
+        state.wanted = question;
+        self.changed.notify_all();
+        while !state.is_retired {
+            if state.answered >= question
+                && state.snapshot.end >= *end.get_or_insert(state.told_end)
+            {
+                return Ok(Some(state.snapshot.clone()));
+            }
+            if Instant::now() >= deadline {
+                let slow = if end.is_some() {
+                    "it is still being read"
+                } else {
+                    "its leader does not answer"
+                };
+                let why = state.trouble.as_deref().unwrap_or(slow);
+                let message =
+                    format!("Topic {TOPIC} was not read to its end in time ({why}); try again");
+                return Err(Error::new(Code::TIMEOUT, message));
+            }
+            self.changed.wait_until(&mut state, deadline);
+        }
+        Ok(None)
+    }
+
+    fn fetch(&self, cluster: Cluster) -> Outcome {
+        let reading = Reading {
+            read_committed: true,
+            has_end: false,
+            endless: false,
+            lost: None,
+        };
+        let mut reader = Reader::new(cluster, reading);
+        let span = Span {
+            next_offset: self.state.lock().snapshot.end,
+            stop_offset: i64::MAX,
+        };
+        reader.assign_topic(TOPIC, [span].into_iter())?;
+        loop {
+            let fetched = reader.poll().inspect_err(|fault| {
+                if fault.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) {
+                    self.retire();
+                }
+            })?;
+            if !self.follows((self.options.topic_id)()) {
+                return Ok(());
+            }
+            let records: Vec<Record> = fetched.iter().filter_map(understood).collect();
+            let mut state = self.state.lock();
+            for record in records {
+                Arc::make_mut(&mut state.snapshot.index).apply(record);
+            }
+            // The reader also gets past markers and gaps, which bring no records.
+            if let Some(end) = reader
+                .next_offsets()
+                .into_values()
+                .find(|end| *end > state.snapshot.end)
+            {
+                (state.snapshot.end, state.trouble) = (end, None);
+                self.changed.notify_all();
+            }
+        }
+    }
+
+    fn ask_for_ends(&self, mut cluster: Cluster) -> Outcome {
+        cluster.end_at_open_transactions(true);
+        let (topics, partitions) = (
+            BTreeSet::from([TOPIC.to_owned()]),
+            BTreeSet::from([(TOPIC.to_owned(), 0)]),
+        );
+        loop {
+            let mut state = self.state.lock();
+            self.changed.wait_while(&mut state, |state| {
+                state.answered >= state.wanted && !state.is_retired
+            });
+            if state.is_retired {
+                return Ok(());
+            }
+            state.sent += 1;
+            let read_before = state.snapshot.end;
+            drop(state);
+            let leaders = cluster.leaders(&topics)?;
+            let end = cluster
+                .list_offsets_at(&leaders, &partitions, LATEST)?
+                .into_values()
+                .next();
+            let Some(end) = end else {
+                self.state.lock().trouble = Some("it has no leader".to_owned());
+                std::thread::sleep(RETRY_BACKOFF);
+                continue;
+            };
+            let mut state = self.state.lock();
+            (state.answered, state.told_end) = (state.sent, end);
+            state.loaded_at.get_or_insert(end);
+            // An unclean election has taken records that the index has.
+            state.is_retired |= end < read_before;
+            self.changed.notify_all();
+        }
+    }
+}
+
+fn understood(record: &ottla_cluster_client::record::Record) -> Option<Record> {
+    let key = record.key.as_deref().unwrap_or_default();
+    Record::decode(key, record.value.as_deref()).unwrap_or_else(|error| {
+        let why = format!("{:.200}", error.to_string());
+        tracing::warn!(
+            offset = record.offset,
+            why,
+            "skipping an unreadable record of {TOPIC}"
+        );
+        None
+    })
+}

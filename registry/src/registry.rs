@@ -1,0 +1,248 @@
+//! The registry of one node. Reads come from memory. A write is decided on the whole log, and
+//! appended only if the log still ends there, so any node may write.
+//!
+//! While there is no topic, there is no thread and no connection.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::Outcome;
+use ottla_protocol::schema_id::SchemaId;
+use ottla_schema::Schema;
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use crate::TOPIC;
+use crate::bodies::Level;
+use crate::commands::{Command, Decision};
+use crate::error::{Code, Error, Result};
+use crate::follower::{Follower, RETRY_BACKOFF, Snapshot};
+use crate::parsed::Cache;
+use crate::records::Encoded;
+use crate::topic::{self, Failure};
+use crate::view::View;
+
+/// So long a schema that is registered again waits for the leader, which may know of its deletion.
+const LOOKUP_PATIENCE: Duration = Duration::from_secs(1);
+
+pub struct Options {
+    pub connect: Box<dyn Fn() -> Outcome<Cluster> + Send + Sync>,
+    /// Of `_schemas`, if it exists. Every read asks.
+    pub topic_id: Box<dyn Fn() -> Option<Uuid> + Send + Sync>,
+    /// For the topic, when the first write makes it.
+    pub replication_factor: Box<dyn Fn() -> i16 + Send + Sync>,
+    /// Where no level is configured.
+    pub compatibility: Level,
+    /// How long a call waits for the topic's leader.
+    pub timeout: Duration,
+}
+
+pub struct Registry {
+    options: Arc<Options>,
+    cache: Cache,
+    follower: Mutex<Option<Arc<Follower>>>,
+    /// The writers of a node take turns: of those that append at once, only one can win.
+    writer: Mutex<Option<Cluster>>,
+    is_stopped: AtomicBool,
+}
+
+impl Registry {
+    pub fn new(options: Options) -> Registry {
+        Registry {
+            options: options.into(),
+            cache: Cache::default(),
+            follower: Mutex::default(),
+            writer: Mutex::default(),
+            is_stopped: AtomicBool::new(false),
+        }
+    }
+
+    /// Whoever waits to catch up is refused at once; the threads end by themselves.
+    pub fn stop(&self) {
+        self.is_stopped.store(true, Ordering::SeqCst);
+        if let Some(follower) = &*self.follower.lock() {
+            follower.retire();
+        }
+    }
+
+    /// Never waits for the network. After `None`, [`Registry::read`] has the answer.
+    pub fn peek<T>(&self, ask: impl FnOnce(&View<'_>) -> Result<T>) -> Option<T> {
+        ask(&self.view(&self.loaded()?)).ok()
+    }
+
+    /// What memory lacks may just have been written at another node, so a miss catches up.
+    pub fn read<T>(&self, ask: impl Fn(&View<'_>) -> Result<T>) -> Result<T> {
+        // A schema is also invalid when what it refers to is missing.
+        let is_miss =
+            |error: &Error| error.status() == 404 || error.error_code == Code::INVALID_SCHEMA;
+        match self.loaded().map(|snapshot| ask(&self.view(&snapshot))) {
+            Some(answer) if !answer.as_ref().is_err_and(is_miss) => answer,
+            _ => ask(&self.view(&self.caught_up(self.deadline())?)),
+        }
+    }
+
+    /// Never waits for the network. `None`: the id is not known here, or not yet.
+    pub fn belongs(&self, id: SchemaId, subject: &str) -> Option<bool> {
+        self.view(&self.loaded()?).belongs(id, subject)
+    }
+
+    pub fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
+        self.read(|view| view.schema(id))
+    }
+
+    /// Afterwards the index has all that was acknowledged before the call.
+    pub fn catch_up(&self) -> Result<()> {
+        self.caught_up(self.deadline()).map(drop)
+    }
+
+    pub fn write<C: Command>(&self, command: &C) -> Result<C::Reply> {
+        let deadline = self.deadline();
+        // The long work of parsing and comparing is done here, where no other writer waits for it.
+        let decide = |snapshot: Snapshot| command.decide(&self.view(&snapshot));
+        let decision = match self.caught_up(deadline.min(Instant::now() + LOOKUP_PATIENCE)) {
+            Ok(snapshot) => decide(snapshot)?,
+            Err(_) => match self.loaded().filter(|_| C::MAY_BE_A_LOOKUP).map(decide) {
+                Some(Ok(known)) if known.records.is_empty() => known,
+                _ => decide(self.caught_up(deadline)?)?,
+            },
+        };
+        if decision.records.is_empty() {
+            return Ok(decision.reply);
+        }
+        let mut unsure = None;
+        self.write_in_turn(command, &mut unsure)
+            .map_err(|mut error| {
+                if unsure.is_some() && error.status() == 500 {
+                    error.message += ". The change may have been stored";
+                }
+                error
+            })
+    }
+
+    /// `unsure` is the last decision that was sent and not answered.
+    fn write_in_turn<C: Command>(
+        &self,
+        command: &C,
+        unsure: &mut Option<Decision<C::Reply>>,
+    ) -> Result<C::Reply> {
+        let deadline = self.deadline();
+        let late = |why: &str| {
+            let message = format!("Topic {TOPIC} was not written in time ({why}); try again");
+            Error::new(Code::TIMEOUT, message)
+        };
+        let mut cluster = self
+            .writer
+            .try_lock_until(deadline)
+            .ok_or_else(|| late("other writes came first"))?;
+        let mut last_log = None;
+        loop {
+            let snapshot = self.caught_up(deadline)?;
+            // Decided again, a deletion that got through would be refused, or take another version.
+            if let Some(stored) = unsure.take_if(|sent| snapshot.index.reflects(&sent.records)) {
+                return Ok(stored.reply);
+            }
+            let decision = command.decide(&self.view(&snapshot))?;
+            if decision.records.is_empty() {
+                return Ok(decision.reply);
+            }
+            let log = (snapshot.topic_id, snapshot.end);
+            drop(snapshot);
+            let why = match self.append(&mut cluster, log, &decision.records) {
+                Ok(true) => {
+                    drop(cluster);
+                    // So that the next read at this node shows it. It is stored in any case.
+                    let _ = self.catch_up();
+                    return Ok(decision.reply);
+                }
+                Ok(false) => "other writes or an open transaction came first".to_owned(),
+                Err(Failure::Refused(error)) => return Err(error),
+                Err(Failure::Passing(why)) => why,
+                Err(Failure::Unknown(why)) => {
+                    *unsure = Some(decision);
+                    why
+                }
+            };
+            if Instant::now() + 2 * RETRY_BACKOFF >= deadline {
+                return Err(late(&why));
+            }
+            if last_log.replace(log) == Some(log) {
+                std::thread::sleep(RETRY_BACKOFF / 5);
+            }
+        }
+    }
+
+    /// `false` if the log is not the one that was read, also because it has just been made.
+    fn append(
+        &self,
+        cluster: &mut Option<Cluster>,
+        (topic_id, end): (Option<Uuid>, i64),
+        batch: &[Encoded],
+    ) -> Result<bool, Failure> {
+        let cluster = match cluster {
+            Some(cluster) => cluster,
+            None => cluster.insert((self.options.connect)()?),
+        };
+        match (self.options.topic_id)() {
+            None => topic::create(cluster, (self.options.replication_factor)()).map(|()| false),
+            now if now == topic_id => topic::append(cluster, end, batch),
+            Some(_) => Ok(false),
+        }
+    }
+
+    fn deadline(&self) -> Instant {
+        Instant::now() + self.options.timeout
+    }
+
+    fn view<'a>(&'a self, snapshot: &'a Snapshot) -> View<'a> {
+        View {
+            index: &snapshot.index,
+            cache: &self.cache,
+            default_level: self.options.compatibility,
+        }
+    }
+
+    /// Of the topic as it is now; `None` if there is none.
+    fn follower(&self) -> Result<Option<Arc<Follower>>> {
+        let mut follower = self.follower.lock();
+        if self.is_stopped.load(Ordering::SeqCst) {
+            return Err(Error::new(
+                Code::STORE,
+                "This node is stopping; ask another",
+            ));
+        }
+        let topic_id = (self.options.topic_id)();
+        if let Some(outdated) = follower.take_if(|one| !one.follows(topic_id)) {
+            outdated.retire();
+        }
+        if let (None, Some(topic_id)) = (&*follower, topic_id) {
+            *follower = Some(Follower::start(self.options.clone(), topic_id)?);
+        }
+        Ok(follower.clone())
+    }
+
+    fn loaded(&self) -> Option<Snapshot> {
+        match self.follower() {
+            Ok(Some(follower)) => follower.loaded(),
+            Ok(None) => Some(Snapshot::default()),
+            // A node that is stopping still takes records with ids that it knows.
+            Err(_) => self.follower.lock().as_ref()?.loaded(),
+        }
+    }
+
+    fn caught_up(&self, deadline: Instant) -> Result<Snapshot> {
+        while let Some(follower) = self.follower()? {
+            if let Some(snapshot) = follower.catch_up(deadline)? {
+                return Ok(snapshot);
+            }
+        }
+        Ok(Snapshot::default())
+    }
+}
+
+impl Drop for Registry {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}

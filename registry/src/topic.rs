@@ -1,0 +1,94 @@
+//! The topic `_schemas` as a writer sees it: how it is made, and when it is unfit to hold schemas.
+//! A topic that exists is never altered.
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::Fault;
+use ottla_cluster_client::topics;
+use ottla_protocol::error::ErrorCode;
+
+use crate::error::{Code, Error};
+use crate::records::Encoded;
+use crate::{MAX_SCHEMA_BYTES, TOPIC};
+
+/// A schema is a string in JSON, where quotes and line ends take two bytes.
+const MAX_MESSAGE_BYTES: usize = 2 * MAX_SCHEMA_BYTES + (1 << 20);
+
+pub(crate) enum Failure {
+    /// Nothing was stored, and another attempt would end the same.
+    Refused(Error),
+    /// Nothing was stored yet.
+    Passing(String),
+    /// The batch may be in the log.
+    Unknown(String),
+}
+
+pub(crate) fn told(fault: &Fault) -> String {
+    match &fault.why {
+        Some(why) => format!("{}: {why}", fault.what),
+        None => fault.what.clone(),
+    }
+}
+
+impl From<Fault> for Failure {
+    fn from(fault: Fault) -> Failure {
+        match fault.code {
+            Some(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE) => {
+                let message =
+                    format!("This is too large for topic {TOPIC}; raise its max.message.bytes");
+                Failure::Refused(Error::new(Code::TOO_LARGE, message))
+            }
+            Some(code) if !code.retriable() => refused(&told(&fault)),
+            _ => Failure::Passing(told(&fault)),
+        }
+    }
+}
+
+fn refused(why: &str) -> Failure {
+    Failure::Refused(Error::new(
+        Code::STORE,
+        format!("Topic {TOPIC} cannot be written: {why}"),
+    ))
+}
+
+pub(crate) fn create(cluster: &mut Cluster, replication_factor: i16) -> Result<(), Failure> {
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("max.message.bytes", &MAX_MESSAGE_BYTES.to_string()),
+        // An id that was lost would be given to another schema, while records still carry it.
+        ("ottla.durability", "commit"),
+        ("unclean.leader.election.enable", "false"),
+    ]
+    .map(|(key, value)| (key.to_owned(), value.to_owned()));
+    match topics::create(
+        cluster,
+        topics::new_topic(TOPIC, 1, replication_factor, &configs),
+        false,
+    ) {
+        Err(fault) if fault.code != Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Err(fault.into()),
+        _ => Ok(()),
+    }
+}
+
+/// `false` if the log does not end at `end`.
+pub(crate) fn append(cluster: &mut Cluster, end: i64, batch: &[Encoded]) -> Result<bool, Failure> {
+    let topics = cluster.existing_topics(&[TOPIC.to_owned()])?;
+    if let Some(count @ 2..) = topics.first().map(|topic| topic.partitions.len()) {
+        return Err(refused(&format!(
+            "it has {count} partitions; make it anew with one"
+        )));
+    }
+    let policy = cluster.topic_config(TOPIC, "cleanup.policy");
+    let policy =
+        policy.ok_or_else(|| Failure::Passing("its cleanup.policy is not told".to_owned()))?;
+    if policy.trim() != "compact" {
+        let why =
+            format!("cleanup.policy={policy} lets schemas expire; set cleanup.policy=compact");
+        return Err(refused(&why));
+    }
+    cluster
+        .append_at(TOPIC, 0, end, batch)
+        .map_err(|fault| match fault.into() {
+            Failure::Passing(why) => Failure::Unknown(why),
+            failure => failure,
+        })
+}

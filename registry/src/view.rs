@@ -1,0 +1,363 @@
+//! What can be asked of the index as it is at one moment. Only `schema` and `formatted` parse.
+//!
+//! A subject or an id is looked for in its own context and in no other.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_protocol::schema_id::SchemaId;
+use ottla_schema::Schema;
+use uuid::Uuid;
+
+use crate::bodies::{
+    Config, Content, ContextId, Deleted, Level, Mode, Registered, SchemaText, Settings,
+    SubjectVersion, Version,
+};
+use crate::error::{Code, Error, Result};
+use crate::index::{Found, Index};
+use crate::parsed::{Cache, Source};
+use crate::stored::Stored;
+use crate::subject::{DEFAULT_CONTEXT, Subject};
+
+pub struct View<'a> {
+    pub index: &'a Index,
+    pub cache: &'a Cache,
+    /// Where no level is configured.
+    pub default_level: Level,
+}
+
+impl Found<'_> {
+    pub(crate) fn registered(self) -> Registered {
+        Registered {
+            subject: self.subject.to_string(),
+            version: self.version,
+            id: self.entry.id,
+            guid: Some(self.entry.stored.guid),
+            content: self.entry.stored.content.clone(),
+            deleted: self.entry.deleted,
+        }
+    }
+
+    fn text(self) -> SchemaText {
+        let stored = &self.entry.stored;
+        SchemaText {
+            guid: Some(stored.guid),
+            content: stored.content.clone(),
+            max_id: None,
+        }
+    }
+}
+
+impl<'a> View<'a> {
+    /// The subject that is read and written under this name. An alias of an alias is not followed.
+    pub fn resolve(&self, subject: &str) -> String {
+        self.named(subject).to_string()
+    }
+
+    pub(crate) fn named(&self, subject: &str) -> Subject {
+        let subject = Subject::parse(subject);
+        let config = self
+            .index
+            .configs
+            .get(&subject)
+            .filter(|_| !subject.is_context());
+        match config.and_then(|config| config.settings.alias.as_deref()) {
+            None | Some("") => subject,
+            Some(alias) => subject.neighbour(alias),
+        }
+    }
+
+    /// A version that has this id: of `subject` if there is one, else another in its context.
+    fn holder(&self, id: SchemaId, subject: &Subject) -> Result<Found<'a>> {
+        let own = self.index.history(subject, Deleted::With);
+        let found = match id {
+            SchemaId::Number(id) => {
+                let own = own.filter(|one| one.entry.id == id);
+                own.chain(self.index.with_id(&subject.context, id))
+                    .next()
+                    .ok_or_else(|| id.to_string())
+            }
+            SchemaId::Guid(guid) => {
+                let own = own.filter(|one| one.entry.stored.guid == guid);
+                own.chain(self.index.with_guid(guid))
+                    .next()
+                    .ok_or_else(|| guid.to_string())
+            }
+        };
+        found.map_err(Error::no_schema)
+    }
+
+    /// `None` if the id is unknown. Soft-deleted versions count: their records can still be read.
+    pub fn belongs(&self, id: SchemaId, subject: &str) -> Option<bool> {
+        let subject = self.named(subject);
+        Some(*self.holder(id, &subject).ok()?.subject == subject)
+    }
+
+    /// A number is one of the default context.
+    pub fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
+        let source = Source::of(self.index, self.holder(id, &Subject::parse(""))?)?;
+        Ok(self.cache.parse(&source)?.schema.clone())
+    }
+
+    /// The text as it is, if its kind of schema has no such `format`.
+    pub fn formatted(
+        &self,
+        content: &Content,
+        subject: Option<&str>,
+        format: &str,
+    ) -> Result<Arc<str>> {
+        let (subject, stored) = (
+            self.named(subject.unwrap_or_default()),
+            Stored::new(content.clone()),
+        );
+        let parsed = self
+            .cache
+            .parse(&Source::gather(self.index, &subject, &stored)?)?;
+        Ok(parsed
+            .schema
+            .formatted(format)
+            .map_or(stored.content.schema, Arc::from))
+    }
+
+    /// `subject` tells the context.
+    pub fn by_id(&self, id: i32, subject: Option<&str>) -> Result<SchemaText> {
+        let subject = self.named(subject.unwrap_or_default());
+        self.holder(SchemaId::Number(id), &subject).map(Found::text)
+    }
+
+    pub fn by_guid(&self, guid: &str) -> Result<SchemaText> {
+        self.with_guid(guid)
+            .next()
+            .map(Found::text)
+            .ok_or_else(|| Error::no_schema(guid))
+    }
+
+    pub fn ids_of_guid(&self, guid: &str) -> Result<Vec<ContextId>> {
+        self.by_guid(guid)?;
+        let ids: BTreeSet<_> = self
+            .with_guid(guid)
+            .map(|one| (one.subject.context.to_string(), one.entry.id))
+            .collect();
+        Ok(ids
+            .into_iter()
+            .map(|(context, id)| ContextId { context, id })
+            .collect())
+    }
+
+    fn with_guid(&self, guid: &str) -> impl Iterator<Item = Found<'a>> {
+        Uuid::parse_str(guid)
+            .into_iter()
+            .flat_map(|guid| self.index.with_guid(guid))
+    }
+
+    pub fn max_id(&self, subject: Option<&str>) -> i32 {
+        self.index
+            .max_id(&self.named(subject.unwrap_or_default()).context)
+    }
+
+    pub fn versions_of_id(
+        &self,
+        id: i32,
+        subject: Option<&str>,
+        deleted: Deleted,
+    ) -> Result<Vec<SubjectVersion>> {
+        let context = self.named(subject.unwrap_or_default()).context;
+        let mut all: Vec<_> = self.index.with_id(&context, id).collect();
+        if all.is_empty() {
+            return Err(Error::no_schema(id));
+        }
+        all.retain(|one| deleted.admits(one));
+        all.sort_by_key(|one| (one.subject, one.version));
+        let told = |one: &Found<'_>| SubjectVersion {
+            subject: one.subject.to_string(),
+            version: one.version,
+        };
+        Ok(all.iter().map(told).collect())
+    }
+
+    /// A prefix that begins with `:*:` goes for all contexts.
+    fn with_prefix(&self, prefix: &str, deleted: Deleted) -> Vec<Found<'a>> {
+        let (anywhere, prefix) = (prefix.strip_prefix(":*:"), Subject::parse(prefix));
+        let fits = |subject: &Subject| match anywhere {
+            Some(start) => subject.name.starts_with(start),
+            None => subject.context == prefix.context && subject.name.starts_with(&*prefix.name),
+        };
+        self.index
+            .all(deleted)
+            .filter(|one| fits(one.subject))
+            .collect()
+    }
+
+    /// Without a prefix, of all contexts. A subject is deleted when all its versions are.
+    pub fn subjects(&self, prefix: Option<&str>, deleted: Deleted) -> Vec<String> {
+        let mut all = self.with_prefix(prefix.unwrap_or(":*:"), deleted);
+        all.dedup_by_key(|one| one.subject);
+        if deleted == Deleted::Only {
+            all.retain(|one| {
+                self.index
+                    .history(one.subject, Deleted::Without)
+                    .next()
+                    .is_none()
+            });
+        }
+        all.iter().map(|one| one.subject.to_string()).collect()
+    }
+
+    /// Without a prefix, of the default context.
+    pub fn schemas(
+        &self,
+        prefix: Option<&str>,
+        deleted: Deleted,
+        latest_only: bool,
+    ) -> Vec<Registered> {
+        let all = self.with_prefix(prefix.unwrap_or_default(), deleted);
+        let runs = all.chunk_by(|one, next| latest_only && one.subject == next.subject);
+        runs.filter_map(|run| Some(run.last()?.registered()))
+            .collect()
+    }
+
+    /// The latest first, and at least one.
+    pub(crate) fn existing(&self, subject: &Subject, deleted: Deleted) -> Result<Vec<Found<'a>>> {
+        let all: Vec<_> = self.index.history(subject, deleted).collect();
+        if all.is_empty() {
+            Err(Error::no_subject(subject))
+        } else {
+            Ok(all)
+        }
+    }
+
+    pub(crate) fn find(
+        &self,
+        subject: &Subject,
+        version: Version,
+        deleted: Deleted,
+    ) -> Result<Found<'a>> {
+        let missing = || {
+            self.existing(subject, deleted)
+                .err()
+                .unwrap_or_else(|| Error::no_version(version))
+        };
+        self.index
+            .get(subject, version, deleted)
+            .ok_or_else(missing)
+    }
+
+    pub fn versions(&self, subject: &str, deleted: Deleted) -> Result<Vec<i32>> {
+        let among = if deleted == Deleted::Only {
+            Deleted::With
+        } else {
+            deleted
+        };
+        let all = self.existing(&self.named(subject), among)?;
+        Ok(all
+            .iter()
+            .rev()
+            .filter(|one| deleted.admits(one))
+            .map(|one| one.version)
+            .collect())
+    }
+
+    pub fn version(&self, subject: &str, version: Version, deleted: Deleted) -> Result<Registered> {
+        self.find(&self.named(subject), version, deleted)
+            .map(Found::registered)
+    }
+
+    /// The ids of the schemas that refer to it.
+    pub fn referenced_by(&self, subject: &str, version: Version) -> Result<Vec<i32>> {
+        let deleted = if version == Version::Latest {
+            Deleted::Without
+        } else {
+            Deleted::With
+        };
+        let place = self.find(&self.named(subject), version, deleted)?.place();
+        let references = self
+            .index
+            .references(Deleted::Without)
+            .filter(|(_, to)| *to == place);
+        let ids: BTreeSet<i32> = references.map(|(from, _)| from.entry.id).collect();
+        Ok(ids.into_iter().collect())
+    }
+
+    /// The latest version that has all these properties.
+    pub fn with_metadata(
+        &self,
+        subject: &str,
+        properties: &[(String, String)],
+        deleted: Deleted,
+    ) -> Result<Registered> {
+        let found = self
+            .existing(&self.named(subject), deleted)?
+            .into_iter()
+            .find(|one| {
+                let content = &one.entry.stored.content;
+                properties
+                    .iter()
+                    .all(|(name, value)| content.property(name) == Some(value))
+            });
+        found
+            .map(Found::registered)
+            .ok_or_else(|| Error::no_schema("with this metadata"))
+    }
+
+    pub fn contexts(&self) -> Vec<String> {
+        let others = self.index.contexts.iter().map(|name| &**name);
+        [DEFAULT_CONTEXT]
+            .into_iter()
+            .chain(others)
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// It always has a level: the one that holds.
+    pub fn config(&self, subject: Option<&str>, default_to_global: bool) -> Result<Config> {
+        let subject = Subject::or_default_context(subject);
+        let (level, inherited) = self.config_in_force(&subject);
+        let settings = match self.index.configs.get(&subject) {
+            _ if default_to_global || subject.is_top() => inherited,
+            Some(own) => own.settings.clone(),
+            None => {
+                let message = format!("Subject '{subject}' has no compatibility level of its own");
+                return Err(Error::new(Code::NO_SUBJECT_CONFIG, message));
+            }
+        };
+        Ok(Config {
+            compatibility_level: Some(level),
+            settings,
+        })
+    }
+
+    pub(crate) fn config_in_force(&self, subject: &Subject) -> (Level, Settings) {
+        let (mut level, mut settings) = (self.default_level, Settings::default());
+        for scope in subject.scopes().iter().rev() {
+            settings.alias = None;
+            if let Some(config) = self.index.configs.get(scope) {
+                level = config.level.unwrap_or(level);
+                settings = settings.under(config.settings.clone());
+            }
+        }
+        (level, settings)
+    }
+
+    pub fn mode(&self, subject: Option<&str>, default_to_global: bool) -> Result<Mode> {
+        let subject = Subject::or_default_context(subject);
+        if default_to_global || subject.is_top() || self.index.modes.contains_key(&subject) {
+            return Ok(self.mode_in_force(&subject));
+        }
+        let message = format!("Subject '{subject}' has no mode of its own");
+        Err(Error::new(Code::NO_SUBJECT_MODE, message))
+    }
+
+    pub(crate) fn mode_in_force(&self, subject: &Subject) -> Mode {
+        let modes = subject
+            .scopes()
+            .map(|scope| self.index.modes.get(&scope).copied());
+        match modes.contains(&Some(Mode::ReadOnlyOverride)) {
+            true => Mode::ReadOnlyOverride,
+            false => modes
+                .into_iter()
+                .flatten()
+                .next()
+                .unwrap_or(Mode::ReadWrite),
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! Avro: a schema as a list of types that point at each other by index, so that recursive types and
+//! long chains of them cost no stack.
+//!
+//! The crate apache-avro (0.23) only checks our bytes in the tests. Its parser drops the properties
+//! of primitive types, where Kafka Connect keeps its own, refuses defaults that other registries
+//! have stored, and copies a type once for each alias. Its checker knows no aliases of types and
+//! does not follow a name to its definition. Its decoder allocates what a length claims, up to one
+//! limit for the whole process.
+
+mod compare;
+mod decimal;
+mod decode;
+mod encode;
+mod parse;
+mod print;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+
+use crate::tree::Tree;
+use decimal::Decimal;
+
+/// Of a schema's JSON, and of a record's values. An optional record in a record takes four levels
+/// of the first and two of the second.
+const MAX_DEPTH: usize = 256;
+
+/// An index into `Avro::types`.
+type Id = usize;
+type Properties = Vec<(String, Tree)>;
+
+#[derive(Default)]
+pub(crate) struct Avro {
+    types: Vec<Type>,
+    named: HashMap<Name, Id>,
+    /// The types before this one come from referenced schemas.
+    first_own: Id,
+    root: Id,
+}
+
+struct Type {
+    kind: Kind,
+    /// What a union calls it: `int` or `array` for a type without a name of its own.
+    name: Name,
+    aliases: Vec<Name>,
+    doc: Option<String>,
+    properties: Properties,
+    logical: Option<Logical>,
+}
+
+enum Kind {
+    Null,
+    Boolean,
+    Int,
+    Long,
+    Float,
+    Double,
+    Bytes,
+    String,
+    Fixed(usize),
+    Enum(Enum),
+    Array(Id),
+    Map(Id),
+    Record(Record),
+    Union(Union),
+}
+
+/// The logical types that nobody could read as their underlying bytes.
+#[derive(Clone, Copy)]
+enum Logical {
+    Decimal(Decimal),
+    Uuid,
+}
+
+struct Enum {
+    symbols: Vec<String>,
+    places: HashMap<String, usize>,
+    default: Option<String>,
+}
+
+#[derive(Default)]
+struct Record {
+    fields: Vec<Field>,
+    places: HashMap<String, usize>,
+    /// Declared as `error`, as protocols do.
+    is_error: bool,
+}
+
+struct Field {
+    name: String,
+    of: Id,
+    doc: Option<String>,
+    /// As written: it need not fit the type.
+    default: Option<Tree>,
+    /// `None` for ascending.
+    order: Option<String>,
+    aliases: Vec<String>,
+    properties: Properties,
+}
+
+#[derive(Default)]
+struct Union {
+    branches: Vec<Id>,
+    places: HashMap<Name, usize>,
+    shapes: HashMap<Shape, Vec<usize>>,
+}
+
+impl Union {
+    fn place_of(&self, full_name: &str) -> Option<usize> {
+        self.places
+            .get(&Name::new(full_name, &Arc::default()))
+            .copied()
+    }
+
+    fn shaped(&self, shape: Shape) -> &[usize] {
+        self.shapes.get(&shape).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// What a value looks like in JSON.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Shape {
+    Null,
+    Boolean,
+    Number,
+    String,
+    Array,
+    Object,
+}
+
+impl Type {
+    fn keyword(&self) -> &str {
+        match &self.kind {
+            Kind::Record(Record { is_error: true, .. }) => "error",
+            Kind::Record(_) => "record",
+            Kind::Enum(_) => "enum",
+            Kind::Fixed(_) => "fixed",
+            _ => &self.name.simple,
+        }
+    }
+
+    fn is_named(&self) -> bool {
+        matches!(self.kind, Kind::Record(_) | Kind::Enum(_) | Kind::Fixed(_))
+    }
+
+    fn shape(&self) -> Shape {
+        match self.kind {
+            _ if matches!(self.logical, Some(Logical::Decimal(_))) => Shape::Number,
+            Kind::Null => Shape::Null,
+            Kind::Boolean => Shape::Boolean,
+            Kind::Int | Kind::Long | Kind::Float | Kind::Double => Shape::Number,
+            Kind::Bytes | Kind::String | Kind::Fixed(_) | Kind::Enum(_) => Shape::String,
+            Kind::Array(_) => Shape::Array,
+            Kind::Map(_) | Kind::Record(_) | Kind::Union(_) => Shape::Object,
+        }
+    }
+}
+
+impl fmt::Display for Type {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.logical {
+            Some(Logical::Decimal(decimal)) => write!(f, "{decimal} in {}", self.name),
+            _ if self.is_named() => write!(f, "{} {}", self.keyword(), self.name),
+            _ => self.name.fmt(f),
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Name {
+    /// Empty for none. Shared, since thousands of names can inherit one.
+    space: Arc<str>,
+    simple: String,
+}
+
+impl Name {
+    fn new(written: &str, enclosing: &Arc<str>) -> Name {
+        match written.rsplit_once('.') {
+            Some((space, simple)) => Name {
+                space: space.into(),
+                simple: simple.to_owned(),
+            },
+            None => Name {
+                space: enclosing.clone(),
+                simple: written.to_owned(),
+            },
+        }
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let dot = if self.space.is_empty() { "" } else { "." };
+        write!(f, "{}{dot}{}", self.space, self.simple)
+    }
+}
+
+/// An error that learns its path on the way up, so that success pays nothing for it.
+struct Fault {
+    reason: String,
+    /// Innermost first.
+    steps: Vec<String>,
+}
+
+impl<T: Into<String>> From<T> for Fault {
+    fn from(reason: T) -> Fault {
+        Fault {
+            reason: reason.into(),
+            steps: Vec::new(),
+        }
+    }
+}
+
+impl Fault {
+    fn within(mut self, step: &str) -> Fault {
+        self.steps.push(brief(step));
+        self
+    }
+}
+
+impl From<Fault> for crate::Invalid {
+    fn from(Fault { reason, steps }: Fault) -> crate::Invalid {
+        crate::Invalid(match steps.is_empty() {
+            true => reason,
+            false => format!("at {}: {reason}", path(steps.iter().map(String::as_str))),
+        })
+    }
+}
+
+/// A very long path loses its beginning.
+fn path<'a>(mut innermost_first: impl Iterator<Item = &'a str>) -> String {
+    let mut steps: Vec<_> = innermost_first.by_ref().take(24).collect();
+    steps.extend(innermost_first.next().map(|_| "..."));
+    steps.reverse();
+    format!("/{}", steps.join("/"))
+}
+
+/// As much of a user's text as a message should repeat.
+fn brief(text: &str) -> String {
+    match text.char_indices().nth(100) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+/// The first few, for a message.
+fn some_of(mut all: impl Iterator<Item = impl fmt::Display>) -> String {
+    let mut shown: Vec<_> = all
+        .by_ref()
+        .take(10)
+        .map(|one| brief(&one.to_string()))
+        .collect();
+    shown.extend(all.next().map(|_| "...".to_owned()));
+    shown.join(", ")
+}
+
+fn too_deep() -> Fault {
+    format!("values are nested more than {MAX_DEPTH} levels deep").into()
+}

@@ -1,0 +1,239 @@
+//! The specification's schema resolution, asked of every value that a writer can write.
+//!
+//! A reader picks the branch of a union by kind and name, never by trying. So all pairs of types
+//! that meet must fit, and a queue that takes each pair once needs no recursion.
+
+use std::collections::{HashMap, HashSet};
+use std::iter::{once, successors};
+use std::mem::discriminant;
+
+use super::encode::Encoder;
+use super::{Avro, Enum, Id, Kind, Logical, Record, Type, Union, path, some_of};
+use crate::{Incompatibility, MAX_REASONS};
+
+/// Names match without their namespace, so each of n types can meet each of n others. A schema of a
+/// megabyte whose types meet one partner each takes less than half of this.
+const MAX_STEPS: usize = 2_000_000;
+
+impl Avro {
+    pub(crate) fn cannot_read(&self, writer: &Avro) -> Vec<Incompatibility> {
+        let mut comparison = Comparison {
+            readers: &self.types,
+            writers: &writer.types,
+            defaults: Encoder::new(self, 0),
+            queue: vec![Meeting {
+                reader: self.root,
+                writer: writer.root,
+                place: None,
+            }],
+            seen: HashSet::from([(self.root, writer.root)]),
+            places: Vec::new(),
+            steps: 0,
+            reasons: Vec::new(),
+        };
+        let mut next = 0;
+        while let Some(meeting) = comparison.queue.get(next).copied()
+            && comparison.reasons.len() < MAX_REASONS
+        {
+            if comparison.steps > MAX_STEPS {
+                let reason = "too many types of the reader meet too many of the writer to check";
+                comparison.refuse("TOO_COMPLEX", None, reason.to_owned());
+                break;
+            }
+            comparison.check(meeting);
+            next += 1;
+        }
+        comparison.reasons
+    }
+}
+
+/// An index into `Comparison::places`; `None` is the top.
+type Place = Option<usize>;
+
+#[derive(Clone, Copy)]
+struct Meeting {
+    reader: Id,
+    writer: Id,
+    place: Place,
+}
+
+struct Comparison<'a> {
+    readers: &'a [Type],
+    writers: &'a [Type],
+    defaults: Encoder<'a>,
+    queue: Vec<Meeting>,
+    seen: HashSet<(Id, Id)>,
+    /// The name of a field, and where its record is.
+    places: Vec<(&'a str, Place)>,
+    steps: usize,
+    reasons: Vec<Incompatibility>,
+}
+
+impl<'a> Comparison<'a> {
+    fn meet(&mut self, reader: Id, writer: Id, place: Place) {
+        self.steps += 1;
+        if self.seen.insert((reader, writer)) {
+            self.queue.push(Meeting {
+                reader,
+                writer,
+                place,
+            });
+        }
+    }
+
+    fn refuse(&mut self, rule: &'static str, place: Place, reason: String) {
+        if self.reasons.len() < MAX_REASONS {
+            let upward = successors(place, |place| self.places[*place].1);
+            let path = path(upward.map(|place| self.places[place].0));
+            self.reasons.push(Incompatibility { rule, path, reason });
+        }
+    }
+
+    fn check(&mut self, meeting: Meeting) {
+        let (reader, writer) = (&self.readers[meeting.reader], &self.writers[meeting.writer]);
+        let place = meeting.place;
+        let both = || format!("the reader has {reader}, the writer {writer}");
+        let same_kind = discriminant(&reader.kind) == discriminant(&writer.kind);
+        self.steps += reader.aliases.len();
+        if same_kind
+            && reader.name.simple != writer.name.simple
+            && !reader.aliases.contains(&writer.name)
+        {
+            self.refuse("NAME_MISMATCH", place, both() + ", which is no alias of it");
+        }
+        if let (Some(Logical::Decimal(r)), Some(Logical::Decimal(w))) =
+            (reader.logical, writer.logical)
+            && (r.scale != w.scale || r.precision < w.precision)
+        {
+            self.refuse("DECIMAL_MISMATCH", place, both());
+        }
+        match (&reader.kind, &writer.kind) {
+            (Kind::Union(r), Kind::Union(w)) => self.union(r, &w.branches, place),
+            (Kind::Union(r), _) => self.union(r, &[meeting.writer], place),
+            (_, Kind::Union(w)) => w
+                .branches
+                .iter()
+                .for_each(|w| self.meet(meeting.reader, *w, place)),
+            (Kind::Array(r), Kind::Array(w)) | (Kind::Map(r), Kind::Map(w)) => {
+                self.meet(*r, *w, place)
+            }
+            (Kind::Record(r), Kind::Record(w)) => self.record(r, w, place),
+            (Kind::Enum(r), Kind::Enum(w)) => self.enumeration(r, w, place),
+            (Kind::Fixed(r), Kind::Fixed(w)) if r != w => {
+                let reason = format!("the reader's {reader} has {r} bytes, the writer's {w}");
+                self.refuse("FIXED_SIZE_MISMATCH", place, reason);
+            }
+            _ if same_kind || promotions(writer).contains(&reader.keyword()) => {}
+            _ => self.refuse("TYPE_MISMATCH", place, both()),
+        }
+    }
+
+    fn enumeration(&mut self, reader: &Enum, writer: &Enum, place: Place) {
+        self.steps += writer.symbols.len();
+        let missing = some_of(
+            writer
+                .symbols
+                .iter()
+                .filter(|s| !reader.places.contains_key(*s)),
+        );
+        if reader.default.is_none() && !missing.is_empty() {
+            let reason = format!("the reader's enum has no default, and lacks {missing}");
+            self.refuse("MISSING_ENUM_SYMBOLS", place, reason);
+        }
+    }
+
+    fn record(&mut self, reader: &'a Record, writer: &Record, outer: Place) {
+        // An alias renames the writer's field: it is then gone under the name it had.
+        let renamed: HashSet<_> = reader
+            .fields
+            .iter()
+            .flat_map(|field| &field.aliases)
+            .collect();
+        for field in &reader.fields {
+            self.steps += 1 + field.aliases.len();
+            let (name, place) = (&field.name, Some(self.places.len()));
+            self.places.push((name, outer));
+            let names = once(name)
+                .filter(|name| !renamed.contains(name))
+                .chain(&field.aliases);
+            let mut written =
+                names.filter_map(|name| Some(&writer.fields[*writer.places.get(name)?]));
+            match (written.next(), written.next()) {
+                (Some(only), None) => self.meet(field.of, only.of, place),
+                (Some(one), Some(other)) => {
+                    let both = format!("{} and {}", one.name, other.name);
+                    let reason = format!("the reader's {name} stands for the writer's {both}");
+                    self.refuse("AMBIGUOUS_ALIAS", place, reason);
+                }
+                (None, _) => {
+                    let why = match self.defaults.default_of(field, 0) {
+                        Ok(()) => continue,
+                        Err(fault) if field.default.is_some() => fault.reason,
+                        Err(_) => "the reader has no default for it".to_owned(),
+                    };
+                    let reason = match writer.places.contains_key(name) {
+                        true => format!("an alias takes the writer's field {name}, and {why}"),
+                        false => format!("the writer has no field {name}, and {why}"),
+                    };
+                    self.refuse("READER_FIELD_MISSING_DEFAULT_VALUE", place, reason);
+                }
+            }
+        }
+    }
+
+    fn union(&mut self, reader: &Union, written: &[Id], place: Place) {
+        let (readers, writers) = (self.readers, self.writers);
+        let (mut by_alias, mut by_simple_name) = (HashMap::new(), HashMap::new());
+        // Backwards, so that the first of several stays.
+        for id in reader.branches.iter().rev() {
+            let Type {
+                kind,
+                name,
+                aliases,
+                ..
+            } = &readers[*id];
+            self.steps += 1 + aliases.len();
+            by_alias.extend(
+                aliases
+                    .iter()
+                    .map(|alias| ((discriminant(kind), alias), *id)),
+            );
+            by_simple_name.insert((discriminant(kind), &name.simple), *id);
+        }
+        for id in written {
+            let writer = &writers[*id];
+            let kind = discriminant(&writer.kind);
+            let promoted = promotions(writer)
+                .iter()
+                .filter_map(|wider| reader.place_of(wider));
+            let branch = (reader
+                .places
+                .get(&writer.name)
+                .map(|place| reader.branches[*place]))
+            .filter(|id| discriminant(&readers[*id].kind) == kind)
+            .or_else(|| by_alias.get(&(kind, &writer.name)).copied())
+            .or_else(|| by_simple_name.get(&(kind, &writer.name.simple)).copied())
+            .or_else(|| promoted.min().map(|place| reader.branches[place]));
+            match branch {
+                Some(branch) => self.meet(branch, *id, place),
+                None => {
+                    let reason =
+                        format!("the reader's union has nothing for the writer's {writer}");
+                    self.refuse("MISSING_UNION_BRANCH", place, reason);
+                }
+            }
+        }
+    }
+}
+
+/// What else a written type can be read as.
+fn promotions(writer: &Type) -> &'static [&'static str] {
+    match writer.kind {
+        Kind::Int => &["long", "float", "double"],
+        Kind::Long => &["float", "double"],
+        Kind::Float => &["double"],
+        Kind::String => &["bytes"],
+        Kind::Bytes => &["string"],
+        _ => &[],
+    }
+}

@@ -1,0 +1,124 @@
+//! The logical type `decimal`: digits to an integer in two's complement, and back. Nothing is
+//! rounded.
+
+use std::fmt;
+
+use super::parse::count;
+use super::{Fault, brief};
+use crate::tree::Tree;
+
+/// Of digits and of bytes, since a change of base takes quadratic time. PostgreSQL's greatest
+/// declared precision.
+const MAX_LENGTH: usize = 1000;
+
+#[derive(Clone, Copy)]
+pub(super) struct Decimal {
+    pub(super) precision: usize,
+    pub(super) scale: usize,
+    /// That of a `fixed`.
+    size: Option<usize>,
+}
+
+impl Decimal {
+    /// `None` for an invalid one, which the specification says is its underlying type.
+    pub(super) fn of(tree: &Tree, size: Option<usize>) -> Option<Decimal> {
+        let precision = count(tree, "precision")?;
+        let scale = tree
+            .get("scale")
+            .map_or(Some(0), |_| count(tree, "scale"))?;
+        let has_room = size.is_none_or(|size| {
+            let digits = (8.0 * size as f64 - 1.0) * std::f64::consts::LOG10_2;
+            size <= MAX_LENGTH && precision as f64 <= digits
+        });
+        let valid = has_room && (1..=MAX_LENGTH).contains(&precision) && scale <= precision;
+        valid.then_some(Decimal {
+            precision,
+            scale,
+            size,
+        })
+    }
+
+    pub(super) fn text(self, bytes: &[u8]) -> Result<String, Fault> {
+        if bytes.len() > MAX_LENGTH {
+            return Err(format!("{} bytes are too many for {self}", bytes.len()).into());
+        }
+        let negative = bytes.first().is_some_and(|first| *first >= 0x80);
+        let mut magnitude = bytes.to_vec();
+        if negative {
+            negate(&mut magnitude);
+        }
+        let digits = rebase::<256, 10>(magnitude.into_iter(), self.scale + 1);
+        let mut text = String::from(if negative { "-" } else { "" });
+        text.extend(digits.iter().map(|digit| char::from(b'0' + digit)));
+        if self.scale > 0 {
+            text.insert(text.len() - self.scale, '.');
+        }
+        Ok(text)
+    }
+
+    /// `number` is one of JSON.
+    pub(super) fn bytes(self, number: &str) -> Result<Vec<u8>, Fault> {
+        let digits = (self.unscaled(number.trim_start_matches('-')))
+            .ok_or_else(|| format!("{} has more digits than {self} holds", brief(number)))?;
+        let width = self.size.unwrap_or(digits.len() / 2 + 1);
+        let mut bytes = rebase::<10, 256>(digits.bytes().map(|digit| digit - b'0'), width);
+        if number.starts_with('-') {
+            negate(&mut bytes);
+        }
+        while self.size.is_none()
+            && matches!(bytes[..], [0, 0..=0x7f, ..] | [0xff, 0x80..=0xff, ..])
+        {
+            bytes.remove(0);
+        }
+        Ok(bytes)
+    }
+
+    fn unscaled(self, number: &str) -> Option<String> {
+        let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        let all = format!("{whole}{fraction}");
+        let digits = all.trim_matches('0');
+        if digits.is_empty() {
+            return Some(String::new());
+        }
+        let zeros = (whole.len() + self.scale)
+            .checked_add_signed(exponent.parse().ok()?)?
+            .checked_sub(all.trim_end_matches('0').len())?;
+        (digits.len() + zeros <= self.precision).then(|| format!("{digits}{}", "0".repeat(zeros)))
+    }
+}
+
+impl fmt::Display for Decimal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "decimal({}, {})", self.precision, self.scale)
+    }
+}
+
+fn negate(bytes: &mut [u8]) {
+    let mut carry = true;
+    for byte in bytes.iter_mut().rev() {
+        (*byte, carry) = (!*byte).overflowing_add(carry.into());
+    }
+}
+
+/// The greatest digit comes first on both sides; zeros fill up to `width`.
+fn rebase<const FROM: u32, const TO: u32>(
+    digits: impl Iterator<Item = u8>,
+    width: usize,
+) -> Vec<u8> {
+    let mut result: Vec<u8> = Vec::new();
+    for digit in digits {
+        let mut carry = u32::from(digit);
+        for place in &mut result {
+            carry += u32::from(*place) * FROM;
+            (*place, carry) = ((carry % TO) as u8, carry / TO);
+        }
+        while carry > 0 {
+            result.push((carry % TO) as u8);
+            carry /= TO;
+        }
+    }
+    result.resize(result.len().max(width), 0);
+    result.reverse();
+    result
+}

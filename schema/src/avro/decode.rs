@@ -1,0 +1,230 @@
+//! Avro's binary encoding as JSON. Every value adds to the text, so one limit on the text bounds
+//! memory and time, also for a billion nulls that take no bytes.
+
+use std::fmt::{self, Write};
+
+use super::{Avro, Fault, Id, Kind, Logical, MAX_DEPTH, Record, Shape, Type, Union, too_deep};
+use crate::Invalid;
+use crate::tree::Quoted;
+
+impl Avro {
+    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+        let max_text = payload.len().saturating_mul(256).clamp(1 << 20, 64 << 20);
+        let mut decoder = Decoder {
+            types: &self.types,
+            rest: payload,
+            text: String::new(),
+            max_text,
+        };
+        match &self.types[self.root] {
+            // Confluent's serializers write no length when the whole schema is `bytes`.
+            root @ Type {
+                kind: Kind::Bytes, ..
+            } => decoder.bytes(root, payload.len())?,
+            _ => decoder.value(self.root, 0)?,
+        }
+        match decoder.rest.len() {
+            0 => Ok(decoder.text),
+            left => Err(Invalid(format!(
+                "the value ends at byte {} of {}",
+                payload.len() - left,
+                payload.len()
+            ))),
+        }
+    }
+}
+
+const TRUNCATED: &str = "the bytes end before the value does";
+
+struct Decoder<'a> {
+    types: &'a [Type],
+    rest: &'a [u8],
+    text: String,
+    max_text: usize,
+}
+
+impl<'a> Decoder<'a> {
+    fn put(&mut self, piece: impl fmt::Display) -> Result<(), Fault> {
+        match write!(self.text, "{piece}") {
+            Ok(()) if self.text.len() <= self.max_text => Ok(()),
+            _ => Err(format!("the record is more than {} bytes as JSON", self.max_text).into()),
+        }
+    }
+
+    fn take(&mut self, length: usize) -> Result<&'a [u8], Fault> {
+        Ok(self.rest.split_off(..length).ok_or(TRUNCATED)?)
+    }
+
+    fn chunk<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
+        Ok(*self.take(N)?.first_chunk().ok_or(TRUNCATED)?)
+    }
+
+    fn long(&mut self) -> Result<i64, Fault> {
+        let mut zigzag = 0_u64;
+        for shift in (0..64).step_by(7) {
+            let [byte] = self.chunk()?;
+            zigzag |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 && (shift < 63 || byte <= 1) {
+                return Ok((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64));
+            }
+        }
+        Err("a number has more than 64 bits".into())
+    }
+
+    fn length(&mut self) -> Result<usize, Fault> {
+        self.long()?
+            .try_into()
+            .map_err(|_| "a length is negative".into())
+    }
+
+    fn string(&mut self) -> Result<&'a str, Fault> {
+        let length = self.length()?;
+        std::str::from_utf8(self.take(length)?).map_err(|_| "a string is not UTF-8".into())
+    }
+
+    fn choice<T>(&mut self, what: &str, all: &'a [T]) -> Result<&'a T, Fault> {
+        let index = self.long()?;
+        let chosen = usize::try_from(index).ok().and_then(|index| all.get(index));
+        chosen.ok_or_else(|| format!("there is no {what} with the index {index}").into())
+    }
+
+    fn value(&mut self, id: Id, depth: usize) -> Result<(), Fault> {
+        if depth == MAX_DEPTH {
+            return Err(too_deep());
+        }
+        let one = &self.types[id];
+        match &one.kind {
+            Kind::Null => self.put("null"),
+            Kind::Boolean => match self.chunk()? {
+                [byte @ (0 | 1)] => self.put(byte == 1),
+                [byte] => Err(format!("{byte} is no boolean").into()),
+            },
+            Kind::Int => match i32::try_from(self.long()?) {
+                Ok(int) => self.put(int),
+                Err(_) => Err("an int has more than 32 bits".into()),
+            },
+            Kind::Long => self.long().and_then(|long| self.put(long)),
+            Kind::Float => self
+                .chunk()
+                .and_then(|bytes| self.float(f32::from_le_bytes(bytes))),
+            Kind::Double => self
+                .chunk()
+                .and_then(|bytes| self.float(f64::from_le_bytes(bytes))),
+            Kind::String => self.string().and_then(|text| self.put(Quoted(text))),
+            Kind::Bytes => self.length().and_then(|length| self.bytes(one, length)),
+            Kind::Fixed(size) => self.bytes(one, *size),
+            Kind::Enum(of) => self
+                .choice("symbol", &of.symbols)
+                .and_then(|s| self.put(Quoted(s))),
+            Kind::Array(items) => self.blocks(['[', ']'], |this, index| {
+                this.value(*items, depth + 1)
+                    .map_err(|e| e.within(&index.to_string()))
+            }),
+            Kind::Map(values) => self.blocks(['{', '}'], |this, _| {
+                this.string()
+                    .and_then(|key| this.entry(key, *values, depth))
+            }),
+            Kind::Record(record) => self.record(record, depth),
+            Kind::Union(union) => self.union(union, depth),
+        }
+    }
+
+    fn float(&mut self, number: impl Into<f64> + Copy + fmt::Debug) -> Result<(), Fault> {
+        match number.into() {
+            f64::INFINITY => self.put(Quoted("Infinity")),
+            f64::NEG_INFINITY => self.put(Quoted("-Infinity")),
+            wide if wide.is_nan() => self.put(Quoted("NaN")),
+            _ => self.put(format_args!("{number:?}")),
+        }
+    }
+
+    fn bytes(&mut self, one: &Type, length: usize) -> Result<(), Fault> {
+        if let Some(Logical::Uuid) = one.logical {
+            let uuid = uuid::Uuid::from_bytes(self.chunk()?);
+            return self.put(format_args!("\"{uuid}\""));
+        }
+        let bytes = self.take(length)?;
+        if let Some(Logical::Decimal(decimal)) = one.logical {
+            return self.put(decimal.text(bytes)?);
+        }
+        // Only ASCII is shown as it is: a terminal would obey some of the characters above it.
+        self.put('"')?;
+        for byte in bytes {
+            match char::from(*byte) {
+                mark @ ('"' | '\\') => self.put(format_args!("\\{mark}")),
+                plain @ ' '..='~' => self.put(plain),
+                _ => self.put(format_args!("\\u{byte:04X}")),
+            }?;
+        }
+        self.put('"')
+    }
+
+    fn entry(&mut self, key: &str, id: Id, depth: usize) -> Result<(), Fault> {
+        self.put(format_args!("{}:", Quoted(key)))?;
+        self.value(id, depth + 1).map_err(|e| e.within(key))
+    }
+
+    fn record(&mut self, record: &Record, depth: usize) -> Result<(), Fault> {
+        self.put('{')?;
+        for (place, field) in record.fields.iter().enumerate() {
+            self.put(if place == 0 { "" } else { "," })?;
+            self.entry(&field.name, field.of, depth)?;
+        }
+        self.put('}')
+    }
+
+    /// How many items follow. A negative count has the block's size behind it, for those who skip.
+    fn block(&mut self) -> Result<u64, Fault> {
+        let count = self.long()?;
+        if count < 0 {
+            self.length()?;
+        }
+        Ok(count.unsigned_abs())
+    }
+
+    fn blocks(
+        &mut self,
+        [open, close]: [char; 2],
+        item: impl Fn(&mut Self, usize) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        self.put(open)?;
+        let mut index = 0;
+        while let count @ 1.. = self.block()? {
+            for _ in 0..count {
+                self.put(if index == 0 { "" } else { "," })?;
+                item(self, index)?;
+                index += 1;
+            }
+        }
+        self.put(close)
+    }
+
+    fn union(&mut self, union: &'a Union, depth: usize) -> Result<(), Fault> {
+        let id = *self.choice("branch", &union.branches)?;
+        let (branch, start) = (&self.types[id], self.rest);
+        let needs_name = self.needs_name(union, branch)?;
+        self.rest = start;
+        if !needs_name {
+            return self.value(id, depth + 1);
+        }
+        self.put(format_args!("{{{}:", Quoted(&branch.name.to_string())))?;
+        self.value(id, depth + 1)?;
+        self.put('}')
+    }
+
+    /// Whether the bare value could be taken for another branch, or for `{"branch": value}`. Reads
+    /// ahead to tell.
+    fn needs_name(&mut self, union: &Union, branch: &Type) -> Result<bool, Fault> {
+        let has_strings = !union.shaped(Shape::String).is_empty();
+        Ok(match &branch.kind {
+            _ if union.shaped(branch.shape()).len() > 1 => true,
+            Kind::Float if has_strings => !f32::from_le_bytes(self.chunk()?).is_finite(),
+            Kind::Double if has_strings => !f64::from_le_bytes(self.chunk()?).is_finite(),
+            Kind::Map(_) => self.block()? == 1 && union.place_of(self.string()?).is_some(),
+            Kind::Record(record) => {
+                matches!(&record.fields[..], [only] if union.place_of(&only.name).is_some())
+            }
+            _ => false,
+        })
+    }
+}

@@ -1,0 +1,343 @@
+//! From a schema's text to its types. What registries in Java have stored must open here, so
+//! comments are allowed, and namespaces, aliases and the defaults of fields are not checked.
+
+use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
+use std::sync::Arc;
+
+use super::{Avro, Decimal, Enum, Fault, Field, Id, Kind, Logical, MAX_DEPTH, Name};
+use super::{Properties, Record, Type, Union, brief};
+use crate::tree::Tree;
+use crate::{Invalid, Referenced};
+
+const MAX_NAME_BYTES: usize = 1000;
+/// Java drops these from a type that has no use for them, such as the `doc` of a string.
+const TYPE_KEYS: [&str; 10] = [
+    "type",
+    "name",
+    "namespace",
+    "doc",
+    "aliases",
+    "fields",
+    "symbols",
+    "items",
+    "values",
+    "size",
+];
+const FIELD_KEYS: [&str; 6] = ["name", "type", "doc", "default", "order", "aliases"];
+
+impl Avro {
+    pub(crate) fn parse(text: &str, referenced: &[Referenced<'_>]) -> Result<Avro, Invalid> {
+        let mut avro = Avro::default();
+        // One schema can be referred to by the name of each type in it.
+        let mut seen = HashSet::new();
+        for Referenced { name, text } in referenced.iter().filter(|one| seen.insert(one.text)) {
+            avro.add_text(text)
+                .map_err(|e| Invalid(format!("the reference {name}: {e}")))?;
+        }
+        avro.first_own = avro.types.len();
+        avro.root = avro.add_text(text)?;
+        Ok(avro)
+    }
+
+    fn add_text(&mut self, text: &str) -> Result<Id, Invalid> {
+        let tree = Tree::parse_within(&without_comments(text), MAX_DEPTH)?;
+        Ok(self.add(&tree, &Arc::default())?)
+    }
+
+    fn add(&mut self, tree: &Tree, space: &Arc<str>) -> Result<Id, Fault> {
+        let keyword = match tree {
+            Tree::String(keyword) => keyword,
+            Tree::Object(_) => text(tree, "type")?,
+            Tree::Array(branches) => {
+                let union = self.union(branches, space)?;
+                return Ok(self.push(Kind::Union(union), "union", tree));
+            }
+            _ => return Err("a type is a name in quotes, an object or an array".into()),
+        };
+        let kind = match (primitive(keyword), keyword, tree) {
+            (Some(kind), ..) => kind,
+            (_, "array", Tree::Object(_)) => {
+                Kind::Array(self.add(required(tree, "items")?, space)?)
+            }
+            (_, "map", Tree::Object(_)) => Kind::Map(self.add(required(tree, "values")?, space)?),
+            (_, "record" | "error" | "enum" | "fixed", Tree::Object(_)) => {
+                return self.define(keyword, tree, space);
+            }
+            _ => return self.find(keyword, space),
+        };
+        Ok(self.push(kind, keyword, tree))
+    }
+
+    fn push(&mut self, kind: Kind, keyword: &str, tree: &Tree) -> Id {
+        let mut properties = properties(tree, &TYPE_KEYS);
+        properties.retain(|(key, _)| keyword != "enum" || key != "default");
+        let logical = match (tree.get("logicalType").and_then(Tree::as_str), &kind) {
+            (Some("decimal"), Kind::Bytes) => Decimal::of(tree, None).map(Logical::Decimal),
+            (Some("decimal"), Kind::Fixed(n)) => Decimal::of(tree, Some(*n)).map(Logical::Decimal),
+            (Some("uuid"), Kind::Fixed(16)) => Some(Logical::Uuid),
+            _ => None,
+        };
+        let name = Name::new(keyword, &Arc::default());
+        self.types.push(Type {
+            kind,
+            name,
+            aliases: Vec::new(),
+            doc: None,
+            properties,
+            logical,
+        });
+        self.types.len() - 1
+    }
+
+    fn find(&self, written: &str, space: &Arc<str>) -> Result<Id, Fault> {
+        let within = |space: &Arc<str>| self.named.get(&Name::new(written, space)).copied();
+        within(space)
+            .or_else(|| within(&Arc::default()))
+            .ok_or_else(|| {
+                let hint = match is_keyword(written) && written != "union" {
+                    true => format!(r#"write "type": {{"type": "{written}", ...}}"#),
+                    false => "define it before it is used, or add a reference to it".to_owned(),
+                };
+                format!("the type {:?} is unknown: {hint}", brief(written)).into()
+            })
+    }
+
+    fn define(&mut self, keyword: &str, tree: &Tree, space: &Arc<str>) -> Result<Id, Fault> {
+        let declared = tree.get("namespace").and_then(Tree::as_str).map(Arc::from);
+        let name = Name::new(text(tree, "name")?, declared.as_ref().unwrap_or(space));
+        check_name(&name.simple)?;
+        check_length(&name.space)?;
+        if name.space.is_empty() && primitive(&name.simple).is_some() {
+            return Err(format!("{name} is the name of a primitive type").into());
+        }
+        let kind = match keyword {
+            "enum" => Kind::Enum(enumeration(tree)?),
+            "fixed" => Kind::Fixed(count(tree, "size").ok_or("`size` must be a number of bytes")?),
+            _ => Kind::Record(Record::default()),
+        };
+        // Known before its fields are read, which may name it.
+        let id = self.push(kind, keyword, tree);
+        if self.named.insert(name.clone(), id).is_some() {
+            return Err(format!("{name} is defined twice: write only its name here").into());
+        }
+        let space = name.space.clone();
+        let defined = &mut self.types[id];
+        defined.aliases = distinct(aliases(tree)?.iter().map(|alias| Name::new(alias, &space)));
+        (defined.name, defined.doc) = (name, optional_text(tree, "doc"));
+        if matches!(defined.kind, Kind::Record(_)) {
+            self.types[id].kind = Kind::Record(self.record(tree, &space, keyword == "error")?);
+        }
+        Ok(id)
+    }
+
+    fn record(&mut self, tree: &Tree, space: &Arc<str>, is_error: bool) -> Result<Record, Fault> {
+        let mut fields = Vec::new();
+        for field in required(tree, "fields")?
+            .as_array()
+            .ok_or("`fields` must be an array")?
+        {
+            let name = text(field, "name").map_err(|_| "a field has no `name`")?;
+            fields.push(self.field(name, field, space).map_err(|e| e.within(name))?);
+        }
+        let places = places("field", fields.iter().map(|field| &field.name))?;
+        Ok(Record {
+            fields,
+            places,
+            is_error,
+        })
+    }
+
+    fn field(&mut self, name: &str, tree: &Tree, space: &Arc<str>) -> Result<Field, Fault> {
+        let of = self.add(required(tree, "type")?, space)?;
+        let order = optional_text(tree, "order").map(|order| order.to_lowercase());
+        if !matches!(
+            order.as_deref(),
+            None | Some("ascending" | "descending" | "ignore")
+        ) {
+            return Err("`order` must be ascending, descending or ignore".into());
+        }
+        let mut default = tree.get("default").cloned();
+        // Java reads "1.5" as a number here, and stores it so.
+        if let (Kind::Float | Kind::Double, Some(Tree::String(text))) =
+            (&self.types[of].kind, &default)
+            && let Some(number) = text.parse().ok().filter(|number: &f64| number.is_finite())
+        {
+            default = Some(Tree::Number(format!("{number:?}")));
+        }
+        Ok(Field {
+            name: name.to_owned(),
+            of,
+            doc: optional_text(tree, "doc"),
+            default,
+            order: order.filter(|order| order != "ascending"),
+            aliases: distinct(aliases(tree)?.into_iter()),
+            properties: properties(tree, &FIELD_KEYS),
+        })
+    }
+
+    fn union(&mut self, branches: &[Tree], space: &Arc<str>) -> Result<Union, Fault> {
+        let mut union = Union::default();
+        for (place, branch) in branches.iter().enumerate() {
+            if branch.as_array().is_some() {
+                return Err("a union cannot be a branch of a union".into());
+            }
+            let id = self.add(branch, space)?;
+            let branch = &self.types[id];
+            if union.places.insert(branch.name.clone(), place).is_some() {
+                return Err(format!("the union has {} twice", branch.name).into());
+            }
+            union.shapes.entry(branch.shape()).or_default().push(place);
+            union.branches.push(id);
+        }
+        Ok(union)
+    }
+}
+
+fn primitive(keyword: &str) -> Option<Kind> {
+    Some(match keyword {
+        "null" => Kind::Null,
+        "boolean" => Kind::Boolean,
+        "int" => Kind::Int,
+        "long" => Kind::Long,
+        "float" => Kind::Float,
+        "double" => Kind::Double,
+        "bytes" => Kind::Bytes,
+        "string" => Kind::String,
+        _ => return None,
+    })
+}
+
+pub(super) fn is_keyword(word: &str) -> bool {
+    primitive(word).is_some()
+        || ["record", "enum", "fixed", "array", "map", "union"].contains(&word)
+}
+
+fn enumeration(tree: &Tree) -> Result<Enum, Fault> {
+    let symbols = texts(tree, "symbols")?;
+    let places = places("symbol", symbols.iter())?;
+    match optional_text(tree, "default") {
+        Some(default) if !places.contains_key(&default) => {
+            Err(format!("the default {:?} is no symbol of the enum", brief(&default)).into())
+        }
+        default => Ok(Enum {
+            symbols,
+            places,
+            default,
+        }),
+    }
+}
+
+fn places<'a>(
+    what: &str,
+    names: impl Iterator<Item = &'a String>,
+) -> Result<HashMap<String, usize>, Fault> {
+    let mut places = HashMap::new();
+    for (place, name) in names.enumerate() {
+        check_name(name)?;
+        if places.insert(name.clone(), place).is_some() {
+            return Err(format!("the {what} {name} is there twice").into());
+        }
+    }
+    Ok(places)
+}
+
+/// The specification has only the letters of ASCII; Java takes those of every script.
+fn check_name(name: &str) -> Result<(), Fault> {
+    let begins_well = name.starts_with(|c: char| c.is_alphabetic() || c == '_');
+    if !begins_well || name.contains(|c: char| !c.is_alphanumeric() && c != '_') {
+        let rule = "use letters, digits and _, and no digit first";
+        return Err(format!("{:?} is no name: {rule}", brief(name)).into());
+    }
+    check_length(name)
+}
+
+fn check_length(name: &str) -> Result<(), Fault> {
+    if name.len() > MAX_NAME_BYTES {
+        return Err(format!("{:?} is longer than {MAX_NAME_BYTES} bytes", brief(name)).into());
+    }
+    Ok(())
+}
+
+fn required<'a>(tree: &'a Tree, key: &str) -> Result<&'a Tree, Fault> {
+    tree.get(key)
+        .ok_or_else(|| format!("`{key}` is missing").into())
+}
+
+fn text<'a>(tree: &'a Tree, key: &str) -> Result<&'a str, Fault> {
+    required(tree, key)?
+        .as_str()
+        .ok_or_else(|| format!("`{key}` must be a string").into())
+}
+
+fn optional_text(tree: &Tree, key: &str) -> Option<String> {
+    tree.get(key)?.as_str().map(str::to_owned)
+}
+
+fn texts(tree: &Tree, key: &str) -> Result<Vec<String>, Fault> {
+    let items = required(tree, key)?.as_array();
+    let texts = items.and_then(|all| {
+        all.iter()
+            .map(|one| one.as_str().map(String::from))
+            .collect()
+    });
+    texts.ok_or_else(|| format!("`{key}` must be an array of strings").into())
+}
+
+pub(super) fn count(tree: &Tree, key: &str) -> Option<usize> {
+    match tree.get(key)? {
+        Tree::Number(number) => number.parse::<i32>().ok()?.try_into().ok(),
+        _ => None,
+    }
+}
+
+fn aliases(tree: &Tree) -> Result<Vec<String>, Fault> {
+    let aliases = tree
+        .get("aliases")
+        .map(|_| texts(tree, "aliases"))
+        .transpose()?
+        .unwrap_or_default();
+    aliases.iter().try_for_each(|alias| check_length(alias))?;
+    Ok(aliases)
+}
+
+fn distinct<T: Clone + Eq + Hash>(all: impl Iterator<Item = T>) -> Vec<T> {
+    let mut seen = HashSet::new();
+    all.filter(|one| seen.insert(one.clone())).collect()
+}
+
+fn properties(tree: &Tree, reserved: &[&str]) -> Properties {
+    let entries = tree.as_object().unwrap_or_default().iter();
+    entries
+        .filter(|(key, _)| !reserved.contains(&key.as_str()))
+        .cloned()
+        .collect()
+}
+
+/// Comments become spaces, so that an error's line and column stay right.
+fn without_comments(text: &str) -> String {
+    let mut kept = String::with_capacity(text.len());
+    let (mut rest, mut quoted, mut escaped) = (text, false, false);
+    while let Some(next) = rest.chars().next() {
+        if next == '/' && !quoted {
+            let length = match rest.get(..2) {
+                Some("//") => Some(rest.find(['\r', '\n']).unwrap_or(rest.len())),
+                Some("/*") => rest[2..].find("*/").map(|inside| inside + 4),
+                _ => None,
+            };
+            let Some(length) = length else { break };
+            kept.extend(
+                rest[..length]
+                    .chars()
+                    .map(|c| if c == '\n' { c } else { ' ' }),
+            );
+            rest = &rest[length..];
+            continue;
+        }
+        quoted ^= next == '"' && !escaped;
+        escaped = next == '\\' && !escaped;
+        kept.push(next);
+        rest = &rest[next.len_utf8()..];
+    }
+    kept + rest
+}

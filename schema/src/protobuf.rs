@@ -1,0 +1,85 @@
+//! Protobuf: one `.proto` file with what it imports. It arrives as text or as a descriptor in
+//! base64, and is kept as the text that is printed from the descriptor, so both get the same id.
+
+mod built_in;
+mod compare;
+mod compile;
+mod field;
+mod guard;
+mod options;
+mod print;
+mod record;
+mod to_json;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use prost_reflect::FileDescriptor;
+
+use self::compile::Imports;
+use self::print::Order;
+use crate::{Incompatibility, Invalid, Referenced};
+
+pub(crate) struct Protobuf {
+    /// Compiled from `canonical`, so it is the same before and after a restart.
+    file: FileDescriptor,
+    canonical: String,
+    normalized: String,
+}
+
+impl Protobuf {
+    pub(crate) fn parse(text: &str, referenced: &[Referenced<'_>]) -> Result<Protobuf, Invalid> {
+        contained(|| {
+            let imports = Imports::of(referenced)?;
+            let mut file = imports.clone().compile(text)?;
+            let canonical = print::file(&file, Order::Declared)?;
+            if canonical != text {
+                file = imports.compile(&canonical).map_err(|why| {
+                    Invalid(format!("the schema cannot be kept as .proto text: {why}"))
+                })?;
+            }
+            let normalized = print::file(&file, Order::Sorted)?;
+            Ok(Protobuf {
+                file,
+                canonical,
+                normalized,
+            })
+        })
+    }
+
+    pub(crate) fn canonical(&self) -> String {
+        self.canonical.clone()
+    }
+
+    pub(crate) fn normalized(&self) -> String {
+        self.normalized.clone()
+    }
+
+    /// With full type names and JSON names: not every client works them out itself.
+    pub(crate) fn serialized(&self) -> String {
+        BASE64_STANDARD.encode(self.file.encode_to_vec())
+    }
+
+    pub(crate) fn cannot_read(&self, writer: &Protobuf) -> Vec<Incompatibility> {
+        compare::files(&self.file, &writer.file)
+    }
+
+    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+        contained(|| record::decode(&self.file, payload))
+    }
+
+    pub(crate) fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid> {
+        contained(|| record::encode(&self.file, json, message))
+    }
+}
+
+/// prost-reflect trusts a descriptor to come from protoc. What `guard` cannot foresee, such as a
+/// file with a `google.protobuf.FileOptions` of its own making, must not end the caller's thread.
+fn contained<T>(work: impl FnOnce() -> Result<T, Invalid>) -> Result<T, Invalid> {
+    catch_unwind(AssertUnwindSafe(work))
+        .unwrap_or_else(|_| refuse("the schema contradicts itself: check it with protoc"))
+}
+
+fn refuse<T>(why: impl Into<String>) -> Result<T, Invalid> {
+    Err(Invalid(why.into()))
+}

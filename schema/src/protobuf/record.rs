@@ -1,0 +1,141 @@
+//! A record after its schema's id: the indexes that lead to its message, then that message.
+
+use prost_reflect::prost::Message;
+use prost_reflect::prost::encoding::{decode_varint, encode_varint};
+use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, Value};
+
+use super::field::Field;
+use super::{refuse, to_json};
+use crate::Invalid;
+
+/// No message is nested deeper.
+const MAX_INDEXES: usize = 32;
+
+pub(super) fn decode(file: &FileDescriptor, payload: &[u8]) -> Result<String, Invalid> {
+    decode_indexed(file, payload).or_else(|why| {
+        // The serializer of kafkajs writes no indexes, and by default the first message.
+        let first = file.messages().next();
+        let bare = first.and_then(|message| DynamicMessage::decode(message, payload).ok());
+        let fitting = bare.filter(|message| message.unknown_fields().next().is_none());
+        to_json::line(&fitting.ok_or(why)?)
+    })
+}
+
+fn decode_indexed(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, Invalid> {
+    let Some(indexes) = indexes(&mut payload) else {
+        return refuse("the record does not begin with the indexes of a Protobuf message");
+    };
+    // Clients that go by the descriptor count the entries of maps among the nested messages,
+    // JavaScript's does not. The second reading wins only where the record fits it better.
+    let mut meant: Vec<_> = [true, false]
+        .into_iter()
+        .filter_map(|maps| at(file, &indexes, maps))
+        .collect();
+    meant.dedup();
+    let readings = meant.into_iter().map(|message| {
+        DynamicMessage::decode(message.clone(), payload)
+            .map_err(|why| Invalid(format!("the record is no {}: {why}", message.full_name())))
+    });
+    let best = readings.min_by_key(|read| {
+        read.as_ref()
+            .map_or(usize::MAX, |one| one.unknown_fields().count())
+    });
+    match best {
+        Some(message) => to_json::line(&message?),
+        None => refuse(format!(
+            "the schema has no message at the record's indexes {indexes:?}"
+        )),
+    }
+}
+
+fn indexes(payload: &mut &[u8]) -> Option<Vec<usize>> {
+    // In zigzag, odd numbers are the negative ones.
+    let mut next = || usize::try_from(decode_varint(payload).ok().filter(|n| n & 1 == 0)? / 2).ok();
+    match next()? {
+        0 => Some(vec![0]),
+        count @ ..=MAX_INDEXES => (0..count).map(|_| next()).collect(),
+        _ => None,
+    }
+}
+
+fn at(file: &FileDescriptor, indexes: &[usize], count_maps: bool) -> Option<MessageDescriptor> {
+    let (top, nested) = indexes.split_first()?;
+    let found = nested
+        .iter()
+        .try_fold(file.messages().nth(*top)?, |outer, index| {
+            outer
+                .child_messages()
+                .filter(|one| count_maps || !one.is_map_entry())
+                .nth(*index)
+        });
+    found.filter(|message| !message.is_map_entry())
+}
+
+pub(super) fn encode(
+    file: &FileDescriptor,
+    json: &str,
+    name: Option<&str>,
+) -> Result<Vec<u8>, Invalid> {
+    let chosen = named(file, name)?;
+    let mut reader = serde_json::Deserializer::from_str(json);
+    let message = DynamicMessage::deserialize(chosen.clone(), &mut reader)
+        .and_then(|message| reader.end().map(|()| message))
+        .map_err(|why| Invalid(format!("the JSON is no {}: {why}", chosen.full_name())))?;
+    complete(&message)?;
+    // A path has the number of a descriptor's field before each index.
+    let mut indexes: Vec<u64> = chosen.path().chunks(2).map(|step| step[1] as u64).collect();
+    if indexes == [0] {
+        indexes.clear();
+    }
+    let mut record = Vec::new();
+    for number in [indexes.len() as u64].into_iter().chain(indexes) {
+        encode_varint(number * 2, &mut record);
+    }
+    record.extend(message.encode_to_vec());
+    Ok(record)
+}
+
+fn named(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescriptor, Invalid> {
+    let Some(first) = file.messages().next() else {
+        return refuse("the schema declares no message");
+    };
+    let Some(name) = name else { return Ok(first) };
+    let pool = file.parent_pool();
+    let is_own = |one: &MessageDescriptor| one.parent_file() == *file && !one.is_map_entry();
+    let spellings = [name.to_owned(), format!("{}.{name}", file.package_name())];
+    spellings
+        .iter()
+        .filter_map(|name| pool.get_message_by_name(name))
+        .find(is_own)
+        .ok_or_else(|| {
+            let some = pool.all_messages().filter(is_own).take(20);
+            let some: Vec<String> = some.map(|one| one.full_name().to_owned()).collect();
+            Invalid(format!(
+                "the schema has no message {name}: choose one like {}",
+                some.join(", ")
+            ))
+        })
+}
+
+/// The library writes a message without its required fields, and consumers then fail on it.
+fn complete(message: &DynamicMessage) -> Result<(), Invalid> {
+    fn within(value: &Value) -> Result<(), Invalid> {
+        match value {
+            Value::Message(message) => complete(message),
+            Value::List(values) => values.iter().try_for_each(within),
+            Value::Map(entries) => entries.values().try_for_each(within),
+            _ => Ok(()),
+        }
+    }
+    match message
+        .descriptor()
+        .fields()
+        .find(|field| field.is_required() && !message.has_field(field))
+    {
+        Some(field) => refuse(format!(
+            "the required field {} is missing",
+            field.full_name()
+        )),
+        None => Field::set_in(message).try_for_each(|(_, value)| within(value)),
+    }
+}
