@@ -43,6 +43,7 @@ export function stateTab(left, topic) {
       `Keys: ${count(Number(page.headers.get("ottla-keys")))}.`,
       ` Cut: ${page.headers.get("ottla-cut")?.replaceAll(",", ", ")}`,
       page.headers.has("ottla-cut-by") ? ", by the records' timestamps." : ".",
+      page.headers.has("ottla-source") && " Read from the archive.",
       keyless > 0 && ` Records without a key: ${count(keyless)}.`,
     );
     const after = page.headers.get("ottla-next") ?? "";

@@ -128,9 +128,14 @@ fn nap(span: Duration) -> Result<()> {
 }
 
 /// Leaves nothing of a folder's files in memory.
-fn chill(folder: &Path) -> Result<()> {
+pub(crate) fn chill(folder: &Path) -> Result<()> {
     for entry in fs::read_dir(folder).with_context(|| folder.display().to_string())? {
-        let file = File::open(entry?.path())?;
+        let path = entry?.path();
+        if path.is_dir() {
+            chill(&path)?;
+            continue;
+        }
+        let file = File::open(path)?;
         file.sync_all()?;
         rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
     }

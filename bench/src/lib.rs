@@ -8,6 +8,7 @@
 //! many partitions, [`paced`] that of a producer with a schedule. The others are rows of the
 //! comparison with Apache Kafka: they start brokers from nothing and end those that they started.
 
+pub mod backup;
 pub mod cold;
 pub mod commits;
 pub mod compaction;

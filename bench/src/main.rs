@@ -5,8 +5,8 @@ use clap::{Args, Parser, Subcommand};
 use ottla_bench::peer::{Kind, Places};
 use ottla_bench::report::Report;
 use ottla_bench::{
-    cold, commits, compaction, density, drain, fsync, groups, http, process, recovery, replay,
-    replicas, schemas, side_by_side, spread, sync, tls, transactions, views, wire,
+    backup, cold, commits, compaction, density, drain, fsync, groups, http, process, recovery,
+    replay, replicas, schemas, side_by_side, spread, sync, tls, transactions, views, wire,
 };
 use ottla_protocol::batch::Compression;
 use std::path::{Path, PathBuf};
@@ -43,6 +43,13 @@ enum Command {
     Http(Http),
     /// Lookups in the schema registry on one core; needs wrk
     Schemas(Common),
+    /// Backup, restore and a link, beside `cp`; needs room for twice the data
+    Backup {
+        #[command(flatten)]
+        common: Common,
+        #[arg(long, default_value_t = 10.0)]
+        gigabytes: f64,
+    },
     /// Rebuild the state of a large topic, beside a consumer that fills a map
     #[cfg(feature = "librdkafka")]
     State {
@@ -372,14 +379,8 @@ fn main() -> Result<()> {
             common,
             keys,
             versions,
-        } => {
-            let load = process::load_average();
-            print(
-                &ottla_bench::state::run(&places(&common)?, keys, versions)?,
-                &common,
-                load,
-            )
-        }
+        } => alone(&common, |at| ottla_bench::state::run(at, keys, versions)),
+        Command::Backup { common, gigabytes } => alone(&common, |at| backup::run(at, gigabytes)),
         Command::Http(Http { common, scrapes }) => alone(&common, |at| http::run(at, scrapes)),
         Command::Schemas(common) => alone(&common, schemas::run),
         Command::Cold(arguments) => catch_up(&arguments),

@@ -31,6 +31,7 @@ use crate::audit::Audit;
 use crate::coordinators::Coordinators;
 use crate::couriers::Couriers;
 use crate::fetch_session::FetchSessions;
+use crate::links::Links;
 use crate::login::Logins;
 use crate::net::Certificates;
 use crate::observe::clients::Clients;
@@ -93,6 +94,7 @@ pub struct Broker {
     pub traces: Traces,
     pub audit: Audit,
     pub leaders: Leaders,
+    pub links: Links,
     /// Set by a start with sockets.
     pub(crate) certificates: OnceLock<Arc<Certificates>>,
     /// What requests that are still arriving may take.
@@ -119,6 +121,7 @@ pub struct Topics<'a> {
 /// Configuration of topics and brokers: DescribeConfigs, AlterConfigs, IncrementalAlterConfigs.
 #[derive(Clone, Copy)]
 pub struct Configs<'a> {
+    pub links: &'a Links,
     pub node_id: BrokerId,
     pub config: &'a Arc<Config>,
     pub metadata: &'a MetadataCache,
@@ -221,6 +224,7 @@ impl Broker {
             traces: Traces::new(&config, StdRng::seed_from_u64(!seams.seed).random()),
             audit: Audit::new(&config, Arc::clone(&seams.clock)),
             leaders: Leaders::default(),
+            links: Links::new(),
             certificates: OnceLock::new(),
             strangers: Strangers::default(),
             refused: Seldom::default(),
@@ -253,6 +257,7 @@ impl Broker {
 
     pub fn configs(&self) -> Configs<'_> {
         Configs {
+            links: &self.links,
             node_id: self.node_id,
             config: &self.config,
             metadata: &self.metadata,

@@ -178,6 +178,9 @@ impl ToErrorCode for AlterConfigsError {
             AlterConfigsError::EmptyGroupName
             | AlterConfigsError::DuplicateResource
             | AlterConfigsError::DuplicateKey { .. } => ErrorCode::INVALID_REQUEST,
+            AlterConfigsError::InternalMirror | AlterConfigsError::MirroredTooOften => {
+                ErrorCode::INVALID_CONFIG
+            }
             AlterConfigsError::LimitExceeded(error) => error.error_code(),
         }
     }

@@ -9,6 +9,7 @@ use ottla_config::InternalTopic;
 use ottla_controller::command::{AlterPartitions, LogEnd, LogEnds, Reassignment, ReplicaEnd};
 use ottla_controller::{Command, CommandReply, MetadataImage};
 use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_replica::isr_changes;
 
@@ -120,10 +121,11 @@ pub fn elect_preferred(broker: &Arc<Broker>) {
     broker.controller.submit(command, Box::new(drop));
 }
 
-/// Gives the topics of the coordinators the replicas that they should have, as brokers join: their
-/// first broker made them alone.
+/// Gives the topics of coordinators and schemas the replicas that they should have, as brokers
+/// join: their first broker made them alone.
 pub fn grow_internal_topics(broker: &Arc<Broker>) {
     if speaks_for_all(broker) {
+        grow(broker, SCHEMAS_TOPIC, &broker.config.offsets_topic);
         grow(broker, OFFSETS_TOPIC, &broker.config.offsets_topic);
         grow(
             broker,

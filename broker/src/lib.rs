@@ -20,6 +20,7 @@ pub mod fetch_session;
 pub mod handlers;
 pub mod known_clients;
 pub mod leading;
+pub mod links;
 pub mod logging;
 pub mod login;
 pub mod net;

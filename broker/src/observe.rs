@@ -50,6 +50,10 @@ pub fn observe(broker: &Broker) -> Observation {
         software: broker.clients.by_software(),
         recent_requests: broker.metrics.recent_requests(broker.clock.now()),
         fetch_sessions: broker.sessions.len(),
+        links: broker
+            .links
+            .get()
+            .map_or_else(Vec::new, |all| all.samples()),
         state_jobs: broker.states.jobs.count(),
         // Asked for apart: not everybody who looks wants them.
         groups: GroupsSample::default(),
@@ -66,6 +70,7 @@ pub fn observe(broker: &Broker) -> Observation {
         image_failures,
         cleaner: broker.replicas.cleaner.sample(),
         scrub: broker.replicas.scrubber.sample(),
+        archive: broker.replicas.hold.sample(&broker.replicas),
         damaged: broker.replicas.scrubber.worries(),
     }
 }

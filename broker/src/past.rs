@@ -88,6 +88,8 @@ fn describe(image: &MetadataImage, time_ms: i64) -> ClusterThen {
     });
     let others = image.configs.resources();
     let others = others.filter(|other| !matches!(other, ConfigResource::Topic(_)));
+    // Links hold passwords.
+    let others = others.filter(|other| crate::links::link_name(other).is_none());
     let others = others.map(|other| resource(image, other));
     let resources = topics.chain(others).collect();
     ClusterThen { time_ms, resources }

@@ -136,7 +136,13 @@ impl Publisher {
                 Step::Applied { image, delta } => {
                     crate::observe::count_isr_changes(broker, &image, &delta);
                     let same_acls = Arc::ptr_eq(&broker.metadata.image().acls, &image.acls);
+                    let configs = Arc::clone(&broker.metadata.image().configs);
                     assignments::apply(&broker.replicas, &image, &delta, now);
+                    if !Arc::ptr_eq(&configs, &image.configs)
+                        && let Some(links) = broker.links.get()
+                    {
+                        links.look_again();
+                    }
                     if !same_acls {
                         // The regular expressions of groups may match other topics now.
                         broker.metadata.topics_changed();

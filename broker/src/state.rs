@@ -15,11 +15,13 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_controller::image::{PartitionImage, TopicImage};
 use ottla_replica::partition::Partition;
+use ottla_state::archive::Archive;
 use ottla_state::partition::{Desk, Expiry, Limits, Snapshots};
 use ottla_state::question::{Answer, Ask, Question, Via, Want};
 use ottla_state::topic::torn;
 use ottla_state::{Brokers, Refusal, Replicas, TopicLayout};
 use ottla_storage::image::ImageHome;
+use parking_lot::Mutex;
 use rand::Rng;
 
 use crate::broker::Broker;
@@ -33,6 +35,10 @@ pub(crate) type Reach = for<'a> fn(&'a Broker, Watch<'a>) -> Box<dyn Brokers + '
 pub struct States {
     /// Set where ACLs may hide topics from clients.
     pub(crate) reach: OnceLock<Reach>,
+    /// Set by the server where the cluster has one.
+    pub archive: OnceLock<Box<dyn Archive>>,
+    /// Held by the one I/O thread that may wait for its store: the others are for the logs.
+    pub(crate) archive_turn: Mutex<()>,
     pub jobs: Jobs,
     snapshots: Snapshots,
     indexes: Indexes,
@@ -43,6 +49,8 @@ impl States {
     pub(crate) fn new(images: Option<&dyn ImageHome>) -> States {
         States {
             reach: OnceLock::new(),
+            archive: OnceLock::new(),
+            archive_turn: Mutex::default(),
             jobs: Jobs::default(),
             snapshots: Snapshots::default(),
             indexes: Indexes::new(images.and_then(ImageHome::for_keys)),
@@ -53,6 +61,7 @@ impl States {
     /// All work ends at its next read.
     pub fn stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
+        self.archive.get().inspect(|archive| archive.stop());
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
@@ -95,7 +104,10 @@ fn by_index(
     question: &Question,
     watch: Watch<'_>,
 ) -> Option<Result<Answer, Refusal>> {
-    if matches!(question.ask, Ask::Torn(..)) && broker.states.reach.get().is_none() {
+    // Their lanes have no threads then.
+    if (matches!(question.ask, Ask::Torn(..)) && broker.states.reach.get().is_none())
+        || (question.ask.is_for_archive() && broker.states.archive.get().is_none())
+    {
         return Some(Err(Refusal::NoShortcut));
     }
     let Ask::State(basis, via @ (Via::Best | Via::Index), want @ (Want::Key(_) | Want::Digest)) =
@@ -145,6 +157,14 @@ fn by_log(broker: &Broker, question: &Question, watch: Watch<'_>) -> Result<Answ
             )?;
             Ok(Answer::Torn(bases))
         }
+        ask if ask.is_for_archive() => {
+            let archive = broker.states.archive.get().ok_or(Refusal::NoShortcut)?;
+            let goes_on = |offset| !broker.states.is_stopping() && watch(offset);
+            match archive.answer(&partition.topic, question, limits(broker), &goes_on) {
+                Err(_) if !goes_on(0) => Err(not_now("the broker has ended the work")),
+                answer => answer,
+            }
+        }
         ask => at_desk(broker, &partition, watch, |desk| desk.answer(ask)),
     }
 }
@@ -161,8 +181,7 @@ fn at_desk<T>(
     watch: Watch<'_>,
     work: impl FnOnce(&Desk<'_>) -> T,
 ) -> T {
-    let (topic, config) = (partition.config(), broker.live_config());
-    let hash_key = broker.rng.lock().random();
+    let topic = partition.config();
     work(&Desk {
         replica: &Hosted {
             broker,
@@ -172,15 +191,19 @@ fn at_desk<T>(
         },
         snapshots: &broker.states.snapshots,
         index: None,
-        limits: Limits {
-            memory_bytes: config.state_memory_bytes,
-            hash_key,
-        },
+        limits: limits(broker),
         expiry: Expiry {
             count_max: topic.state_snapshot_count as usize,
             age_max_ms: topic.state_snapshot_retention_ms,
         },
     })
+}
+
+fn limits(broker: &Broker) -> Limits {
+    Limits {
+        memory_bytes: broker.live_config().state_memory_bytes,
+        hash_key: broker.rng.lock().random(),
+    }
 }
 
 fn not_now(why: impl ToString) -> Refusal {

@@ -94,6 +94,24 @@ impl ClientArgs {
         }
     }
 
+    /// Of a global flag clap keeps only the values behind the last subcommand that has any, which
+    /// would drop a login. So the line is read again, with an `-X` of its own for each subcommand.
+    pub(crate) fn gather_properties(&mut self, command: fn() -> clap::Command) {
+        fn spread(command: clap::Command) -> clap::Command {
+            let own = clap::Arg::new("property")
+                .short('X')
+                .action(clap::ArgAction::Append);
+            command.mut_subcommands(|below| spread(below.arg(own.clone())))
+        }
+        if self.property.is_empty() {
+            return;
+        }
+        let matches = spread(command().mut_arg("property", |arg| arg.global(false))).get_matches();
+        let levels = std::iter::successors(Some(&matches), |above| Some(above.subcommand()?.1));
+        let all = levels.filter_map(|level| level.get_many::<String>("property"));
+        self.property = all.flatten().cloned().collect();
+    }
+
     /// What flags, environment and file say, without any profile.
     pub(crate) fn given(&self) -> Outcome<Properties> {
         self.given.get_or_init(|| self.read_given()).clone()
@@ -226,7 +244,25 @@ impl ClientArgs {
 pub(crate) fn properties(
     file: Option<&Path>,
     pairs: &[String],
+    flag: (&str, &[&str]),
+) -> Outcome<Properties> {
+    gather(file, pairs, flag, tips::use_file)
+}
+
+/// For a second cluster, whose file has no place in the commands that hints suggest.
+pub(crate) fn properties_of_another(
+    file: Option<&Path>,
+    pairs: &[String],
+    flag: &str,
+) -> Outcome<Properties> {
+    gather(file, pairs, (flag, &[]), |_| ())
+}
+
+fn gather(
+    file: Option<&Path>,
+    pairs: &[String],
     (flag, more): (&str, &[&str]),
+    has_login: fn(&Path),
 ) -> Outcome<Properties> {
     let mut properties = Properties::new();
     if let Some(path) = file {
@@ -239,7 +275,7 @@ pub(crate) fn properties(
         })?;
         for Entry { key, value, .. } in entries {
             if access::is_of_security(&key) {
-                tips::use_file(path);
+                has_login(path);
             }
             properties.insert(key, value.trim().to_owned());
         }
@@ -278,7 +314,7 @@ pub(crate) fn client_options(properties: &Properties, timeout: Duration) -> Outc
 }
 
 /// As Kafka reads them, which passes over empty ones and the name of a listener in front.
-fn addresses(bootstrap: &str) -> Outcome<Vec<String>> {
+pub(crate) fn addresses(bootstrap: &str) -> Outcome<Vec<String>> {
     let addresses = bootstrap.split(',').map(str::trim);
     let addresses = addresses.filter(|address| !address.is_empty());
     let addresses =

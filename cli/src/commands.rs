@@ -2,6 +2,7 @@
 
 pub(crate) mod acl;
 pub(crate) mod apply;
+pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod completion;
@@ -13,6 +14,7 @@ pub(crate) mod dev;
 pub(crate) mod doctor;
 pub(crate) mod error;
 pub(crate) mod group;
+pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod produce;
 pub(crate) mod profile;
@@ -29,9 +31,7 @@ pub(crate) mod transact;
 pub(crate) mod transaction;
 pub(crate) mod user;
 
-use ottla_cluster_client::cluster::said;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_protocol::messages::StrBytes;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use regex::Regex;
@@ -78,14 +78,6 @@ pub(crate) fn scratch_name(command: &str) -> String {
         "ottla-{command}-{:016x}",
         StdRng::from_os_rng().random::<u64>()
     )
-}
-
-/// What a broker answered to `doing`, as an outcome.
-pub(crate) fn accepted(doing: &str, code: i16, message: Option<StrBytes>) -> Outcome {
-    match (code, message) {
-        (0, _) => Ok(()),
-        (_, message) => Err(Fault::broker(doing, code, said(message.as_ref()))),
-    }
 }
 
 /// Asks, unless --yes was given.

@@ -10,6 +10,7 @@ mod http;
 mod interrupt;
 mod output;
 mod profiles;
+mod progress;
 mod record_format;
 mod registry;
 mod tips;
@@ -21,9 +22,9 @@ use ottla_cluster_client::fault::{Fault, Outcome};
 
 use arguments::ClientArgs;
 use commands::{
-    acl, apply, bench, cluster, completion, config, consume, debug, dev, doctor, error, group,
-    links, produce, profile, quota, schema, scripts, server, state, storage, top, topic, transact,
-    transaction, user,
+    acl, apply, backup, bench, cluster, completion, config, consume, debug, dev, doctor, error,
+    group, link, links, produce, profile, quota, schema, scripts, server, state, storage, top,
+    topic, transact, transaction, user,
 };
 use output::{OutputFormat, all_written, say, say_as_it_is};
 use registry::decoding::all_decoded;
@@ -66,6 +67,12 @@ enum Command {
     /// Read the keys of a topic as they were at any time, compare them, and put them back
     #[command(subcommand)]
     State(state::StateCommand),
+    /// Copy the cluster to a directory or an S3 bucket, check the copy, and restore from it
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Follow topics of another cluster, and take over from it
+    #[command(subcommand)]
+    Link(link::LinkCommand),
     /// Register, check and compare the schemas of records
     #[command(subcommand)]
     Schema(schema::SchemaCommand),
@@ -104,7 +111,7 @@ enum Command {
     /// Keep the addresses of clusters under names
     #[command(subcommand)]
     Profile(profile::ProfileCommand),
-    /// Make links to this program that are named like Kafka's scripts and stand in for them
+    /// Make symbolic links that stand in for Kafka's scripts (between clusters: `ottla link`)
     Links(links::LinksArgs),
     /// Print what a shell needs to complete `ottla`
     ///
@@ -120,6 +127,7 @@ fn main() -> ExitCode {
     let matches = Cli::command().get_matches();
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     cli.client.prefer_flags(&matches);
+    cli.client.gather_properties(Cli::command);
     let output = cli.client.output;
     end(run(cli).and_then(|()| all_decoded()), output)
 }
@@ -136,6 +144,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Produce(args) => produce::run(&args, &cli.client),
         Command::Consume(args) => consume::run(&args, &cli.client),
         Command::State(command) => state::run(&command, &cli.client),
+        Command::Backup(command) => backup::run(&command, &cli.client),
         Command::Schema(command) => schema::run(&command, &cli.client),
         Command::Transact(args) => transact::run(&args, &cli.client),
         Command::Transaction(command) => transaction::run(&command, &cli.client),
@@ -150,6 +159,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Error(args) => error::run(&args, cli.client.output),
         Command::Debug(command) => debug::run(&command, &cli.client),
         Command::Profile(command) => profile::run(&command, &cli.client),
+        Command::Link(command) => link::run(&command, &cli.client),
         Command::Links(args) => links::run(&args),
     }
 }

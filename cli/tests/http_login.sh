@@ -43,7 +43,7 @@ until curl -sf "localhost:$HTTP/ready" >body; do kill -0 $!; sleep 0.05; done
 
 admin() {
     "$OTTLA" -b "localhost:$KAFKA" -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN \
-        -X sasl.username=admin -X sasl.password=admin-secret "$@" >body
+        -X sasl.username=admin "$@" -X sasl.password=admin-secret >body
 }
 is() {
     local login=() got

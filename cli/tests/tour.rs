@@ -22,6 +22,9 @@ use running::{Broker, OTTLA, free_port};
 const README: &str = include_str!("../../README.md");
 const EXAMPLES: &str = include_str!("../../docs/command-line.md");
 const STATE: &str = include_str!("../../docs/state.md");
+const BACKUP: &str = include_str!("../../docs/backup.md");
+const RESTORE: &str = include_str!("../../docs/backup/restore.md");
+const LINKS: &str = include_str!("../../docs/links.md");
 const SCHEMAS: &str = include_str!("../../docs/schemas/tools.md");
 const SECURITY: &str = concat!(
     include_str!("../../docs/security/users.md"),
@@ -111,10 +114,25 @@ fn every_command_of_the_page_on_schemas_prints_what_it_shows() {
 }
 
 #[test]
+fn every_command_of_the_page_on_backups_prints_what_it_shows() {
+    execute(&steps(BACKUP));
+}
+
+#[test]
+fn every_command_of_the_page_on_links_prints_what_it_shows() {
+    execute(&steps(LINKS));
+}
+
+#[test]
+fn every_command_of_the_page_on_restores_prints_what_it_shows() {
+    execute(&steps(RESTORE));
+}
+
+#[test]
 fn every_command_has_an_example() {
     let mut commands = tree::commands("");
     assert!(commands.len() > 50, "{commands:?}");
-    for step in [EXAMPLES, STATE, SCHEMAS, SECURITY]
+    for step in [EXAMPLES, LINKS, BACKUP, RESTORE, STATE, SCHEMAS, SECURITY]
         .into_iter()
         .flat_map(steps)
     {

@@ -318,6 +318,14 @@ pub fn said(message: Option<&StrBytes>) -> Option<&str> {
         .filter(|text| !text.is_empty())
 }
 
+/// What a broker answered to `doing`, as an outcome.
+pub fn accepted(doing: &str, code: i16, message: Option<StrBytes>) -> Outcome {
+    match (code, message) {
+        (0, _) => Ok(()),
+        (_, message) => Err(Fault::broker(doing, code, said(message.as_ref()))),
+    }
+}
+
 /// The name of a topic in a metadata reply.
 pub fn name_of(topic: &api::metadata_response::MetadataResponseTopic) -> &str {
     topic.name.as_ref().map_or("", |name| name.0.as_str())

@@ -3,6 +3,7 @@
 //!
 //! Its failures are told for people ([`fault::Fault`]). It prints nothing and starts no thread.
 
+pub mod acls;
 pub mod cluster;
 pub mod configuration;
 pub mod consumer;
@@ -10,10 +11,13 @@ pub mod cut;
 pub mod fault;
 pub mod group;
 pub mod health;
+pub mod mirror;
 pub mod producer;
+pub mod quotas;
 pub mod record;
 pub mod row;
 pub mod state;
 pub mod topics;
+pub mod users;
 pub mod values;
 mod view;

@@ -7,7 +7,7 @@ use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::{self as api, ListOffsetsRequest};
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_state::question::{Reply, Request, VERSION};
-use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout};
+use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout, time_text};
 
 use crate::cluster::{Cluster, name_of};
 use crate::fault::{Exit, Fault};
@@ -111,6 +111,18 @@ impl From<StateError> for Fault {
             StateError::OutsideWindow { .. } => fault("E1701", Exit::NotFound)
                 .why("the topic did not exist yet, or records of that state have been removed")
                 .hint("cleanup.policy=compact with ottla.state.window.ms keeps states for longer"),
+            StateError::NotArchived { lack, .. } => {
+                fault("E2090", Exit::NotFound).why(match &lack.window {
+                    Some(window) => format!(
+                        "its oldest cut is {} (offsets {}), its newest {} (offsets {})",
+                        time_text(window.from_ms),
+                        window.from,
+                        time_text(window.to_ms),
+                        window.to
+                    ),
+                    None => "it has no exact state of this topic".to_owned(),
+                })
+            }
             StateError::Future { .. } => fault("E1702", Exit::Usage)
                 .hint("a time without a zone is UTC; write yours as in 2026-12-18T04:00:00+01:00"),
             StateError::BeyondEnd { .. } | StateError::Partitions { .. } => {

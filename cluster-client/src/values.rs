@@ -53,7 +53,8 @@ pub fn config_value(key: &str, value: &str) -> Outcome<String> {
     Ok(value.to_owned())
 }
 
-fn size_bytes(text: &str) -> Option<u64> {
+/// A number with a unit, such as 64KiB.
+pub fn size_bytes(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit())?;
     let (number, unit) = text.split_at(digits);
     let factor: u64 = match unit.trim().to_ascii_lowercase().as_str() {

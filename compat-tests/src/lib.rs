@@ -22,6 +22,7 @@ pub mod numbers;
 pub mod power;
 pub mod process;
 pub mod rust_client;
+pub mod s3;
 pub mod scenario;
 pub mod tools;
 pub mod usage;

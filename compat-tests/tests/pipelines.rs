@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 /// The longest wait for the next part of the output; a start alone takes 10 s on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
+const MIRROR_MAKER: &str = "org.apache.kafka.connect.mirror.MirrorMaker";
 const SESSION_TIMEOUT: &str = "session.timeout.ms=6000\nheartbeat.interval.ms=1000\n";
 /// Before it joins, a Connect worker reads its offsets topic up to the high watermark, so it waits
 /// for the transaction that a killed worker left open: for a minute, by default.
@@ -311,11 +312,6 @@ fn mirror_settings(first: &str, second: &str) -> String {
          emit.checkpoints.interval.seconds=1\nrefresh.groups.interval.seconds=1\n\
          plugin.discovery=service_load\n{SESSION_TIMEOUT}second.{TRANSACTION_TIMEOUT}"
     );
-    // Exactly-once needs the workers' own HTTP.
-    text.push_str(
-        "second.exactly.once.source.support=enabled\n\
-         dedicated.mode.enable.internal.rest=true\nlisteners=http://127.0.0.1:0\n",
-    );
     // An offset of a group is translated exactly, not to one up to 100 records before it.
     text.push_str("offset.lag.max=0\n");
     let own_topics = [
@@ -345,10 +341,12 @@ fn mirror_maker_copies_every_record_once_and_the_groups_offset_though_it_is_kill
     let output = Output::create(second, "copied", 1)?;
     client::produce(first, "copied", 0, &numbers(0..COUNT), &[])?;
     let settings = folder.path().join("mirror.properties");
-    fs::write(&settings, mirror_settings(first, second))?;
-    let main_class = "org.apache.kafka.connect.mirror.MirrorMaker";
+    // Exactly-once needs the workers' own HTTP.
+    let once = "second.exactly.once.source.support=enabled\n\
+                dedicated.mode.enable.internal.rest=true\nlisteners=http://127.0.0.1:0\n";
+    fs::write(&settings, mirror_settings(first, second) + once)?;
     let arguments = [&*settings.to_string_lossy()];
-    let mut program = Program::start(folder.path(), "kafka/mirror", main_class, &arguments)?;
+    let mut program = Program::start(folder.path(), "kafka/mirror", MIRROR_MAKER, &arguments)?;
     let records = program.run_to_end(&output, COUNT)?;
     ensure_numbers(&records, COUNT)?;
 
@@ -372,5 +370,38 @@ fn mirror_maker_copies_every_record_once_and_the_groups_offset_though_it_is_kill
         rest.count() == 100,
         "the group is at {offset}, not after {last}"
     );
+    Ok(())
+}
+
+#[test]
+fn mirror_maker_copies_from_apache_kafka_and_to_it() -> Result<()> {
+    const COUNT: usize = 1_000;
+    if !can_run("MirrorMaker", "kafka/mirror")? {
+        return Ok(());
+    }
+    let folder = tempfile::tempdir()?;
+    let (ours, theirs) = (start_broker()?, Broker::start_apache_kafka(&[])?);
+    let (ours, theirs) = (ours.bootstrap(), theirs.bootstrap());
+    let flows = [(ours, "there", theirs), (theirs, "back", ours)];
+    for (from, topic, _) in flows {
+        client::create_topic(from, topic, 1, &[("retention.ms", "86400000")])?;
+        client::produce(from, topic, 0, &numbers(0..COUNT), &[])?;
+    }
+    let settings = folder.path().join("mirror.properties");
+    let both =
+        "second->first.enabled=true\nfirst->second.topics=there\nsecond->first.topics=back\n";
+    fs::write(&settings, mirror_settings(ours, theirs) + both)?;
+    let arguments = [&*settings.to_string_lossy()];
+    let mut program = Program::start(folder.path(), "kafka/mirror", MIRROR_MAKER, &arguments)?;
+    for (_, topic, to) in flows {
+        // MirrorMaker makes the topic, with the settings that the other side has told it.
+        let output = Output {
+            bootstrap: to.to_owned(),
+            topic,
+            partitions: 1,
+        };
+        program.wait_until(|| Ok(output.written().is_ok_and(|written| written >= COUNT)))?;
+        ensure_numbers(&output.committed()?, COUNT)?;
+    }
     Ok(())
 }

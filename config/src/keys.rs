@@ -5,6 +5,7 @@
 //! Invariants, each with a test: names are unique per resource and every row states its effect, a
 //! synonym names a broker key, and a default satisfies its own rule.
 
+mod archive;
 mod controller;
 mod groups;
 mod log;
@@ -35,6 +36,7 @@ use super::source::Origin;
 /// Every broker key, area by area; the titles are those of the reference page.
 pub const BROKER_KEYS: &[(&str, &[Key])] = &[
     ("Our own", own::KEYS),
+    ("Archive", archive::KEYS),
     ("Listeners, connections and requests", network::KEYS),
     ("Identity and metadata", controller::KEYS),
     ("Topics", topics::KEYS),

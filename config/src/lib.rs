@@ -9,6 +9,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod alter;
+pub mod archive;
 mod build;
 pub mod check;
 pub mod client_metrics;
@@ -211,6 +212,7 @@ pub struct Config {
     pub transactions: TransactionConfig,
     pub quotas: quotas::QuotaConfig,
     pub tokens: tokens::TokenConfig,
+    pub archive: archive::ArchiveConfig,
     pub default_replication_factor: i32,
     pub auto_create_topics: bool,
     pub delete_topics: bool,
@@ -369,6 +371,7 @@ impl Config {
             transactions: TransactionConfig::default(),
             quotas: quotas::QuotaConfig::default(),
             tokens: tokens::TokenConfig::default(),
+            archive: archive::ArchiveConfig::default(),
             default_replication_factor: 0,
             auto_create_topics: false,
             delete_topics: false,

@@ -92,6 +92,8 @@ pub struct TopicConfig {
     pub validation: Validation,
     pub key_schema_validation: bool,
     pub value_schema_validation: bool,
+    /// Retention and compaction wait until the restore is over.
+    pub is_being_restored: bool,
     pub state_index: bool,
     pub state_snapshot_count: i32,
     pub state_snapshot_interval_ms: i64,
@@ -176,6 +178,7 @@ impl TopicConfig {
             validation: Validation::Header,
             key_schema_validation: false,
             value_schema_validation: false,
+            is_being_restored: false,
             state_index: false,
             state_snapshot_count: 0,
             state_snapshot_interval_ms: 0,

@@ -470,6 +470,10 @@ pub enum AlterConfigsError {
     UnknownTopic { name: Arc<str> },
     #[error(transparent)]
     UnknownBroker(#[from] BrokerNotRegistered),
+    #[error("an internal topic cannot be a mirror")]
+    InternalMirror,
+    #[error("a topic can become a mirror 255 times; copy it into a new one")]
+    MirroredTooOften,
     #[error("a group's name is not empty")]
     EmptyGroupName,
     #[error("each resource must appear at most once")]

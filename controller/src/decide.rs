@@ -11,6 +11,7 @@ mod brokers;
 mod configs;
 mod features;
 mod longest_log;
+mod mirrors;
 mod partitions;
 mod placement;
 mod producer_ids;

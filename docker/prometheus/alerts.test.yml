@@ -17,6 +17,8 @@ tests:
       - { series: 'ottla_log_directory_state{state="low"}', values: 1x10 stale }
       - { series: 'ottla_log_directory_state{state="full"}', values: _x11 1x60 }
       - { series: 'ottla_scrub_damaged_places', values: 0x10 1x60 }
+      - { series: 'ottla_archive_backup_age_seconds', values: 0+60x70 }
+      - { series: 'ottla_archive_interval_seconds', values: 300x70 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -32,3 +34,4 @@ tests:
           - { labels: '{alertname="OttlaDiskFillsUp"}', value: 1 }
           - { labels: '{alertname="OttlaDirectoryUnusable"}', value: 1 }
           - { labels: '{alertname="OttlaDataDamaged"}', value: 1 }
+          - { labels: '{alertname="OttlaArchiveBehind"}', value: 1 }

@@ -76,3 +76,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has damaged segments"
           runbook: "`GET /health` on it names them. Stop that broker and run `ottla storage repair`."
+      - alert: OttlaArchiveBehind
+        expr: >-
+          max by (job) (ottla_archive_backup_age_seconds > 3 * ottla_archive_interval_seconds + 300)
+          or sum by (job) (increase(ottla_archive_overruns_total[1h])) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Backups are overdue, or records were removed before they were archived"
+          runbook: "The brokers' logs name the cause. Mend the store, or add disk: retention waits for the archive until a disk is short of room. Then run `ottla backup verify`."

@@ -120,15 +120,20 @@ impl From<Fault> for Problem {
 
 impl From<StateError> for Problem {
     fn from(error: StateError) -> Problem {
-        let StateError::OutsideWindow { window, .. } = &error else {
-            return Fault::from(error).into();
+        let window = match &error {
+            StateError::OutsideWindow { window, .. } => Some(window),
+            StateError::NotArchived { lack, .. } => lack.window.as_ref(),
+            _ => return Fault::from(error).into(),
         };
-        let (at, offsets) = (time_text(window.from_ms), window.from.to_string());
+        let oldest = window.map(|window| Oldest {
+            at: time_text(window.from_ms),
+            offsets: window.from.to_string(),
+        });
         let Problem {
             id, detail, hint, ..
         } = Fault::from(error).into();
         Problem {
-            oldest: Some(Box::new(Oldest { at, offsets })),
+            oldest: oldest.map(Box::new),
             ..Problem::new(StatusCode::GONE, id, detail, hint)
         }
     }

@@ -17,9 +17,9 @@ mod table;
 
 pub use exposition::{Detail, TextFormat, plain, render};
 pub use observation::{
-    BrokerSample, CertificateSample, CleanerSample, GroupBounds, GroupSample, GroupsSample,
-    LogDirSample, LogSample, Observation, OffsetSample, PartitionSample, ProcessSample,
-    QuorumSample, ScrubSample,
+    ArchiveSample, BrokerSample, CertificateSample, CleanerSample, GroupBounds, GroupSample,
+    GroupsSample, LinkSample, LogDirSample, LogSample, Observation, OffsetSample, PartitionSample,
+    ProcessSample, QuorumSample, ScrubSample,
 };
 pub use table::{METRICS, Metric, MetricKind};
 

@@ -153,6 +153,15 @@ pub struct ScrubSample {
     pub damaged: u64,
 }
 
+/// The partitions of one linked topic that this broker leads.
+#[derive(Clone, Debug)]
+pub struct LinkSample {
+    pub link: String,
+    pub topic: String,
+    pub lag_records: i64,
+    pub lag_ms: i64,
+}
+
 /// Everything looked at for one answer.
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
@@ -172,6 +181,7 @@ pub struct Observation {
     pub recent_requests: Latencies,
     pub fetch_sessions: usize,
     pub state_jobs: usize,
+    pub links: Vec<LinkSample>,
     pub groups: GroupsSample,
     /// Bytes of recent batches held in memory.
     pub tail_bytes: u64,
@@ -186,6 +196,7 @@ pub struct Observation {
     pub image_failures: u64,
     pub cleaner: CleanerSample,
     pub scrub: ScrubSample,
+    pub archive: ArchiveSample,
     /// Damaged places that the scrub knows, each in a few words.
     pub damaged: Vec<String>,
 }
@@ -199,4 +210,15 @@ pub struct ProcessSample {
     pub threads: u64,
     pub open_fds: u64,
     pub max_fds: u64,
+}
+
+/// Continuous archiving; all zero without an archive.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ArchiveSample {
+    pub copied_bytes: u64,
+    pub failures: u64,
+    pub overruns: u64,
+    pub lag_records: u64,
+    pub age_ms: i64,
+    pub interval: std::time::Duration,
 }

@@ -1093,6 +1093,56 @@ pub const METRICS: &[Metric] = &[
     ),
     row(
         Counter,
+        "ottla_archive_copied_bytes_total",
+        "bytes",
+        NONE,
+        "Bytes that this broker has copied to the archive.",
+        |gathered, samples| samples.add_count(&[], gathered.observation.archive.copied_bytes),
+    ),
+    row(
+        Counter,
+        "ottla_archive_failures_total",
+        "attempts",
+        NONE,
+        "Attempts to copy records, or to write or read a backup, that failed.",
+        |gathered, samples| samples.add_count(&[], gathered.observation.archive.failures),
+    ),
+    row(
+        Counter,
+        "ottla_archive_overruns_total",
+        "removals",
+        NONE,
+        "Times that retention or compaction removed records which no backup was known to have, \
+         because the disk was short of room.",
+        |gathered, samples| samples.add_count(&[], gathered.observation.archive.overruns),
+    ),
+    row(
+        Gauge,
+        "ottla_archive_lag_records",
+        "records",
+        NONE,
+        "Offsets of the archived partitions led here that no backup is known to have.",
+        |gathered, samples| samples.add(&[], gathered.observation.archive.lag_records as f64),
+    ),
+    row(
+        Gauge,
+        "ottla_archive_backup_age_seconds",
+        "seconds",
+        NONE,
+        "Age of the newest backup of the topic that is furthest behind; while none is known, the \
+         time since the topic was created or the broker started.",
+        |gathered, samples| samples.add(&[], gathered.observation.archive.age_ms as f64 / 1e3),
+    ),
+    row(
+        Gauge,
+        "ottla_archive_interval_seconds",
+        "seconds",
+        NONE,
+        "How often a backup is due; 0 without an archive.",
+        |gathered, samples| samples.add(&[], gathered.observation.archive.interval.as_secs_f64()),
+    ),
+    row(
+        Counter,
         "ottla_compaction_rounds_total",
         "rounds",
         NONE,
@@ -1200,6 +1250,31 @@ pub const METRICS: &[Metric] = &[
         NONE,
         "Requests for states that wait or are worked on.",
         |gathered, samples| samples.add(&[], gathered.observation.state_jobs as f64),
+    ),
+    row(
+        Gauge,
+        "ottla_link_lag_records",
+        "records",
+        &["link", "topic"],
+        "Offsets that the source was last seen to have beyond the partitions led here.",
+        |gathered, samples| {
+            for one in &gathered.observation.links {
+                samples.add(&[&one.link, &one.topic], one.lag_records as f64);
+            }
+        },
+    ),
+    row(
+        Gauge,
+        "ottla_link_lag_seconds",
+        "seconds",
+        &["link", "topic"],
+        "How old the copy is, the largest of the partitions led here. It also grows while the \
+        source does not answer, and for a topic that is stopped.",
+        |gathered, samples| {
+            for one in &gathered.observation.links {
+                samples.add(&[&one.link, &one.topic], one.lag_ms as f64 / 1000.0);
+            }
+        },
     ),
     row(
         Gauge,

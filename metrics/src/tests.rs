@@ -74,6 +74,7 @@ fn observation() -> Observation {
         is_active_controller: true,
         fetch_sessions: 3,
         groups: groups(),
+        archive: ArchiveSample::default(),
         scrub: ScrubSample {
             passes: 1,
             bytes: 2,

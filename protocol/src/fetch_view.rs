@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use crate::error::DecodeError;
+use crate::mirror::VERBATIM_TAG;
 use crate::produce_view::{Memory, text};
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use crate::wire::Reader;
@@ -44,6 +45,8 @@ pub struct FetchRequest {
     pub session_id: i32,
     /// -1 without a session; from version 7.
     pub session_epoch: i32,
+    /// See [`VERBATIM_TAG`].
+    pub is_verbatim: bool,
     topics: Vec<FetchTopic>,
     partitions: Vec<FetchPartition>,
     forgotten: Vec<ForgottenTopic>,
@@ -106,6 +109,7 @@ impl Default for FetchRequest {
             isolation_level: 0,
             session_id: 0,
             session_epoch: -1,
+            is_verbatim: false,
             topics: Vec::new(),
             partitions: Vec::new(),
             forgotten: Vec::new(),
@@ -252,6 +256,7 @@ impl FetchRequest {
                     replica_epoch = value.i64()?;
                     value.skip_tagged_fields()?;
                 }
+                VERBATIM_TAG => self.is_verbatim = true,
                 _ => return Ok(()),
             }
             value.end_of_tag(tag)

@@ -68,7 +68,12 @@ pub fn decode_response<R: Response>(
     }
     let body_start = reader.position();
     let body = frame.split_off(body_start);
-    check_response(R::KEY, version, &body, &Budget::default())?;
+    let mut budget = Budget::default();
+    if R::KEY == crate::fetch_view::FETCH_KEY {
+        // An idle partition with its heritage is 47 bytes, and takes 624 with its map of tags.
+        budget.memory_per_byte *= 2;
+    }
+    check_response(R::KEY, version, &body, &budget)?;
     let version = struct_version::<R>(R::KEY, version);
     Ok((correlation_id, decode_guarded(body, version)?))
 }

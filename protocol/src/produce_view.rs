@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use crate::error::DecodeError;
 use crate::guard::Budget;
+use crate::mirror::ORDERS_TAG;
 use crate::types::{Offset, TopicId};
 use crate::wire::Reader;
 
@@ -28,6 +29,8 @@ pub struct ProduceView {
     pub timeout_ms: i32,
     /// See [`EXPECTED_END_TAG`].
     pub expected_end: Option<Offset>,
+    /// Where the value of [`ORDERS_TAG`] lies in the body.
+    pub orders: Option<Range<usize>>,
     transactional_id: Option<Range<usize>>,
     topics: Vec<ProduceTopic>,
     partitions: Vec<ProducePartition>,
@@ -108,11 +111,13 @@ impl ProduceView {
         for _ in 0..topic_count {
             self.parse_topic(&mut reader, version, &mut memory)?;
         }
-        self.expected_end = None;
+        (self.expected_end, self.orders) = (None, None);
         if flexible {
-            reader.tagged_fields(|tag, value| {
+            reader.tagged_fields_at(|tag, start, value| {
                 if tag == EXPECTED_END_TAG {
                     self.expected_end = Some(Offset(value.i64()?));
+                } else if tag == ORDERS_TAG {
+                    self.orders = Some(start..start + value.remaining());
                 }
                 Ok(())
             })?;

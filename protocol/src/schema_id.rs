@@ -5,6 +5,9 @@ use std::fmt;
 
 use uuid::Uuid;
 
+/// Where the registry keeps what the ids mean.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+
 const NUMBER_MAGIC: u8 = 0;
 const GUID_MAGIC: u8 = 1;
 

@@ -9,7 +9,8 @@ use crate::MAX_SCHEMA_BYTES;
 use crate::bodies::{Content, Deleted, Level, NewSchema, Reference, Registered, Settings, Version};
 use crate::contract::VERSION_PROPERTY;
 use crate::error::{Code, Error, Result};
-use crate::index::Found;
+use crate::index::{Found, Place};
+use crate::lookups::question;
 use crate::parsed::{Form, Parsed, Source, target};
 use crate::stored::Stored;
 use crate::subject::Subject;
@@ -35,13 +36,31 @@ impl View<'_> {
         normalize: bool,
         deleted: Deleted,
     ) -> Result<Registered> {
+        let question = question(subject, schema, normalize, deleted);
         let subject = self.named(subject);
         let versions = self.existing(&subject, deleted)?;
         let new = Candidate::new(self, subject, schema, normalize)?;
         let found = new.version_among(&versions, &[&new.sent.content, &new.completed])?;
-        found
-            .map(Found::registered)
-            .ok_or_else(|| Error::new(Code::SCHEMA_NOT_FOUND, "Schema not found"))
+        let found = found.ok_or_else(|| Error::new(Code::SCHEMA_NOT_FOUND, "Schema not found"))?;
+        self.index
+            .lookups
+            .0
+            .keep(question, found.place(), size_of::<Place>());
+        Ok(found.registered())
+    }
+
+    /// What [`View::lookup`] has answered before; it parses and searches nothing.
+    pub fn looked_up(
+        &self,
+        subject: &str,
+        schema: &NewSchema,
+        normalize: bool,
+        deleted: Deleted,
+    ) -> Option<Registered> {
+        let question = question(subject, schema, normalize, deleted);
+        let (subject, version) = self.index.lookups.0.get(&question)?;
+        let found = self.index.get(&subject, Version::Number(version), deleted);
+        found.map(Found::registered)
     }
 
     /// Why it does not fit this version, or without one those that a registration would look at.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::bodies::{Deleted, Mode, Version};
+use crate::lookups::Lookups;
 use crate::records::{Change, Configured, Encoded, Entry, Record};
 use crate::subject::{DEFAULT_CONTEXT, Subject};
 
@@ -35,6 +36,7 @@ pub struct Index {
     /// its record would count again when compaction has dropped ours.
     spellings: BTreeMap<Bytes, BTreeSet<Bytes>>,
     last_seq: Option<i64>,
+    pub(crate) lookups: Lookups,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,6 +72,7 @@ impl Found<'_> {
 
 impl Index {
     pub fn apply(&mut self, record: Record) {
+        self.lookups = Lookups::default();
         if let Some(spelling) = record.spelling {
             let key = record.change.key();
             if record.change.is_tombstone() {

@@ -12,6 +12,7 @@ mod contract;
 mod error;
 mod follower;
 mod index;
+mod lookups;
 mod parsed;
 mod reach;
 mod records;
@@ -29,6 +30,6 @@ pub use registry::{Options, Registry};
 pub use subject::Subject;
 pub use view::View;
 
-pub const TOPIC: &str = "_schemas";
+pub use ottla_protocol::schema_id::SCHEMAS_TOPIC as TOPIC;
 /// Of the text of one schema.
 pub const MAX_SCHEMA_BYTES: usize = 4 << 20;

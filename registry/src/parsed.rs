@@ -215,7 +215,7 @@ impl Cache {
 }
 
 /// What was not used for a whole generation is dropped.
-struct Recent<T>(Mutex<Generations<T>>);
+pub(crate) struct Recent<T>(Mutex<Generations<T>>);
 
 struct Generations<T> {
     young: HashMap<Digest, T>,
@@ -234,12 +234,12 @@ impl<T> Default for Recent<T> {
 }
 
 impl<T: Clone> Recent<T> {
-    fn get(&self, key: &Digest) -> Option<T> {
+    pub(crate) fn get(&self, key: &Digest) -> Option<T> {
         let all = self.0.lock();
         all.young.get(key).or_else(|| all.old.get(key)).cloned()
     }
 
-    fn keep(&self, key: Digest, value: T, size_bytes: usize) {
+    pub(crate) fn keep(&self, key: Digest, value: T, size_bytes: usize) {
         let mut all = self.0.lock();
         if all.young.insert(key, value).is_none() {
             all.young_bytes += size_bytes;

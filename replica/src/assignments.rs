@@ -19,7 +19,7 @@ use ottla_controller::record::ConfigResource;
 use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::batch::{Compression as BatchCompression, TimestampType as BatchTimestampType};
 use ottla_protocol::record::Codec;
-use ottla_protocol::types::{BrokerId, Offset, TopicId, TopicPartition};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_storage::log::{Log, LogConfig, LogError, Validation};
 use ottla_storage::{checkpoint, layout};
 use rand::Rng;
@@ -189,7 +189,16 @@ fn take_role(
         let work = move || later.assign(role, now);
         partition.log_dir().errands.push(work);
     }
+    finish_release(replicas, partition, &role);
     follow(replicas, partition, &role);
+}
+
+/// Of a partition that was a mirror. The housekeeper repeats what a disk does not take now.
+fn finish_release(replicas: &ReplicaManager, partition: &Arc<Partition>, role: &Assignment) {
+    if role.leader_epoch > LeaderEpoch::FIRST_OF_MIRROR {
+        let times = (replicas.clock.now(), replicas.clock.wall_ms());
+        partition.abort_foreign_transactions(&replicas.flush, times);
+    }
 }
 
 /// Whoever fetches learns whom to ask.
@@ -252,6 +261,7 @@ pub fn partition(
     if known.is_doubted {
         replicas.isr_changes.doubt(&partition);
     }
+    finish_release(replicas, &partition, &known);
     follow(replicas, &partition, &known);
     partition
 }

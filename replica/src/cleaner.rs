@@ -163,7 +163,7 @@ impl Cleaner {
             if !scope.includes(&partition) {
                 continue;
             }
-            let Some(cleanable) = self.look(&partition, now_ms) else {
+            let Some(cleanable) = self.look(replicas, &partition, now_ms) else {
                 continue;
             };
             let ratio = cleanable.dirty_ratio();
@@ -182,12 +182,17 @@ impl Cleaner {
     }
 
     /// `None`: not compacted, or nothing that could be done about it.
-    fn look(&self, partition: &Arc<Partition>, now_ms: i64) -> Option<Cleanable> {
+    fn look(
+        &self,
+        replicas: &ReplicaManager,
+        partition: &Arc<Partition>,
+        now_ms: i64,
+    ) -> Option<Cleanable> {
         // What is compacted while it is copied may come back to life in the copy.
         if self.uncleanable.lock().contains_key(&id(partition)) || partition.is_moving() {
             return None;
         }
-        match partition.cleanable(now_ms) {
+        match partition.cleanable(replicas.hold.on(replicas, partition), now_ms) {
             Ok(cleanable) => cleanable,
             Err(PartitionError::NotHosted | PartitionError::Offline) => None,
             Err(error) => {
@@ -223,7 +228,7 @@ impl Cleaner {
     ) {
         loop {
             let now_ms = replicas.clock.wall_ms();
-            let Some(cleanable) = self.look(partition, now_ms) else {
+            let Some(cleanable) = self.look(replicas, partition, now_ms) else {
                 return;
             };
             if cleanable.dirty_bytes == 0 {
@@ -268,6 +273,10 @@ impl Cleaner {
             replicas.retention.discard(old, at);
         };
         let stats = compact(&**partition, cleanable, limits, &mut pace, &mut old_files)?;
+        if stats.records_kept < stats.records_read {
+            let end = cleanable.first_uncleanable;
+            replicas.hold.note_removal(replicas, partition, end);
+        }
         // It writes the new indexes.
         replicas.flush.push(Job::Checkpoint(Arc::clone(partition)));
         let took = replicas.clock.now().saturating_duration_since(began);

@@ -320,6 +320,7 @@ fn release_idle(replicas: &ReplicaManager, scope: &Scope) {
     let now_ms = replicas.clock.wall_ms();
     let mut checkpoints = 0;
     for partition in scope.partitions(replicas) {
+        partition.abort_foreign_transactions(&replicas.flush, (replicas.clock.now(), now_ms));
         if partition.release_if_idle(now_ms) && checkpoints < IDLE_CHECKPOINTS_MAX {
             checkpoints += 1;
             replicas.flush.push(Job::IdleCheckpoint(partition));

@@ -15,6 +15,7 @@ pub mod failures;
 pub mod fetcher;
 pub mod flusher;
 pub mod following;
+pub mod hold;
 pub mod housekeeper;
 pub mod isr_changes;
 pub mod lease;

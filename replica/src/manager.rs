@@ -23,6 +23,7 @@ use crate::cold_reads::ColdReads;
 use crate::failures;
 use crate::flusher::FlushQueue;
 use crate::following::Following;
+use crate::hold::Hold;
 use crate::isr_changes::IsrChanges;
 use crate::lease::Lease;
 use crate::log_dirs::{LogDir, LogDirs};
@@ -70,6 +71,7 @@ pub struct ReplicaManager {
     pub log_starts: LogStarts,
     pub retention: Retention,
     pub cleaner: Cleaner,
+    pub hold: Hold,
     pub mover: Mover,
     pub scrubber: Scrubber,
     /// What the newest batches of all partitions may take in memory.
@@ -125,6 +127,7 @@ impl ReplicaManager {
             log_starts: LogStarts::default(),
             retention: Retention::default(),
             cleaner: Cleaner::default(),
+            hold: Hold::new(seams.clock.wall_ms()),
             mover: Mover::default(),
             scrubber: Scrubber::default(),
             tail_budget: TailBudget::new(tail_bytes),

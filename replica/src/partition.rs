@@ -17,6 +17,7 @@ mod following;
 mod history;
 pub mod insync;
 pub mod map;
+mod mirroring;
 mod moving;
 mod reading;
 mod refused;
@@ -36,7 +37,9 @@ use ottla_controller::command::IsrChange;
 use ottla_controller::record::{BrokerEpoch, PartitionEpoch};
 use ottla_metrics::PartitionCounters;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
-use ottla_storage::log::{AppendError, Log, LogConfig, LogError, ReadError, RecordWork};
+use ottla_storage::log::{
+    AppendError, BadStretch, Log, LogConfig, LogError, ReadError, RecordWork,
+};
 
 use crate::clock::Clock;
 use crate::dirty::DirtyShare;
@@ -79,6 +82,17 @@ pub enum PartitionError {
     TransactionEnded,
     #[error("the log ends at {0}, not where its writer expected")]
     EndsElsewhere(Offset),
+    #[error(
+        "the topic is a mirror (see its ottla.mirror.of) and takes no records from producers: \
+         write to its source, promote it with `ottla link promote`, or let its restore finish"
+    )]
+    Mirror,
+    #[error("the topic is no mirror: it has no ottla.mirror.of, or was released")]
+    NoMirror,
+    #[error("the partition is a mirror, or still has open transactions of its source")]
+    Unreleased,
+    #[error("the stretch is refused: {0}")]
+    BadStretch(#[from] BadStretch),
     #[error("the partition is changing its log directory; try again")]
     Moving,
     /// It may come back: see `crate::log_dirs`.
@@ -199,6 +213,8 @@ struct Inner {
     flush_held: bool,
     /// Flushes and checkpoints that run now.
     flushing: u32,
+    /// It leads a released mirror in which foreign transactions are still open.
+    owes_aborts: bool,
     /// Somebody is inside; true for the next one only after a panic.
     busy: bool,
 }
@@ -290,7 +306,7 @@ impl Partition {
         };
         let dirty = DirtyShare::new(&seat.dirty);
         let place = ArcSwap::new(Arc::clone(seat.dir()));
-        let inner = Inner {
+        let mut inner = Inner {
             slot,
             seat,
             state,
@@ -304,8 +320,10 @@ impl Partition {
             held: false,
             flush_held: false,
             flushing: 0,
+            owes_aborts: false,
             busy: false,
         };
+        inner.look_for_foreign_transactions();
         Partition {
             topic,
             topic_id,
@@ -436,6 +454,7 @@ impl Partition {
                 }
             }
             self.note_deletion(inner);
+            inner.look_for_foreign_transactions();
             // What an earlier leadership promised this one cannot keep.
             inner.fire_produces(effects);
             self.changed();

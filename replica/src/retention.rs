@@ -166,7 +166,8 @@ impl Keeper {
         let now_ms = replicas.clock.wall_ms();
         let mut found = Vec::new();
         for partition in logs {
-            let (expired, doubt) = match partition.expire(now_ms) {
+            let held_from = replicas.hold.on(replicas, &partition);
+            let (expired, doubt) = match partition.expire(held_from, now_ms) {
                 Ok(looked) => looked,
                 Err(PartitionError::NotHosted | PartitionError::Offline) => continue,
                 Err(error) => {
@@ -218,7 +219,15 @@ impl Keeper {
                 self.unsaved.push((partition, expired));
                 continue;
             }
-            partition.log_start_saved(expired.log_start_offset);
+            let start = expired.log_start_offset;
+            // Otherwise DeleteRecords or the leader has taken the records before.
+            if partition
+                .marks()
+                .is_ok_and(|it| it.log_start_offset < start)
+            {
+                replicas.hold.note_removal(replicas, &partition, start);
+            }
+            partition.log_start_saved(start);
             partition.write_history();
             replicas.metrics.expired(&expired.segments);
             moved.push(partition);

@@ -47,6 +47,10 @@ pub struct Credentials {
 /// What Kafka accepts.
 pub const ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
 
+/// Our tagged field of the two APIs for users, with which a backup reads and writes
+/// [`ScramCredential::keys`].
+pub const KEYS_TAG: i32 = 10_000;
+
 impl ScramMechanism {
     pub const ALL: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 
@@ -105,6 +109,28 @@ impl ScramCredential {
             stored_key: mechanism.hash(mechanism.hmac(salted, b"Client Key").expose()),
             server_key: mechanism.hmac(salted, b"Server Key"),
         }
+    }
+
+    /// Stored key, server key and salt, one after another.
+    pub fn keys(&self) -> Vec<u8> {
+        [
+            self.stored_key.expose(),
+            self.server_key.expose(),
+            &self.salt,
+        ]
+        .concat()
+    }
+
+    pub fn from_keys(mechanism: ScramMechanism, keys: &[u8], iterations: u32) -> Option<Self> {
+        let key_bytes = mechanism.algorithms().0.digest_algorithm().output_len();
+        let (stored_key, rest) = keys.split_at_checked(key_bytes)?;
+        let (server_key, salt) = rest.split_at_checked(key_bytes)?;
+        Some(ScramCredential {
+            salt: salt.to_vec(),
+            iterations,
+            stored_key: Secret::new(stored_key),
+            server_key: Secret::new(server_key),
+        })
     }
 }
 

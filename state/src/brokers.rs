@@ -91,12 +91,15 @@ impl Leaders {
         brokers: &mut dyn Brokers,
         topic: Option<&str>,
     ) -> Result<Leaders, StateError> {
-        let all = brokers.layout(topic)?.into_iter();
-        Ok(Leaders {
+        Ok(Leaders::new(topic, brokers.layout(topic)?))
+    }
+
+    pub(crate) fn new(topic: Option<&str>, all: Vec<TopicLayout>) -> Leaders {
+        Leaders {
             topic: topic.map(str::to_owned),
             changes: AtomicUsize::new(0),
-            known: Mutex::new(all.map(|topic| (topic.id, topic)).collect()),
-        })
+            known: Mutex::new(all.into_iter().map(|topic| (topic.id, topic)).collect()),
+        }
     }
 
     pub(crate) fn topics(&self) -> Vec<TopicLayout> {

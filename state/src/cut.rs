@@ -5,11 +5,13 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
+use serde::{Deserialize, Serialize};
+
 /// The last millisecond that RFC 3339 can write.
 const TIME_MAX_MS: i64 = 253_402_300_799_999;
 
 /// How somebody names a cut.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum At {
     Latest,
     /// Milliseconds since 1970.
@@ -20,7 +22,7 @@ pub enum At {
 }
 
 /// Of each partition the first offset that does not count.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Cut(pub Vec<i64>);
 
 impl fmt::Display for Cut {

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::archive::Lack;
 use crate::cut::time_text;
 use crate::topic::Window;
 
@@ -37,6 +38,8 @@ pub enum StateError {
         window.from
     )]
     OutsideWindow { topic: String, window: Window },
+    #[error("this state of \"{topic}\" cannot be rebuilt from the archive: {}", lack.why)]
+    NotArchived { topic: String, lack: Box<Lack> },
     #[error(
         "{} lies in the future: the broker's time is {}",
         time_text(*time_ms),

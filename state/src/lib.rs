@@ -4,6 +4,7 @@
 //! puts a topic's state together wherever somebody asks; [`question`] is what passes between them.
 //! Deliberately absent: sockets, threads and clocks.
 
+pub mod archive;
 mod brokers;
 pub mod cluster;
 mod cut;

@@ -20,7 +20,8 @@ use ottla_storage::disk::Disk;
 
 pub use index::Index;
 pub use snapshot::{Expiry, Snapshots};
-pub use source::Source;
+pub use source::{Source, first_younger};
+pub use stand::commits;
 pub use survey::Limits;
 
 use crate::Refusal;
@@ -71,6 +72,7 @@ impl Desk<'_> {
             Ask::Committing(_) | Ask::Torn(..) => {
                 return Err(Refusal::Failed("only a coordinator knows that".to_owned()));
             }
+            Ask::ArchivedCut(_) => return Err(Refusal::NoShortcut),
             Ask::State(basis, via, want) => rebuild::answer(self, basis, *via, want)?,
             Ask::Snapshots => Answer::Snapshots(snapshots.expire(replica, self.expiry)?),
             Ask::TakeSnapshot(basis) => {

@@ -8,8 +8,9 @@ use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_protocol::types::TopicId;
 use serde::{Deserialize, Serialize};
 
+use crate::archive::{ArchivedCut, Lack};
 use crate::placement::Placements;
-use crate::{Digest, Offsets, Refusal, StateError};
+use crate::{At, Digest, Offsets, Refusal, StateError};
 
 /// The first version of ListOffsets with tagged fields.
 pub const VERSION: i16 = 6;
@@ -67,6 +68,23 @@ pub enum Ask {
     Snapshots,
     TakeSnapshot(Basis),
     DeleteSnapshots,
+    /// Of any partition: the whole topic's cut in the archive of the cluster.
+    ArchivedCut(At),
+}
+
+impl Ask {
+    /// How far the work is at an offset. Never all of it: the log may be read more than once.
+    pub fn thousandths(&self, offset: i64) -> u64 {
+        let (Ask::State(basis, ..) | Ask::TakeSnapshot(basis)) = self else {
+            return 0;
+        };
+        let part = (offset as f64 - basis.start as f64) / (basis.end as f64 - basis.start as f64);
+        (part.clamp(0.0, 1.0) * 900.0) as u64
+    }
+
+    pub fn is_for_archive(&self) -> bool {
+        matches!(self, Ask::ArchivedCut(_) | Ask::State(_, Via::Archive, _))
+    }
 }
 
 /// Where one partition is cut.
@@ -91,7 +109,7 @@ pub struct Basis {
 
 impl Basis {
     /// Below here every marker counts.
-    pub(crate) fn whole_to(&self) -> i64 {
+    pub fn whole_to(&self) -> i64 {
         self.torn
             .first()
             .map_or(self.end, |first| first.min(self.end))
@@ -107,6 +125,8 @@ pub enum Via {
     /// A snapshot, all of it read, and the log behind it.
     Snapshot,
     Index,
+    /// The log as it was archived.
+    Archive,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -140,6 +160,7 @@ pub enum Answer {
     Offsets(Offsets),
     Batches(Batches),
     Snapshots(Vec<SnapshotInfo>),
+    ArchivedCut(Result<ArchivedCut, Lack>),
 }
 
 /// A leader's partition, seen from an edge.
@@ -168,6 +189,12 @@ pub struct Bounds {
     pub now_ms: i64,
     /// How far a marker's append time may be from its stamp; `None`: there is none.
     pub marker_skew_ms: Option<i64>,
+    /// The broker takes [`Ask::ArchivedCut`].
+    #[serde(default)]
+    pub has_archive: bool,
+    /// Its records come from another log, with the append times that they have there.
+    #[serde(default)]
+    pub is_mirror: bool,
 }
 
 /// Names a committed transaction in all its partitions.
@@ -220,7 +247,9 @@ impl Answer {
         match self {
             Answer::Commits(commits) => size_of_val(&commits[..]),
             Answer::Committing(commits) => size_of_val(&commits[..]),
-            Answer::Torn(bases) => size_of_val(&bases[..]),
+            Answer::Torn(bases) | Answer::ArchivedCut(Ok(ArchivedCut { bases, .. })) => {
+                size_of_val(&bases[..])
+            }
             Answer::Survey(survey) => {
                 let sets = [
                     &survey.values,
@@ -232,7 +261,10 @@ impl Answer {
             }
             Answer::Offsets(offsets) => offsets.size_bytes(),
             Answer::Batches(batches) => batches.bytes.len(),
-            Answer::Stand(_) | Answer::Digest(_) | Answer::Snapshots(_) => 0,
+            Answer::Stand(_)
+            | Answer::Digest(_)
+            | Answer::Snapshots(_)
+            | Answer::ArchivedCut(Err(_)) => 0,
         }
     }
 }
@@ -257,7 +289,7 @@ macro_rules! expected {
 expected!(
     Stand: Stand, Commits: Vec<(Commit, i64)>, Committing: Vec<Commit>, Survey: Survey,
     Digest: (Digest, Placements), Offsets: Offsets, Batches: Batches, Snapshots: Vec<SnapshotInfo>,
-    Torn: Vec<Basis>
+    Torn: Vec<Basis>, ArchivedCut: Result<ArchivedCut, Lack>
 );
 
 impl Request {

@@ -2,6 +2,7 @@
 //! the command line, behind an HTTP route, or in a broker that serves a view.
 
 mod diff;
+mod horizon;
 mod key;
 mod moment;
 mod pages;
@@ -13,6 +14,7 @@ mod verify;
 use ottla_protocol::record::Record;
 
 pub use diff::{Change, Diff};
+pub use horizon::Horizon;
 pub use key::Found;
 pub use moment::{Moment, Window, window};
 pub use pages::{Entries, Page, Pages};

@@ -46,6 +46,7 @@ mod index;
 pub mod inspect;
 mod lookup;
 mod metadata;
+mod mirror;
 mod open;
 mod producers;
 mod read;
@@ -79,6 +80,7 @@ pub use error::{
 pub use history::{Edge, Heritage, History, Reached, Shrinking, Span, Timeline};
 pub use index::AbortedTransaction;
 pub use lookup::{ByTime, TimeSearch, TimestampOffset};
+pub use mirror::{BadStretch, Stretch};
 pub use open::OpenLog;
 pub use producers::{ProducerBatch, ProducerEntry, ProducerError, Producers};
 pub use read::LogRead;
@@ -376,10 +378,10 @@ impl Log {
         self.epochs.end_offset_for(epoch, self.log_end_offset)
     }
 
-    /// One producer, also an idle one: that may wait for the disk.
+    /// One producer of this cluster, also an idle one: that may wait for the disk.
     pub fn producer(&self, id: ProducerId) -> Result<Option<Cow<'_, ProducerEntry>>, LogError> {
         if let Some(entry) = self.producers.get(id) {
-            return Ok(Some(Cow::Borrowed(entry)));
+            return Ok((!entry.is_foreign()).then_some(Cow::Borrowed(entry)));
         }
         let found = self
             .idle_producers

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_security::acl::{self, CLUSTER, Operation, PatternType, Permission};
+use ottla_security::credential::KEYS_TAG;
 
 use super::{Asker, Right, Verdict, each, take_refused};
 use crate::audit::bounded;
@@ -24,13 +25,14 @@ pub(super) fn describe(
 /// The right that the asker lacks for a configuration.
 fn lacking(
     asker: &Asker,
-    [topic, group, cluster]: [Right; 3],
+    [topic, group, cluster, link]: [Right; 4],
     resource_type: i8,
     name: &str,
 ) -> Option<Right> {
     let (right, name) = match ResourceType::from_wire(resource_type) {
         Some(ResourceType::Topic) => (topic, name),
         Some(ResourceType::Group) => (group, name),
+        None if resource_type == ottla_protocol::link::RESOURCE_TYPE => (link, CLUSTER),
         _ => (cluster, CLUSTER),
     };
     (!asker.may(right, name)).then_some(right)
@@ -52,17 +54,18 @@ macro_rules! take_refused_configs {
 
 pub(super) fn describe_configs(
     asker: &Asker,
-    rights: [Right; 3],
+    [topic, group, cluster]: [Right; 3],
     request: &mut api::DescribeConfigsRequest,
 ) -> Verdict<api::DescribeConfigsResponse> {
     use api::describe_configs_response as told;
+    let rights = [topic, group, cluster, cluster];
     let refused = take_refused_configs!(asker, rights, request, told::DescribeConfigsResult);
     Verdict::adding(refused, |response| &mut response.results)
 }
 
 pub(super) fn replace_configs(
     asker: &Asker,
-    rights: [Right; 3],
+    rights: [Right; 4],
     request: &mut api::AlterConfigsRequest,
 ) -> Verdict<api::AlterConfigsResponse> {
     use api::alter_configs_response as told;
@@ -72,7 +75,7 @@ pub(super) fn replace_configs(
 
 pub(super) fn alter_configs(
     asker: &Asker,
-    rights: [Right; 3],
+    rights: [Right; 4],
     request: &mut api::IncrementalAlterConfigsRequest,
 ) -> Verdict<api::IncrementalAlterConfigsResponse> {
     use api::incremental_alter_configs_response as told;
@@ -235,9 +238,24 @@ pub(super) fn alter_quotas(
     })
 }
 
+/// With the stored keys of a user one can guess at its password, and pose as a broker to it.
+pub(super) fn describe_users(
+    asker: &Asker,
+    [describe, as_broker]: [Right; 2],
+    request: &mut api::DescribeUserScramCredentialsRequest,
+) -> Verdict<api::DescribeUserScramCredentialsResponse> {
+    let wants_keys = request.unknown_tagged_fields.contains_key(&KEYS_TAG);
+    let right = if wants_keys { as_broker } else { describe };
+    Verdict::unless(asker.refusal(right, CLUSTER), |code| {
+        api::DescribeUserScramCredentialsResponse::default()
+            .with_error_code(code)
+            .with_error_message(Some(right.message()))
+    })
+}
+
 pub(super) fn alter_users(
     asker: &Asker,
-    [alter]: [Right; 1],
+    [alter, as_broker]: [Right; 2],
     request: &mut api::AlterUserScramCredentialsRequest,
 ) -> Verdict<api::AlterUserScramCredentialsResponse> {
     use api::alter_user_scram_credentials_response as told;
@@ -246,14 +264,20 @@ pub(super) fn alter_users(
     let details = deleted
         .chain(set)
         .map(|(verb, name)| format!("{verb} a password of {}", bounded(name)));
-    Verdict::unless(refusal_of_changes(asker, alter, details), |code| {
+    let mut given = request.upsertions.iter();
+    let has_keys = given.any(|one| one.unknown_tagged_fields.contains_key(&KEYS_TAG));
+    let right = match has_keys && !asker.has(as_broker, CLUSTER) {
+        true => as_broker,
+        false => alter,
+    };
+    Verdict::unless(refusal_of_changes(asker, right, details), |code| {
         let mut users = BTreeSet::from_iter(request.deletions.iter().map(|one| &one.name));
         users.extend(request.upsertions.iter().map(|one| &one.name));
         let results = users.into_iter().map(|user| {
             told::AlterUserScramCredentialsResult::default()
                 .with_user(user.clone())
                 .with_error_code(code)
-                .with_error_message(Some(alter.message()))
+                .with_error_message(Some(right.message()))
         });
         api::AlterUserScramCredentialsResponse::default().with_results(results.collect())
     })

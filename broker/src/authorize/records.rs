@@ -23,7 +23,7 @@ pub(crate) fn produce<'a>(
     body: &[u8],
     topics: impl Iterator<Item = &'a TopicKey>,
 ) -> Vec<Option<ErrorCode>> {
-    let [write, transaction] = PRODUCE;
+    let [write, transaction, _] = PRODUCE;
     let partitions = view.all_partitions().iter();
     let mut headers =
         partitions.filter_map(|one| BatchHeader::parse(body.get(one.records()?)?).ok());
@@ -37,9 +37,16 @@ pub(crate) fn produce<'a>(
         .collect()
 }
 
+/// Who fills a mirror chooses offsets, producer ids and markers, as otherwise only brokers do.
+pub(crate) fn mirror(asker: &Asker, topic: &TopicKey) -> Option<ErrorCode> {
+    let [write, _, as_broker] = PRODUCE;
+    let refusal = asker.refusal(as_broker, CLUSTER);
+    refusal.or_else(|| asker.refusal_by_key(write, topic))
+}
+
 /// For a batch outside transactions. What is not gathered comes to [`produce`].
 pub(crate) fn may_gather(asker: &Asker, topic: &str) -> bool {
-    let [write, _] = PRODUCE;
+    let [write, ..] = PRODUCE;
     asker.may_already(write, topic)
 }
 
@@ -149,7 +156,9 @@ fn state(asker: &Asker, as_broker: Right, question: &Question) -> Option<Refusal
         return Some(Refusal::NotNow("the broker does not know it".to_owned()));
     };
     let (right, name) = match &question.ask {
-        Ask::Stand(_) | Ask::Commits(_) | Ask::Torn(..) => (describe, &*topic.name),
+        Ask::Stand(_) | Ask::Commits(_) | Ask::Torn(..) | Ask::ArchivedCut(_) => {
+            (describe, &*topic.name)
+        }
         Ask::Committing(named) => (read, named.as_str()),
         // The list of snapshots has their digests.
         Ask::State(..) | Ask::Snapshots => (read, &*topic.name),

@@ -48,7 +48,8 @@ fn anybody<R, T>(_: &Asker, _: [Right; 0], _: &mut R) -> Verdict<T> {
     Verdict::Pass
 }
 
-pub(crate) const PRODUCE: [Right; 2] = rights![Write Topic, Write TransactionalId];
+pub(crate) const PRODUCE: [Right; 3] =
+    rights![Write Topic, Write TransactionalId, ClusterAction Cluster];
 pub(crate) const FETCH: [Right; 2] = rights![Read Topic, ClusterAction Cluster];
 pub(crate) const METADATA: [Right; 4] =
     rights![Describe Topic, Create Topic, Create Cluster, Describe Cluster];
@@ -88,7 +89,8 @@ table! {
     DeleteAclsRequest [Alter Cluster] cluster::delete_acls;
     DescribeConfigsRequest [DescribeConfigs Topic, DescribeConfigs Group, DescribeConfigs Cluster]
         cluster::describe_configs;
-    AlterConfigsRequest [AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster]
+    AlterConfigsRequest
+        [AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster, Alter Cluster]
         cluster::replace_configs;
     AlterReplicaLogDirsRequest [Alter Cluster] cluster::move_replicas;
     DescribeLogDirsRequest [Describe Cluster] whole!();
@@ -102,15 +104,17 @@ table! {
         cluster::describe_tokens;
     DeleteGroupsRequest [Delete Group] groups::delete;
     ElectLeadersRequest [Alter Cluster] cluster::elect_leaders;
-    IncrementalAlterConfigsRequest [AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster]
+    IncrementalAlterConfigsRequest
+        [AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster, Alter Cluster]
         cluster::alter_configs;
     AlterPartitionReassignmentsRequest [Alter Cluster] whole!(with message);
     ListPartitionReassignmentsRequest [Describe Cluster] whole!(with message);
     OffsetDeleteRequest [Delete Group, Read Topic] groups::delete_offsets;
     DescribeClientQuotasRequest [DescribeConfigs Cluster] whole!(with message);
     AlterClientQuotasRequest [AlterConfigs Cluster] cluster::alter_quotas;
-    DescribeUserScramCredentialsRequest [Describe Cluster] whole!(with message);
-    AlterUserScramCredentialsRequest [Alter Cluster] cluster::alter_users;
+    DescribeUserScramCredentialsRequest [Describe Cluster, ClusterAction Cluster]
+        cluster::describe_users;
+    AlterUserScramCredentialsRequest [Alter Cluster, ClusterAction Cluster] cluster::alter_users;
     DescribeQuorumRequest [Describe Cluster] whole!(with message);
     UpdateFeaturesRequest [Alter Cluster] whole!(with message);
     DescribeClusterRequest [Describe Cluster] cluster::describe;

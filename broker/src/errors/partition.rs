@@ -18,10 +18,12 @@ impl ToErrorCode for PartitionError {
             | PartitionError::Moving
             | PartitionError::Unconfirmed => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             PartitionError::EndsElsewhere(_) => ErrorCode::OFFSET_OUT_OF_RANGE,
+            PartitionError::Mirror | PartitionError::NoMirror => ErrorCode::POLICY_VIOLATION,
+            PartitionError::BadStretch(_) => ErrorCode::INVALID_RECORD,
             PartitionError::TransactionEnded => ErrorCode::INVALID_TXN_STATE,
-            PartitionError::TooFewInSync { .. } | PartitionError::InMinority => {
-                ErrorCode::NOT_ENOUGH_REPLICAS
-            }
+            PartitionError::TooFewInSync { .. }
+            | PartitionError::InMinority
+            | PartitionError::Unreleased => ErrorCode::NOT_ENOUGH_REPLICAS,
             PartitionError::TooFewInSyncAfterAppend => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
             PartitionError::FencedLeaderEpoch { .. } => ErrorCode::FENCED_LEADER_EPOCH,
             PartitionError::UnknownLeaderEpoch { .. } => ErrorCode::UNKNOWN_LEADER_EPOCH,

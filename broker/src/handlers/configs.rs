@@ -2,6 +2,7 @@
 
 pub mod alter_configs;
 pub mod describe_configs;
+mod links;
 pub mod list_config_resources;
 pub(crate) mod loggers;
 pub(crate) mod resource;

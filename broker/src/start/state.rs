@@ -20,6 +20,8 @@ use crate::state::keeper::{IndexKeeper, SnapshotKeeper};
 
 /// Of each lane. A thread may hold `ottla.state.memory.bytes`.
 const THREADS_MAX: usize = 4;
+/// Each also holds an object of the archive.
+const ARCHIVE_THREADS: usize = 2;
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
@@ -32,13 +34,16 @@ pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
             .set(|broker, watch| Box::new(Inside::new(broker).watched_by(move |_, _| watch(0))));
     }
     for lane in Lane::ALL {
-        if lane == Lane::Cluster && !has_authorizer {
-            continue;
-        }
         let mut crew = Crew::new();
-        // Passes last long: they leave a core to producers.
-        let free = usize::from(lane == Lane::Pass);
-        for _ in 0..(cores() - free).clamp(1, THREADS_MAX) {
+        let count = match lane {
+            Lane::Cluster if !has_authorizer => 0,
+            Lane::Archive if broker.config.archive.url.is_none() => 0,
+            Lane::Archive => ARCHIVE_THREADS,
+            // Passes last long: they leave a core to producers.
+            Lane::Pass => (cores() - 1).clamp(1, THREADS_MAX),
+            _ => cores().min(THREADS_MAX),
+        };
+        for _ in 0..count {
             let name = format!("state-{lane:?}").to_lowercase();
             add(&mut crew, &name, broker, move |broker| {
                 while broker.states.jobs.run_one(broker, lane) {}

@@ -37,14 +37,23 @@ pub enum Lane {
     Pass,
     /// Waits for the other lanes, of all brokers. Used only with an authorizer.
     Cluster,
+    /// Waits for the store of the archive, if there is one.
+    Archive,
 }
 
 impl Lane {
-    pub const ALL: [Lane; 4] = [Lane::Quick, Lane::Search, Lane::Pass, Lane::Cluster];
+    pub const ALL: [Lane; 5] = [
+        Lane::Quick,
+        Lane::Search,
+        Lane::Pass,
+        Lane::Cluster,
+        Lane::Archive,
+    ];
 
     /// Where no index has the answer.
     fn of(ask: &Ask) -> Lane {
         match ask {
+            ask if ask.is_for_archive() => Lane::Archive,
             Ask::State(.., Want::Survey { .. } | Want::Digest) | Ask::TakeSnapshot(_) => Lane::Pass,
             Ask::State(.., Want::Key(_) | Want::History(_)) | Ask::Commits(_) => Lane::Search,
             Ask::Torn(..) => Lane::Cluster,
@@ -65,12 +74,12 @@ pub struct Jobs {
 struct Inner {
     by_ticket: BTreeMap<u64, Job>,
     /// By lane: the jobs that have a question waiting there.
-    turns: [VecDeque<u64>; 4],
+    turns: [VecDeque<u64>; Lane::ALL.len()],
 }
 
 struct Job {
     /// By lane, with their places.
-    waiting: [VecDeque<(usize, Question)>; 4],
+    waiting: [VecDeque<(usize, Question)>; Lane::ALL.len()],
     /// Thousandths of each question.
     progress: Vec<u64>,
     answers: BTreeMap<usize, Result<Answer, Refusal>>,
@@ -224,7 +233,7 @@ impl Jobs {
             let Some(job) = inner.by_ticket.get_mut(&ticket) else {
                 return false;
             };
-            job.progress[at] = job.progress[at].max(thousandths(&question.ask, offset));
+            job.progress[at] = job.progress[at].max(question.ask.thousandths(offset));
             job.is_wanted(broker.clock.now())
         };
         let slower = Lane::of(&question.ask);
@@ -246,15 +255,6 @@ impl Jobs {
         }
         true
     }
-}
-
-/// Never all of it: the log may be read more than once.
-fn thousandths(ask: &Ask, offset: i64) -> u64 {
-    let (Ask::State(basis, ..) | Ask::TakeSnapshot(basis)) = ask else {
-        return 0;
-    };
-    let part = (offset as f64 - basis.start as f64) / (basis.end as f64 - basis.start as f64);
-    (part.clamp(0.0, 1.0) * 900.0) as u64
 }
 
 /// `None`: it is an ordinary ListOffsets.

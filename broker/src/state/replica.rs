@@ -106,6 +106,8 @@ impl Replica for Hosted<'_> {
             created_ms: history.created_ms,
             now_ms: history.now_ms,
             marker_skew_ms: history.marker_skew_ms,
+            is_mirror: marks.leader_epoch.is_of_mirror(),
+            has_archive: self.broker.states.archive.get().is_some(),
         })
     }
 

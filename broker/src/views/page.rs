@@ -57,7 +57,25 @@ impl Page {
         broker: &Broker,
         from: &ReadFrom,
     ) -> Result<PartitionRead, ErrorCode> {
-        let (batches, next_offset) = self.batches(broker, from).map_err(|refusal| {
+        let turn = self
+            .state
+            .moment
+            .is_archived
+            .then(|| broker.states.archive_turn.try_lock());
+        if let Some(None) = turn {
+            return Ok(Page::nothing(self.marks, from.offset));
+        }
+        let found = self.batches(broker, from);
+        // The cut has left the window, and the archive has the same state of that time. Offsets
+        // alone name another state once retention has been at them.
+        if matches!((&found, &turn), (Err(Refusal::Removed), None))
+            && self.state.moment.time_ms.is_some()
+            && broker.states.archive.get().is_some()
+        {
+            self.view.forget_state();
+            return Ok(Page::nothing(self.marks, from.offset));
+        }
+        let (batches, next_offset) = found.map_err(|refusal| {
             let error = StateError::Refused {
                 topic: self.view.topic.to_string(),
                 partition: self.partition,

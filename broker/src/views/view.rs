@@ -175,6 +175,11 @@ impl View {
         self.change(|standing| standing.state = Some(Arc::new(state)));
     }
 
+    /// A later request has it built anew.
+    pub(super) fn forget_state(&self) {
+        self.standing.lock().state = None;
+    }
+
     pub(crate) fn has_state(&self) -> bool {
         self.standing.lock().state.is_some()
     }

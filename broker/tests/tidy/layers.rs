@@ -20,6 +20,18 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("state", &["ottla-protocol", "ottla-storage"]),
     ("schema", &[]),
     (
+        "archive",
+        &[
+            "ottla-security",
+            "ottla-coordinator",
+            "ottla-protocol",
+            "ottla-storage",
+            "ottla-state",
+            "ottla-cluster-client",
+        ],
+    ),
+    ("link", &["ottla-protocol", "ottla-cluster-client"]),
+    (
         "registry",
         &["ottla-protocol", "ottla-cluster-client", "ottla-schema"],
     ),
@@ -82,6 +94,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
+            "ottla-archive",
+            "ottla-link",
             "ottla-schema",
             "ottla-registry",
             "ottla-security",
@@ -275,7 +289,7 @@ pub(crate) const NAMES: &[NameRule] = &[
     NameRule {
         word: "ottla_broker",
         below: &["cli/src"],
-        home: &["cli/src/commands/server.rs", "cli/src/commands/dev.rs"],
+        home: &["cli/src/commands/server", "cli/src/commands/dev.rs"],
         reason: "online commands speak the protocol, offline ones open the storage",
     },
     NameRule {

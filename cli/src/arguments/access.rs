@@ -12,7 +12,7 @@ use super::Properties;
 
 const PROTOCOL: &str = "security.protocol";
 
-pub(super) fn is_of_security(key: &str) -> bool {
+pub(crate) fn is_of_security(key: &str) -> bool {
     let key = key.strip_prefix("schema.registry.").unwrap_or(key);
     [PROTOCOL, "ssl.keystore.type", "ssl.truststore.type"].contains(&key)
         || KEYS.contains(&key)
@@ -21,7 +21,7 @@ pub(super) fn is_of_security(key: &str) -> bool {
             .any(|start| key.starts_with(start))
 }
 
-pub(super) fn access(properties: &Properties) -> Outcome<Access> {
+pub(crate) fn access(properties: &Properties) -> Outcome<Access> {
     let protocol = protocol(properties)?;
     let tls = protocol.has_tls().then(|| tls(properties, protocol.name()));
     Ok(Access {

@@ -1,11 +1,10 @@
 //! `ottla acl`: who may do what. `check` decides here, with the broker's own code, over the ACLs
 //! and the settings that the cluster tells.
 
-mod requests;
-
 use std::net::{IpAddr, Ipv4Addr};
 
 use clap::{Args, Subcommand};
+use ottla_cluster_client::acls;
 use ottla_cluster_client::cluster::Cluster;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_config::rights::super_users;
@@ -153,7 +152,7 @@ impl Rules {
             operation: None,
             permission: self.deny.then_some(Permission::Deny),
         };
-        let mut acls = requests::describe(cluster)?;
+        let mut acls = acls::describe(cluster)?;
         acls.retain(|acl| filter.matches(acl));
         acls.retain(|acl| self.operations.is_empty() || self.operations.contains(&acl.operation));
         Ok(acls)
@@ -207,7 +206,7 @@ pub(crate) fn run(command: &AclCommand, client: &ClientArgs) -> Outcome {
         AclCommand::List(rules) => rules.find(&mut client.connect()?, Patterns::Covering)?,
         AclCommand::Create(rules) => {
             let acls = rules.acls()?;
-            requests::create(&mut client.connect()?, &acls)?;
+            acls::create(&mut client.connect()?, &acls)?;
             acls
         }
     };
@@ -255,7 +254,7 @@ fn delete(rules: &Rules, yes: bool, client: &ClientArgs) -> Outcome {
     }
     show(&acls, client.output);
     may_delete("these ACLs", yes)?;
-    requests::delete(&mut cluster, &acls)?;
+    acls::delete(&mut cluster, &acls)?;
     say("deleted");
     Ok(())
 }
@@ -263,7 +262,7 @@ fn delete(rules: &Rules, yes: bool, client: &ClientArgs) -> Outcome {
 fn check(question: &Question, client: &ClientArgs) -> Outcome {
     let ((resource_type, name), who) = (question.resource.named()?, principal(&question.principal));
     let (mut cluster, mut acls) = (client.connect()?, Acls::default());
-    for acl in requests::describe(&mut cluster)? {
+    for acl in acls::describe(&mut cluster)? {
         let is_own = acl.principal == who || acl.principal == Principal::user("*");
         if is_own
             && acl.resource_type == resource_type

@@ -128,7 +128,7 @@ pub(crate) fn run(args: &DevArgs) -> Outcome {
 }
 
 /// Where the broker is, and what to type next.
-fn greet(Node { running, http }: &Node, storage: Storage, ready_ms: u128) {
+fn greet(Node { running, http, .. }: &Node, storage: Storage, ready_ms: u128) {
     let kept = match storage {
         Storage::Disk => format!("data in {} (kept)", data_of(&running.broker().config)),
         Storage::Memory => "data in memory (gone at the end)".to_owned(),

@@ -1,5 +1,7 @@
 //! `ottla server`: a broker from Kafka's `server.properties`, until it is told to stop.
 
+mod archive;
+mod links;
 mod notify;
 
 use std::io::{self, ErrorKind, IsTerminal as _};
@@ -8,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use ottla_archive::keeper::Keeper;
+use ottla_archive::past::Served;
 use ottla_broker::logging::{self, Output};
 use ottla_broker::net::BindError;
 use ottla_broker::start::{EndError, Running, StartError, Starting, Storage};
@@ -43,6 +47,8 @@ pub(crate) struct ServerArgs {
 pub(super) struct Node {
     pub(super) running: Running,
     pub(super) http: Http,
+    links: Option<Arc<ottla_link::run::Links>>,
+    keeper: Option<Keeper>,
 }
 
 /// What chooses other ports.
@@ -129,6 +135,47 @@ pub(super) fn start(
     output: Output,
     flags: &PortFlags,
 ) -> Outcome<Node> {
+    let config = begin_logging(loaded, output)?;
+    if storage == Storage::Disk {
+        config
+            .log_dirs
+            .iter()
+            .try_for_each(|dir| not_misread(dir))?;
+        tracing::info!(
+            version = %env!("CARGO_PKG_VERSION"),
+            log_dirs = %data_of(&config),
+            "the broker starts"
+        );
+    }
+    let topics = TopicsFile::of(&config)?;
+    let store = archive::store(&config)?;
+    let hints = Hints::new(&config, flags);
+    let archived = archive::store(&config)?.map(Served::new);
+    let images = images(&config, storage);
+    let not_started = |error| not_started(&error, &hints);
+    let starting = Starting::bind(config).map_err(not_started)?;
+    let http = Http::start(&starting).map_err(|error| no_http(&error, &hints))?;
+    let running = starting.start(storage, images, |broker| {
+        if let Some(archived) = archived {
+            broker.states.archive.get_or_init(|| Box::new(archived));
+        }
+        http.show(broker);
+    });
+    let running = running.map_err(not_started)?;
+    if let Some((topics, address)) = topics.zip(running.inter_broker_address()) {
+        topics.make_true(address, ottla_broker::start::access(running.broker()));
+    }
+    let keeper = archive::keep(store, &running)?;
+    let links = links::start(&running);
+    Ok(Node {
+        links,
+        keeper,
+        running,
+        http,
+    })
+}
+
+fn begin_logging(loaded: Loaded, output: Output) -> Outcome<Config> {
     let Loaded { config, notices } = loaded;
     logging::init(
         config.log_format,
@@ -146,29 +193,7 @@ pub(super) fn start(
             tracing::info!("{notice}");
         }
     }
-    if storage == Storage::Disk {
-        config
-            .log_dirs
-            .iter()
-            .try_for_each(|dir| not_misread(dir))?;
-        tracing::info!(
-            version = %env!("CARGO_PKG_VERSION"),
-            log_dirs = %data_of(&config),
-            "the broker starts"
-        );
-    }
-    let topics = TopicsFile::of(&config)?;
-    let hints = Hints::new(&config, flags);
-    let images = images(&config, storage);
-    let not_started = |error| not_started(&error, &hints);
-    let starting = Starting::bind(config).map_err(not_started)?;
-    let http = Http::start(&starting).map_err(|error| no_http(&error, &hints))?;
-    let running = starting.start(storage, images, |broker| http.show(broker));
-    let running = running.map_err(not_started)?;
-    if let Some((topics, address)) = topics.zip(running.inter_broker_address()) {
-        topics.make_true(address, ottla_broker::start::access(running.broker()));
-    }
-    Ok(Node { running, http })
+    Ok(config)
 }
 
 /// Kafka reads a path as Latin-1, however its file is saved: with letters beyond ASCII its data is
@@ -244,6 +269,8 @@ impl Stop {
 
 fn end(node: Node, failure: Option<Arc<EndError>>) -> Outcome {
     tracing::info!("the broker stops");
+    drop(node.keeper);
+    node.links.iter().for_each(|links| links.stop());
     node.http.drain();
     let stopped = node.running.stop();
     drop(node.http);

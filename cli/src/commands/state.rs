@@ -80,6 +80,17 @@ pub(crate) struct StateArgs {
     at: AtArgs,
 }
 
+#[derive(Debug, Default, Args)]
+struct ArchiveArgs {
+    /// Read this archive instead of the cluster: a directory, or s3://BUCKET/PREFIX. There, latest
+    /// is the topic's last backup
+    #[arg(long, value_name = "URL")]
+    archive: Option<String>,
+    /// An option of its store, as for `ottla backup`
+    #[arg(long, value_name = "NAME=VALUE", requires = "archive")]
+    archive_option: Vec<String>,
+}
+
 #[derive(Debug, Args)]
 struct PrefixArgs {
     /// Only keys that begin so

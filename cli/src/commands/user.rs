@@ -5,14 +5,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use ottla_cluster_client::cluster::{Cluster, str_bytes};
+use ottla_cluster_client::cluster::str_bytes;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::users::{alter, credentials};
+use ottla_protocol::messages::AlterUserScramCredentialsRequest;
 use ottla_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
-};
-use ottla_protocol::messages::describe_user_scram_credentials_response::CredentialInfo;
-use ottla_protocol::messages::{
-    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
 };
 use ottla_security::Secret;
 use ottla_security::credential::{ITERATIONS, ScramMechanism};
@@ -22,7 +20,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
-use crate::commands::{accepted, may_delete};
+use crate::commands::may_delete;
 use crate::files::read_text;
 use crate::output::{OutputFormat, Table, put, say};
 
@@ -66,31 +64,6 @@ pub(crate) fn run(command: &UserCommand, client: &ClientArgs) -> Outcome {
         UserCommand::Create(args) => create(args, client),
         UserCommand::Delete { name, yes } => delete(name, *yes, client),
     }
-}
-
-fn credentials(cluster: &mut Cluster) -> Outcome<Vec<(String, CredentialInfo)>> {
-    let told = cluster
-        .on_controller(|_| DescribeUserScramCredentialsRequest::default().with_users(None))?;
-    accepted("cannot list users", told.error_code, told.error_message)?;
-    let mut all = Vec::new();
-    for user in told.results {
-        all.extend(
-            user.credential_infos
-                .into_iter()
-                .map(|one| (user.user.to_string(), one)),
-        );
-    }
-    all.sort_by_key(|(name, one)| (name.clone(), one.mechanism));
-    Ok(all)
-}
-
-/// The protocol takes one mechanism of a user at a time.
-fn alter(cluster: &mut Cluster, request: AlterUserScramCredentialsRequest) -> Outcome {
-    for one in cluster.on_controller(|_| request)?.results {
-        let doing = format!("cannot change user \"{}\"", &*one.user);
-        accepted(&doing, one.error_code, one.error_message)?;
-    }
-    Ok(())
 }
 
 fn list(client: &ClientArgs) -> Outcome {

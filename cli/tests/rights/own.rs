@@ -1,6 +1,7 @@
 //! What a comparison of single requests does not show: rights that change, states, views, and the
 //! audit log.
 
+use ottla_protocol::mirror::{MIRROR_ACKS, ORDERS_TAG, Order};
 use ottla_protocol::types::TopicId;
 use ottla_state::Refusal;
 use ottla_state::question::{Ask, Edge, Question, Reply, Request, Work};
@@ -60,6 +61,23 @@ fn a_fetch_session_serves_its_user_for_as_long_as_the_right_lasts() {
 }
 
 #[test]
+fn who_fills_a_mirror_needs_cluster_action_and_write() {
+    let (server, [open, hidden]) = server("");
+    let (mut reader, mut orders) = (server.user("reader"), bytes::BytesMut::new());
+    Order::TellEnd.put(&mut orders);
+    let mut error_of = |topic: Uuid| {
+        let request = request!(ProduceRequest: acks = MIRROR_ACKS,
+            topic_data[topic_id = topic, partition_data[index = 0]]);
+        let request = request.with_unknown_tagged_field(ORDERS_TAG as i32, orders.clone().freeze());
+        reader.call(13, &request).unwrap().responses[0].partition_responses[0].error_code
+    };
+    server.add_acl("reader", "allow write topic open");
+    assert_eq!(error_of(open), 31);
+    server.add_acl("reader", "allow clusteraction cluster");
+    assert_eq!((error_of(open), error_of(hidden)), (0, 29));
+}
+
+#[test]
 fn a_regular_expression_matches_what_its_user_may_describe() {
     let (server, [open, hidden]) = server("");
     server.add_acl("reader", "allow read group g");
@@ -110,6 +128,7 @@ fn states_and_views_need_the_rights_of_their_topic() {
     let committing = Ask::Committing("hidden".into());
     for (id, ask) in [
         (hidden, Ask::Stand(Edge::Latest)),
+        (hidden, Ask::ArchivedCut(ottla_state::At::Time(0))),
         (open, committing),
         (open, Ask::DeleteSnapshots),
     ] {

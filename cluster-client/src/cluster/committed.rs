@@ -29,6 +29,11 @@ pub const OUTSIDER: Committer<'static> = Committer {
 impl Cluster {
     /// Everything the group has committed.
     pub fn committed(&mut self, group: &str) -> Outcome<BTreeMap<At, i64>> {
+        let all = self.committed_with_metadata(group)?.into_iter();
+        Ok(all.map(|(at, (offset, _))| (at, offset)).collect())
+    }
+
+    pub fn committed_with_metadata(&mut self, group: &str) -> Outcome<BTreeMap<At, (i64, String)>> {
         let response = self.on_coordinator(
             group,
             OFFSET_FETCH_VERSION_MAX,
@@ -56,9 +61,12 @@ impl Cluster {
             return Err(Fault::broker(&doing, code, None));
         }
         let mut offsets = BTreeMap::new();
-        let mut take = |topic: &api::TopicName, partition, error_code, offset| {
+        let mut take = |topic: &api::TopicName, partition, error_code, offset, metadata: &str| {
             if error_code == 0 && offset >= 0 {
-                offsets.insert((topic.0.to_string(), partition), offset);
+                offsets.insert(
+                    (topic.0.to_string(), partition),
+                    (offset, metadata.to_owned()),
+                );
             }
         };
         for topic in response.groups.iter().flat_map(|group| &group.topics) {
@@ -68,6 +76,7 @@ impl Cluster {
                     p.partition_index,
                     p.error_code,
                     p.committed_offset,
+                    p.metadata.as_deref().unwrap_or(""),
                 );
             }
         }
@@ -78,6 +87,7 @@ impl Cluster {
                     p.partition_index,
                     p.error_code,
                     p.committed_offset,
+                    p.metadata.as_deref().unwrap_or(""),
                 );
             }
         }
@@ -91,9 +101,19 @@ impl Cluster {
         by: Committer<'_>,
         offsets: &BTreeMap<At, i64>,
     ) -> Outcome<i16> {
-        let mut topics: BTreeMap<&str, Vec<(i32, i64)>> = BTreeMap::new();
+        let bare = |(at, offset): (&At, &i64)| (at.clone(), (*offset, String::new()));
+        self.commit_with_metadata(group, by, &offsets.iter().map(bare).collect())
+    }
+
+    pub fn commit_with_metadata(
+        &mut self,
+        group: &str,
+        by: Committer<'_>,
+        offsets: &BTreeMap<At, (i64, String)>,
+    ) -> Outcome<i16> {
+        let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for ((topic, partition), offset) in offsets {
-            topics.entry(topic).or_default().push((*partition, *offset));
+            topics.entry(topic).or_default().push((*partition, offset));
         }
         let refused = |response: &api::OffsetCommitResponse| {
             let results = response.topics.iter().flat_map(|topic| &topic.partitions);
@@ -105,12 +125,12 @@ impl Cluster {
             OFFSET_COMMIT_VERSION_MAX,
             |_version| {
                 let topics = topics.iter().map(|(name, partitions)| {
-                    let partitions = partitions.iter().map(|(index, offset)| {
+                    let partitions = partitions.iter().map(|(index, (offset, metadata))| {
                         let mut p =
                             api::offset_commit_request::OffsetCommitRequestPartition::default();
                         p.partition_index = *index;
                         p.committed_offset = *offset;
-                        p.committed_metadata = Some(str_bytes(""));
+                        p.committed_metadata = Some(str_bytes(metadata));
                         p
                     });
                     api::offset_commit_request::OffsetCommitRequestTopic {

@@ -12,6 +12,13 @@ fn limit(value: &Value) -> Option<u64> {
     u64::try_from(value.integer()).ok()
 }
 
+fn mirror_source(text: &str) -> Result<(), GrammarError> {
+    match text.is_empty() || text.starts_with("link:") || text.starts_with("restore:") {
+        true => Ok(()),
+        false => Err(GrammarError("link:NAME or restore:NAME")),
+    }
+}
+
 /// Kafka's "never" is the largest long.
 fn unless_never(value: &Value) -> Option<u64> {
     match value.integer() {
@@ -287,6 +294,14 @@ pub const TOPIC_KEYS: &[Key] = &[
             _ => Durability::Commit,
         }
     }),
+    text(
+        ottla_protocol::mirror::MIRROR_OF,
+        "",
+        "The link or restore that fills this topic; producers are refused meanwhile. Deleting the \
+         key makes it an ordinary topic, and aborts the transactions that were copied in part.",
+    )
+    .grammar(mirror_source)
+    .sets_topic(|t, v| t.is_being_restored = v.text().starts_with("restore:")),
     boolean(
         "ottla.state.index",
         "false",

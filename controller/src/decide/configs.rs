@@ -37,10 +37,13 @@ pub(super) fn alter(
             1 => target(image, limits, alteration),
             _ => Err(AlterConfigsError::DuplicateResource),
         };
-        let result = result.map(|target| {
+        let result = result.and_then(|target| {
+            let epochs = super::mirrors::epochs(image, resource, &target)?;
             if !validate_only {
                 append_difference(resource, image.configs.of(resource), &target, &mut records);
+                records.extend(epochs);
             }
+            Ok(())
         });
         results.push((resource.clone(), result));
     }

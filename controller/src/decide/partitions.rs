@@ -11,6 +11,7 @@ use crate::decide::placement::Circle;
 use crate::decide::topics::{append_partitions, check_partition_limits};
 use crate::decide::{Decision, Limits};
 use crate::image::{BrokersImage, MetadataImage, TopicImage};
+use crate::record::ConfigResource;
 
 pub(super) fn create(
     image: &MetadataImage,
@@ -48,7 +49,9 @@ pub(super) fn create(
                     None => circle.place(current, added, replication_factor(topic), rng),
                 };
                 let first = request.count - added as i32;
-                append_partitions(image, topic.id, first, assignments, &mut records);
+                let configs = image.configs.of(&ConfigResource::Topic(topic.name.clone()));
+                let epoch = super::mirrors::first_epoch(&topic.name, configs);
+                append_partitions(image, topic.id, first, epoch, assignments, &mut records);
             })
         };
         results.push((request.name.clone(), result));

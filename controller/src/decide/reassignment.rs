@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
+use ottla_protocol::types::{BrokerId, TopicId};
 
 use crate::command::{AssignmentError, CommandReply, ReassignError, Reassignment};
 use crate::decide::Decision;
@@ -138,7 +138,10 @@ pub(super) fn replace(
     next: PartitionImage,
 ) -> MetadataRecord {
     let loses_one = p.replicas.iter().any(|id| !next.replicas.contains(id));
-    let grows = i32::from(loses_one || next.leader != p.leader);
+    let leader_epoch = match loses_one || next.leader != p.leader {
+        true => p.leader_epoch.successor(),
+        false => p.leader_epoch,
+    };
     MetadataRecord::Partition(PartitionRecord {
         topic_id,
         partition,
@@ -148,7 +151,7 @@ pub(super) fn replace(
         adding: next.adding,
         removing: next.removing,
         leader: next.leader,
-        leader_epoch: LeaderEpoch(p.leader_epoch.0.saturating_add(grows)),
+        leader_epoch,
         partition_epoch: PartitionEpoch(p.partition_epoch.0.saturating_add(1)),
     })
 }

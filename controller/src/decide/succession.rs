@@ -8,7 +8,7 @@
 //! partition has no leader, unless `unclean.leader.election.enable` allows one that misses records.
 //! Beside an empty ISR the ELR promises less: `longest_log.rs` elects then.
 
-use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
+use ottla_protocol::types::{BrokerId, TopicId};
 
 use crate::decide::Limits;
 use crate::elect::elect;
@@ -203,7 +203,7 @@ pub(super) fn change(
     }
     let leader_epoch = match leader == p.leader {
         true => p.leader_epoch,
-        false => LeaderEpoch(p.leader_epoch.0.saturating_add(1)),
+        false => p.leader_epoch.successor(),
     };
     Some(MetadataRecord::PartitionChange(PartitionChangeRecord {
         topic_id,

@@ -232,7 +232,8 @@ fn append_topic(
         Some(assignments) => assignments.clone(),
         None => circle.place(0, shape.partitions, shape.replication_factor, rng),
     };
-    append_partitions(image, topic_id, 0, assignments, records);
+    let epoch = super::mirrors::first_epoch(&topic.name, &topic.configs);
+    append_partitions(image, topic_id, 0, epoch, assignments, records);
     for (name, value) in &topic.configs {
         records.push(MetadataRecord::Config {
             resource: ConfigResource::Topic(topic.name.clone()),
@@ -248,6 +249,7 @@ pub(super) fn append_partitions(
     image: &MetadataImage,
     topic_id: TopicId,
     first: i32,
+    leader_epoch: LeaderEpoch,
     assignments: Vec<Vec<BrokerId>>,
     records: &mut Vec<MetadataRecord>,
 ) {
@@ -267,7 +269,7 @@ pub(super) fn append_partitions(
             adding: Vec::new(),
             removing: Vec::new(),
             leader,
-            leader_epoch: LeaderEpoch(0),
+            leader_epoch,
             partition_epoch: PartitionEpoch(0),
         }));
     }

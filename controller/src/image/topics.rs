@@ -180,7 +180,7 @@ impl TopicsImage {
             }
             for partition in &mut Arc::make_mut(topic).partitions {
                 if partition.leader == broker {
-                    partition.leader_epoch.0 = partition.leader_epoch.0.saturating_add(1);
+                    partition.leader_epoch = partition.leader_epoch.successor();
                     partition.partition_epoch.0 = partition.partition_epoch.0.saturating_add(1);
                 }
             }

@@ -159,13 +159,7 @@ impl Caller {
         content: &mut Content,
         form: &Form,
     ) -> Result<(), Error> {
-        if !self.has_turn && (form.format.is_some() || content.schema.len() > BODY_BYTES_MAX) {
-            // Nobody is told: `look` asks again in a turn.
-            return Err(Error::new(
-                Code::TIMEOUT,
-                "too much for the listeners' thread",
-            ));
-        }
+        self.needs_turn_if(form.format.is_some() || content.schema.len() > BODY_BYTES_MAX)?;
         if let Some(format) = form.format.as_deref().map(str::to_ascii_lowercase) {
             self.rights
                 .need_references(view, subject, &content.references)?;
@@ -173,6 +167,17 @@ impl Caller {
             content.schema = view.formatted(content, Some(&context), &format)?;
         }
         Ok(())
+    }
+
+    /// Nobody is told this error: [`Caller::look`] asks again in a turn.
+    pub(super) fn needs_turn_if(&self, is_long: bool) -> Result<(), Error> {
+        match is_long && !self.has_turn {
+            true => Err(Error::new(
+                Code::TIMEOUT,
+                "too much for the listeners' thread",
+            )),
+            false => Ok(()),
+        }
     }
 
     fn timed<T>(&self, work: impl FnOnce() -> T) -> T {

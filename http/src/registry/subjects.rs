@@ -11,6 +11,7 @@ use serde::Deserialize;
 use super::asked::{Asked, Form, Listing, Page, Sent, also_deleted, flag};
 use super::caller::{Caller, json};
 use super::refusal::{Refusal, Reply};
+use crate::input::BODY_BYTES_MAX;
 use crate::input::Query;
 use crate::problem::Answer;
 
@@ -172,7 +173,9 @@ pub(super) async fn lookup(
     Asked(asked): Asked<Normalize<One>>,
     Sent(schema, _room): Sent<NewSchema>,
 ) -> Reply {
-    let reply = caller.work(move |caller, view| {
+    let reply = caller.look(move |caller, view| {
+        let size_bytes = schema.schema.as_ref().map_or(0, |text| text.len());
+        caller.needs_turn_if(size_bytes > BODY_BYTES_MAX || !schema.references.is_empty())?;
         let (subject, deleted) = (
             caller.need(view, Describe)?,
             also_deleted(asked.rest.deleted),
@@ -180,7 +183,11 @@ pub(super) async fn lookup(
         caller
             .rights
             .need_references(view, &subject, &schema.references)?;
-        let found = view.lookup(&caller.names.subject, &schema, asked.normalize, deleted)?;
+        let name = &caller.names.subject;
+        let known = view.looked_up(name, &schema, asked.normalize, deleted);
+        caller.needs_turn_if(known.is_none())?;
+        let found =
+            known.map_or_else(|| view.lookup(name, &schema, asked.normalize, deleted), Ok)?;
         json(&caller.shaped(view, found, &asked.rest.form)?)
     });
     reply.await

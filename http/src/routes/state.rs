@@ -40,6 +40,7 @@ impl Head {
 
     fn basis(self, moment: &Moment) -> Head {
         self.with_any("ottla-cut-by", moment.by_timestamps.then_some("timestamps"))
+            .with_any("ottla-source", moment.is_archived.then_some("archive"))
     }
 
     fn with(self, name: &'static str, value: impl Display) -> Head {

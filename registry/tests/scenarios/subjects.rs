@@ -212,3 +212,22 @@ fn normalize_finds_a_schema_whose_properties_have_another_order() {
     log.set("", json!({"normalize": true}));
     assert_eq!(log.run(new).unwrap().id, 1);
 }
+
+#[test]
+fn a_lookup_is_remembered_only_until_the_index_changes() {
+    let mut log = Log::default();
+    let new = register("s", &json!("int"), json!({}));
+    log.run(new.clone()).unwrap();
+    let known = |log: &Log, name| {
+        log.view()
+            .looked_up(name, &new.schema, false, Deleted::Without)
+    };
+    assert!(known(&log, "s").is_none());
+    log.view()
+        .lookup("s", &new.schema, false, Deleted::Without)
+        .unwrap();
+    assert_eq!(known(&log, "s").unwrap().id, 1);
+    assert!(known(&log, "other").is_none());
+    log.set("s", json!({"alias": "other"}));
+    assert!(known(&log, "s").is_none());
+}

@@ -23,9 +23,13 @@ impl LogAccess for Partition {
 
 impl Partition {
     /// What a round of compaction could do here; `None` when the topic is not compacted.
-    pub fn cleanable(&self, now_ms: i64) -> Result<Option<Cleanable>, PartitionError> {
+    pub fn cleanable(
+        &self,
+        held_from: Option<Offset>,
+        now_ms: i64,
+    ) -> Result<Option<Cleanable>, PartitionError> {
         let config = self.config();
-        if !config.cleanup_policy.compact {
+        if !config.cleanup_policy.compact || config.is_being_restored {
             return Ok(None);
         }
         // What was appended within `ottla.state.window.ms`, or may have been, supersedes nothing.
@@ -42,6 +46,7 @@ impl Partition {
                 max_lag_ms: inner.config.max_compaction_lag_ms,
             };
             let end = inner.state.high_watermark().min(old_end);
+            let end = held_from.map_or(end, |from| from.min(end));
             let log = inner.log_mut()?;
             Ok(Some(log.cleanable(&policy, end, now_ms)?))
         })

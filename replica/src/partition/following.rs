@@ -16,6 +16,9 @@ use super::state::FlushDue;
 use super::{Effects, Inner, Partition, PartitionError, PartitionWriteBack};
 use crate::flusher::{FlushQueue, Job};
 
+/// So many batches of a mirror share a write: a restore brings small ones by the million.
+const WRITE_BATCHES: usize = 512;
+
 /// Where a follower goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowFrom {
@@ -38,7 +41,7 @@ pub struct LeaderMarks {
 impl LeaderMarks {
     /// What compaction has done to batches that follow `end`. Where the leader does not say,
     /// missing offsets do.
-    fn compaction(&self, mut end: Offset, batches: &[RecordBatch], now_ms: i64) -> Edge {
+    pub(super) fn compaction(&self, mut end: Offset, batches: &[RecordBatch], now_ms: i64) -> Edge {
         if let Some(heritage) = &self.heritage {
             return heritage.compaction;
         }
@@ -58,7 +61,7 @@ impl LeaderMarks {
 }
 
 /// What is left to do after records were appended.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Replicated {
     pub flush: FlushDue,
     pub write_backs: Vec<PartitionWriteBack>,
@@ -97,12 +100,20 @@ impl Partition {
         let (done, is_crowded) = self.with_soon(|inner, effects| {
             inner.check_follows(epoch)?;
             inner.check_not_held()?;
-            let done = self.append_copies((inner, effects), epoch, batches, (now, now_ms));
+            if batches
+                .first()
+                .is_some_and(|first| first.header().base_offset < end)
+            {
+                // The log may be empty by the leader's start, which `begin_with` has to see.
+                self.learn(inner, &leader, effects)?;
+            }
+            let mut done = Replicated::default();
+            let appended = self.append_copies((inner, effects), batches, (now, now_ms), &mut done);
             // Also when only some of them were written.
             if let Some(heritage) = &leader.heritage {
                 inner.log_mut()?.inherit(heritage);
             }
-            let done = done?;
+            appended?;
             self.learn(inner, &leader, effects)?;
             Ok((done, inner.log()?.timeline().is_crowded()))
         })?;
@@ -112,25 +123,28 @@ impl Partition {
         Ok(done)
     }
 
-    fn append_copies(
+    pub(super) fn append_copies(
         &self,
         (inner, effects): (&mut Inner, &mut Effects),
-        epoch: LeaderEpoch,
         batches: Vec<RecordBatch>,
         (now, now_ms): (Instant, i64),
-    ) -> Result<Replicated, PartitionError> {
+        done: &mut Replicated,
+    ) -> Result<(), PartitionError> {
         inner.used |= !batches.is_empty();
-        let mut done = Replicated {
-            flush: FlushDue::No,
-            write_backs: Vec::new(),
-            rolled: false,
-        };
         let at = AppendAt {
-            leader_epoch: epoch,
+            leader_epoch: inner.state.leader_epoch(),
             now_ms,
             origin: Origin::Replica,
         };
-        for batch in batches {
+        let mut batches = batches.into_iter();
+        for count in 0.. {
+            if inner.is_mirror() && count % WRITE_BATCHES == 0 {
+                let next = ..batches.len().min(WRITE_BATCHES);
+                inner
+                    .log_mut()?
+                    .write_ahead(&mut batches.as_mut_slice()[next], &at);
+            }
+            let Some(batch) = batches.next() else { break };
             if batch.header().last_offset() < inner.log()?.log_end_offset() {
                 continue;
             }
@@ -141,7 +155,8 @@ impl Partition {
             inner.seat.space.took(size_bytes);
             inner.dirty.appended(size_bytes);
             let end = appended.last_offset.next();
-            let (_, due) = inner.state.appended(end, size_bytes, now);
+            let (readable, due) = inner.state.appended(end, size_bytes, now);
+            self.became_readable(inner, readable, effects);
             if due != FlushDue::No {
                 done.flush = due;
             }
@@ -149,7 +164,7 @@ impl Partition {
             done.write_backs
                 .extend(appended.write_back.map(|work| inner.write_back_of(work)));
         }
-        Ok(done)
+        Ok(())
     }
 
     fn learn(

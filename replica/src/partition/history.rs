@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::log::{Edge, History, Reached, Timeline};
 
 use super::{Inner, Partition, PartitionError};
@@ -68,6 +68,10 @@ impl Partition {
             if inner.state.is_led_here() {
                 // Whatever was lost, the latest state is what the leader has.
                 history.window_offset = history.window_offset.min(stable_end);
+            }
+            if inner.state.leader_epoch() >= LeaderEpoch::FIRST_OF_MIRROR {
+                // What it has inherited is older than its id.
+                history.created_ms = None;
             }
             Ok(history)
         })

@@ -36,6 +36,8 @@ pub enum Isolation {
     Copy,
     /// The same as far as it is known how transactions ended, and which were aborted.
     StableCopy,
+    /// A copy for another cluster or an archive, which gets the heritage too.
+    Verbatim,
 }
 
 /// Which follower reads, and when it asked.
@@ -78,7 +80,9 @@ impl Marks {
     /// The first offset that readers of that isolation may not see.
     pub fn upper(&self, isolation: Isolation) -> Offset {
         match isolation {
-            Isolation::ReadUncommitted | Isolation::Copy => self.high_watermark,
+            Isolation::ReadUncommitted | Isolation::Copy | Isolation::Verbatim => {
+                self.high_watermark
+            }
             Isolation::ReadCommitted | Isolation::StableCopy => self.last_stable_offset,
             Isolation::Follower(..) | Isolation::All => self.log_end_offset,
         }
@@ -99,7 +103,7 @@ pub struct PartitionRead {
     pub aborted: Vec<AbortedTransaction>,
     /// The reader's tail is not ours: it has to truncate to this epoch and offset.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// For a follower: the [`Heritage`] of the records, encoded.
+    /// For a follower or a verbatim copy: the [`Heritage`] of the records, encoded.
     pub heritage: Option<Bytes>,
 }
 
@@ -239,7 +243,10 @@ impl Partition {
         from: &ReadFrom,
         find: impl FnOnce(&Log, Offset) -> Result<Result<Records, C>, ReadError>,
     ) -> Result<Result<PartitionRead, C>, PartitionError> {
-        if !matches!(from.isolation, Isolation::Copy | Isolation::StableCopy) {
+        if !matches!(
+            from.isolation,
+            Isolation::Copy | Isolation::StableCopy | Isolation::Verbatim
+        ) {
             inner.check_epoch(from.current_leader_epoch)?;
         }
         let mut marks = inner.marks()?;
@@ -448,7 +455,7 @@ type Records = (LogRead, Vec<AbortedTransaction>, Option<Bytes>);
 
 /// What a follower gets with the records up to `end`. Without any it waits for no disk.
 fn heritage(log: &Log, from: &ReadFrom, end: Offset) -> Option<Bytes> {
-    matches!(from.isolation, Isolation::Follower(_))
+    matches!(from.isolation, Isolation::Follower(_) | Isolation::Verbatim)
         .then(|| log.timeline().heritage(&(from.offset..end)).encode())
 }
 
@@ -477,9 +484,11 @@ fn with_heritage(
 fn found_by_waiting(log: &Log, from: &ReadFrom, upper: Offset) -> Result<Records, ReadError> {
     let (offset, max_bytes, one) = (from.offset, from.max_bytes, from.at_least_one);
     let read = match from.isolation {
-        Isolation::Follower(..) | Isolation::All | Isolation::Copy | Isolation::StableCopy => {
-            log.read(offset, max_bytes, upper, one)?
-        }
+        Isolation::Follower(..)
+        | Isolation::All
+        | Isolation::Copy
+        | Isolation::StableCopy
+        | Isolation::Verbatim => log.read(offset, max_bytes, upper, one)?,
         _ => log.read_records(offset, max_bytes, upper, one)?,
     };
     let aborted = match from.isolation {
@@ -501,7 +510,7 @@ fn found_in_memory(
     let (offset, max_bytes) = (from.offset, from.max_bytes);
     let raw = matches!(
         from.isolation,
-        Isolation::Follower(..) | Isolation::All | Isolation::Copy
+        Isolation::Follower(..) | Isolation::All | Isolation::Copy | Isolation::Verbatim
     );
     let for_client = !raw;
     // What was read of a log that has changed says nothing, nor does its error.
@@ -523,7 +532,7 @@ fn found_in_memory(
             }
         },
     };
-    if let Isolation::Follower(_) = from.isolation {
+    if let Isolation::Follower(_) | Isolation::Verbatim = from.isolation {
         return Ok(with_heritage(log, offset, read, heritage));
     }
     if from.isolation != Isolation::ReadCommitted {

@@ -13,7 +13,7 @@ use super::{Partition, PartitionError};
 
 /// What a topic's configuration keeps. Without `delete` in its policy: everything.
 fn retention_of(config: &TopicConfig) -> Retention {
-    if !config.cleanup_policy.delete {
+    if !config.cleanup_policy.delete || config.is_being_restored {
         return Retention::default();
     }
     let max_age_ms = config.retention_ms;
@@ -28,14 +28,18 @@ impl Partition {
     /// one may have to be looked into first: then [`Partition::note_age`] wants to know.
     pub fn expire(
         &self,
+        held_from: Option<Offset>,
         now_ms: i64,
     ) -> Result<(Option<Expired>, Option<AgeCheck>), PartitionError> {
         self.with(|inner, _| {
             let retention = retention_of(&inner.config);
             let high_watermark = inner.state.high_watermark();
             let log = inner.log_mut()?;
-            let doubt = log.age_in_doubt(&retention, high_watermark, now_ms)?;
-            let expired = log.expired(&retention, high_watermark, now_ms)?;
+            // What DeleteRecords has left below the log start is of no use to an archive.
+            let held_from = held_from.map(|from| from.max(log.log_start_offset()));
+            let end = held_from.map_or(high_watermark, |from| from.min(high_watermark));
+            let doubt = log.age_in_doubt(&retention, end, now_ms)?;
+            let expired = log.expired(&retention, end, now_ms)?;
             if let Some(expired) = &expired {
                 inner.log_start_wanted = inner.log_start_wanted.max(expired.log_start_offset);
             }

@@ -39,9 +39,10 @@ pub struct Position {
 }
 
 /// What the caller has to arrange after an append.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FlushDue {
     /// Nothing new to arrange.
+    #[default]
     No,
     /// Put the partition into the flush queue.
     Now,

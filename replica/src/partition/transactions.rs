@@ -98,10 +98,19 @@ impl Partition {
         let known = self.with_soon(|inner, _| {
             inner.check_leads()?;
             let entry = inner.producer(marker.producer_id)?;
-            let known = entry.is_some_and(|entry| match epochs {
-                Epochs::OneEach => entry.epoch >= marker.producer_epoch,
-                Epochs::Shared(number) => number.is_some_and(|number| entry.last_ended() >= number),
-            });
+            // A mirror takes no marker. One that has records to end, from before the topic became
+            // a mirror, is refused until the source has ended them or the mirror is released.
+            let first = entry
+                .as_ref()
+                .and_then(|entry| entry.current_transaction_first_offset);
+            let is_needless = inner.is_mirror() && first.is_none();
+            let known = is_needless
+                || entry.is_some_and(|entry| match epochs {
+                    Epochs::OneEach => entry.epoch >= marker.producer_epoch,
+                    Epochs::Shared(number) => {
+                        number.is_some_and(|number| entry.last_ended() >= number)
+                    }
+                });
             Ok(known.then_some(Promise {
                 end: inner.log()?.log_end_offset(),
                 leader_epoch: inner.state.leader_epoch(),

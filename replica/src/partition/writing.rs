@@ -543,6 +543,9 @@ impl Inner {
         self.used = true;
         self.check_not_held()?;
         self.check_leads()?;
+        if !self.takes_producers() {
+            return Err(self.closed_to(origin, batch));
+        }
         let by_all = wait.is_none_or(LazyWait::is_for_all);
         if by_all && (wait.is_some() || !origin.is_client()) {
             self.check_enough()?;
@@ -571,7 +574,9 @@ impl Inner {
     /// What is written and then refused is cut off, and a power cut may bring it back: beside what
     /// the leader writes there in the same epoch nobody could tell that it is something else.
     fn may_write_ahead(&self, by_all: bool) -> bool {
-        self.check_leads().is_ok() && (!by_all || self.check_enough().is_ok())
+        self.check_leads().is_ok()
+            && self.takes_producers()
+            && (!by_all || self.check_enough().is_ok())
     }
 
     /// Writes batches that are appended next, if nothing speaks against any of them.
@@ -587,7 +592,7 @@ impl Inner {
     }
 
     /// A batch of a client was not let in.
-    fn refuse(&mut self, header: &BatchHeader, origin: Origin) {
+    pub(super) fn refuse(&mut self, header: &BatchHeader, origin: Origin) {
         if let (true, Ok(log)) = (origin.is_client(), self.log_mut()) {
             log.refused(header);
         }
@@ -633,7 +638,7 @@ impl Inner {
         insert(waits, promise.end, wait);
     }
 
-    fn check_enough(&self) -> Result<(), PartitionError> {
+    pub(super) fn check_enough(&self) -> Result<(), PartitionError> {
         let insync = &self.state.insync;
         match insync.is_enough() {
             true => Ok(()),
@@ -652,7 +657,7 @@ impl Inner {
     }
 
     /// Clients in classes that do not wait for the disk, while its budget is spent.
-    fn is_to_be_slowed(&self, origin: Origin) -> bool {
+    pub(super) fn is_to_be_slowed(&self, origin: Origin) -> bool {
         origin.is_client() && self.state.durability() != Durability::Commit && self.dirty.is_spent()
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn answer(
         desk.snapshots.with_nearest(desk.replica, basis, work)
     };
     let answer = match via {
-        Via::Log => plain.answer(want),
+        Via::Log | Via::Archive => plain.answer(want),
         Via::Snapshot => by_snapshot(),
         Via::Index => plain.by_index(want),
         Via::Best => match by_snapshot() {

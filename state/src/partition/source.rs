@@ -80,6 +80,27 @@ pub(super) fn batches(
     })
 }
 
+/// The first record in `range` with a timestamp after that time, or the end of `range`.
+pub fn first_younger(
+    source: &dyn Source,
+    range: &Range<i64>,
+    time_ms: i64,
+) -> Result<i64, Refusal> {
+    let mut first = range.end;
+    walk(source, range.start, |batch| {
+        if batch.header().max_timestamp > time_ms {
+            records(source, batch, |record| {
+                if record.timestamp > time_ms && record.offset.0 >= range.start {
+                    first = first.min(record.offset.0);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(Some(batch.last_offset().next().0).filter(|next| *next < first))
+    })?;
+    Ok(first)
+}
+
 pub(super) fn check_crc(source: &dyn Source, batch: RecordBatchView<'_>) -> Result<(), Refusal> {
     match batch.crc_is_valid() {
         true => Ok(()),

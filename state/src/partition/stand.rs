@@ -47,8 +47,8 @@ pub(super) fn at(replica: &dyn Replica, edge: Edge) -> Result<Stand, Refusal> {
     })
 }
 
-/// With their offsets, in the order of the log.
-pub(super) fn commits(
+/// The commit markers with these stamps, with their offsets, in the order of the log.
+pub fn commits(
     replica: &dyn Replica,
     stamps: &RangeInclusive<i64>,
 ) -> Result<Vec<(Commit, i64)>, Refusal> {

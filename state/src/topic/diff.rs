@@ -40,13 +40,7 @@ impl Diff {
         from: &State,
         to: &State,
     ) -> Result<Diff, StateError> {
-        if from.moment.topic_id != to.moment.topic_id {
-            return Err(StateError::UnknownTopic(from.moment.topic.clone()));
-        }
-        let (left, came) = (
-            without(&from.values, &to.values),
-            without(&to.values, &from.values),
-        );
+        let (left, came) = (only_in(from, to)?, only_in(to, from)?);
         let mut gone = vec![Offsets::default(); left.len()];
         let mut same = vec![Offsets::default(); came.len()];
         let mut pairs = Vec::new();
@@ -140,6 +134,18 @@ impl Diff {
             };
             self.befores.insert(place, entry);
         })
+    }
+}
+
+/// The records of one state that the other does not have.
+fn only_in(this: &State, other: &State) -> Result<Vec<Offsets>, StateError> {
+    if this.moment.topic_id == other.moment.topic_id {
+        Ok(without(&this.values, &other.values))
+    } else if this.moment.is_archived || other.moment.is_archived {
+        // An earlier topic of the name had other records at the same offsets.
+        Ok(this.values.to_vec())
+    } else {
+        Err(StateError::UnknownTopic(this.moment.topic.clone()))
     }
 }
 

@@ -3,19 +3,23 @@
 use std::sync::Arc;
 
 use ottla_protocol::types::TopicId;
+use serde::{Deserialize, Serialize};
 
 use super::torn;
+use crate::archive::{ArchivedCut, Lack};
 use crate::brokers::{Addressed, Leaders, Patience};
 use crate::question::{Ask, Basis, Bounds, Edge, Expected, Question, Stand, Via, Want};
-use crate::{At, Brokers, Cut, Offsets, Refusal, StateError, TopicLayout};
+use crate::{At, Brokers, Cut, Offsets, Refusal, StateError, TopicLayout, time_text};
 
 /// The cuts that can be rebuilt exactly, by offsets and by time.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Window {
     pub from: Cut,
     pub from_ms: i64,
     pub to: Cut,
     pub to_ms: i64,
+    /// Older cuts are looked for in the archive of the cluster.
+    pub has_archive: bool,
 }
 
 impl Window {
@@ -30,6 +34,7 @@ impl Window {
             from_ms: created_ms.max(removed_ms).unwrap_or(0),
             to: Cut(all().map(|one| one.high_watermark).collect()),
             to_ms: all().map(|one| one.now_ms).min().unwrap_or(0),
+            has_archive: all().all(|one| one.has_archive),
         }
     }
 }
@@ -85,13 +90,19 @@ pub struct Moment {
     pub by_timestamps: bool,
     /// False when no transaction can be open at the cut.
     pub may_have_open_transactions: bool,
+    /// Its records are read from an archive.
+    pub is_archived: bool,
+    /// Before these offsets, records had been removed when the cut was made.
+    pub complete_from: Cut,
     pub(super) bases: Arc<[Basis]>,
     pub(super) leaders: Arc<Leaders>,
 }
 
 impl PartialEq for Moment {
     fn eq(&self, other: &Moment) -> bool {
-        self.topic_id == other.topic_id && self.bases == other.bases
+        self.topic_id == other.topic_id
+            && self.is_archived == other.is_archived
+            && self.bases == other.bases
     }
 }
 
@@ -102,12 +113,68 @@ impl Moment {
             match Moment::attempt(brokers, topic, at) {
                 // It tore a transaction below the window: a marker was late, or a leader deposed.
                 Err(StateError::OutsideWindow { .. }) if *at == At::Latest => {}
+                Err(StateError::OutsideWindow { topic, window }) if window.has_archive => {
+                    return Moment::before(brokers, topic, window, at);
+                }
                 moment => return moment,
             }
             if !patience.wait(brokers)? {
                 let why = "a leader is behind the others, and may have been replaced";
                 return Err(StateError::Unreachable(why.to_owned()));
             }
+        }
+    }
+
+    /// A cut before the window, from the archive that the brokers read.
+    fn before(
+        brokers: &mut dyn Brokers,
+        topic: String,
+        window: Window,
+        at: &At,
+    ) -> Result<Moment, StateError> {
+        let (leaders, layout) = find(brokers, &topic)?;
+        let question = Question {
+            topic_id: layout.id,
+            partition: 0,
+            ask: Ask::ArchivedCut(match at {
+                At::Age(age_ms) => At::Time(window.to_ms.saturating_sub(*age_ms)),
+                at => at.clone(),
+            }),
+        };
+        let answers = leaders.ask_each::<Result<_, Lack>>(brokers, &[(None, question.clone())])?;
+        match answers.into_iter().next() {
+            Some(Ok(Ok(cut))) => Ok(Moment::archived(layout, cut)),
+            Some(Ok(Err(mut lack))) => {
+                lack.why += &format!(
+                    "; the logs have the cuts from {}",
+                    time_text(window.from_ms)
+                );
+                Err(StateError::NotArchived {
+                    topic,
+                    lack: Box::new(lack),
+                })
+            }
+            // The topic is not archived.
+            Some(Err(Refusal::NoShortcut)) | None => {
+                Err(StateError::OutsideWindow { topic, window })
+            }
+            Some(Err(refusal)) => Err(leaders.refused(&question, refusal)),
+        }
+    }
+
+    /// The leaders in `layout` are who reads the archive.
+    pub fn archived(layout: TopicLayout, cut: ArchivedCut) -> Moment {
+        let (topic, topic_id) = (layout.name.clone(), layout.id);
+        Moment {
+            leaders: Arc::new(Leaders::new(Some(&topic), vec![layout])),
+            topic,
+            topic_id,
+            time_ms: cut.time_ms,
+            by_timestamps: cut.by_timestamps,
+            may_have_open_transactions: true,
+            is_archived: true,
+            complete_from: cut.complete_from,
+            bases: cut.bases.into(),
         }
     }
 
@@ -138,6 +205,9 @@ impl Moment {
         };
         let mut bases: Vec<Basis> = stands.iter().map(basis).collect();
         check(topic, Window::of(&stands), time_ms, &bases)?;
+        if time_ms.is_some() {
+            check_mirrors(topic, &stands)?;
+        }
         let has_markers = stands
             .iter()
             .any(|stand| stand.bounds.marker_skew_ms.is_some());
@@ -154,6 +224,8 @@ impl Moment {
                 || stands
                     .iter()
                     .any(|stand| stand.bounds.last_stable < stand.offset),
+            is_archived: false,
+            complete_from: Window::of(&stands).from,
             bases: bases.into(),
             leaders: Arc::new(leaders),
         })
@@ -164,6 +236,7 @@ impl Moment {
     }
 
     pub(super) fn question(&self, partition: i32, via: Via, want: Want) -> Question {
+        let via = if self.is_archived { Via::Archive } else { via };
         Question {
             topic_id: self.topic_id,
             partition,
@@ -198,6 +271,23 @@ impl Moment {
             }
             other => other,
         }
+    }
+}
+
+/// The clock does not tell how far a mirror has come; only a later record does.
+fn check_mirrors(topic: &str, stands: &[Stand]) -> Result<(), StateError> {
+    let may_lag = |Stand { bounds, offset, .. }: &Stand| {
+        bounds.is_mirror && (*offset >= bounds.high_watermark || *offset > bounds.last_stable)
+    };
+    let why = "this mirror has no later record whose transaction has ended, so records of that \
+               time may still come; choose an earlier time or offsets, or ask the source";
+    match stands.iter().position(may_lag) {
+        Some(partition) => Err(StateError::Refused {
+            topic: topic.to_owned(),
+            partition: partition as i32,
+            refusal: Refusal::Failed(why.to_owned()),
+        }),
+        None => Ok(()),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::brokers::{Addressed, Leaders, Patience};
 use crate::question::{Ask, Basis, Commit, Edge, Question, Stand};
 use crate::{Brokers, Refusal, StateError, TopicLayout};
 
-const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+pub(super) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// Notes their markers in `bases`.
 pub fn find(
@@ -132,7 +132,7 @@ fn attempt(
 }
 
 /// A commit that has a marker below the cut may still be on its way to other partitions.
-fn await_markers(
+pub(super) fn await_markers(
     brokers: &mut dyn Brokers,
     leaders: &Leaders,
     coordinators: &TopicLayout,

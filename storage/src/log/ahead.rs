@@ -12,9 +12,8 @@
 use std::collections::VecDeque;
 
 use ottla_protocol::batch::{BatchHeader, RecordBatch, TimestampType};
-use ottla_protocol::types::Offset;
 
-use super::append::{AppendAt, Plan};
+use super::append::{AppendAt, Origin, Plan};
 use super::error::LogError;
 use super::{Log, validate};
 
@@ -44,14 +43,14 @@ impl Log {
             return;
         }
         let batches = &mut batches[..foreseen.len()];
-        let mut epochs = Vec::with_capacity(foreseen.len());
+        let mut stamps = Vec::with_capacity(foreseen.len());
         for (batch, header) in batches.iter_mut().zip(&foreseen) {
-            epochs.push(batch.header().leader_epoch);
+            stamps.push((batch.header().base_offset, batch.header().leader_epoch));
             batch.stamp(header.base_offset, header.leader_epoch);
         }
         let written = self.write(batches);
-        for (batch, epoch) in batches.iter_mut().zip(epochs) {
-            batch.stamp(Offset::ZERO, epoch);
+        for (batch, (offset, epoch)) in batches.iter_mut().zip(stamps) {
+            batch.stamp(offset, epoch);
         }
         if written.is_ok() {
             self.ahead.headers = foreseen;
@@ -83,8 +82,8 @@ impl Log {
     /// accepted one after another and into the active segment.
     fn foresee(&mut self, batches: &[RecordBatch], at: &AppendAt) -> VecDeque<BatchHeader> {
         let mut foreseen = VecDeque::new();
-        let plain =
-            at.origin.is_client() && self.config.timestamp_type == TimestampType::CreateTime;
+        let plain = at.origin == Origin::Replica
+            || (at.origin.is_client() && self.config.timestamp_type == TimestampType::CreateTime);
         let ready = plain
             && batches.len() > 1
             && !self.poisoned
@@ -126,6 +125,14 @@ impl Log {
         ahead_bytes: u64,
     ) -> Option<BatchHeader> {
         let mut header = *batch.header();
+        if at.origin == Origin::Replica {
+            let end = before.map_or(self.log_end_offset, |before| before.last_offset().next());
+            self.plan_replicated(batch).ok()?;
+            let follows = header.base_offset >= end
+                && before.is_none_or(|before| before.leader_epoch <= header.leader_epoch);
+            let rolls = self.should_roll(&header, at.now_ms, ahead_bytes).ok()?;
+            return (follows && !rolls).then_some(header);
+        }
         if header.is_control() || header.is_transactional() {
             return None;
         }

@@ -14,7 +14,7 @@ use super::error::{AppendError, LogError};
 use super::producers::{ProducerBatch, Sequence, snapshot};
 use super::segment::Segment;
 use super::{Log, metadata, validate};
-use crate::disk::DiskFile;
+use crate::disk::{DiskFile, same_error};
 
 /// Dirty data is handed to write-back in pieces of this size.
 const WRITE_BACK_BYTES: u32 = 8 << 20;
@@ -170,7 +170,10 @@ impl Log {
         }
         let rolled = rolled | self.move_idle_producers();
         let write_back = self.write_back();
-        self.tail.push(batch);
+        match header.leader_epoch.is_of_mirror() {
+            true => self.note_foreign(&header),
+            false => self.tail.push(batch),
+        }
         Ok(Appended {
             base_offset,
             last_offset: header.last_offset(),
@@ -235,7 +238,7 @@ impl Log {
         })
     }
 
-    fn plan_replicated(&self, batch: &RecordBatch) -> Result<Plan, AppendError> {
+    pub(super) fn plan_replicated(&self, batch: &RecordBatch) -> Result<Plan, AppendError> {
         let header = batch.header();
         let base_offset = header.base_offset;
         if base_offset < self.log_end_offset || header.last_offset_delta < 0 {
@@ -299,8 +302,20 @@ impl Log {
             return Ok(false);
         }
         self.end_ahead();
+        if self.segment_base(header) > self.log_end_offset {
+            self.sync_before_gap()?;
+        }
         self.roll(self.segment_base(header), now_ms)?;
         Ok(true)
+    }
+
+    /// Recovery could not tell that the end of the segment before such a gap is lost.
+    fn sync_before_gap(&mut self) -> Result<(), LogError> {
+        let work = self.begin_flush();
+        let result = work.run();
+        let outcome = result.as_ref().copied().map_err(same_error);
+        self.finish_flush(work, result);
+        outcome.map_err(|error| LogError::io(&*self.dir, error))
     }
 
     /// A new segment starts at the log end, so that recovery can tell a lost segment from none,

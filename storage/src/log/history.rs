@@ -111,13 +111,24 @@ impl Log {
         }
     }
 
+    /// What lies from `from` on was appended like copies, but made by this log's leader.
+    pub fn note_appended(&mut self, from: Offset, now_ms: i64) {
+        let mut memory = self.timeline().memory.lock();
+        memory.appended(from..self.log_end_offset, now_ms);
+    }
+
     /// Takes over what came with batches of another log, after they were appended. What compaction
     /// did to them comes first: [`Timeline::note_compaction`].
     pub fn inherit(&mut self, heritage: &Heritage) {
+        self.inherit_times(heritage);
+        self.timeline().memory.lock().deletion = heritage.deletion;
+    }
+
+    /// The same for a mirror, whose log start need not be that of its source.
+    pub fn inherit_times(&mut self, heritage: &Heritage) {
         let mut memory = self.timeline().memory.lock();
         memory.copied(&heritage.spans, self.log_end_offset);
         memory.marker_skew_ms = memory.marker_skew_ms.max(heritage.marker_skew_ms);
-        memory.deletion = heritage.deletion;
     }
 
     /// Reads the files, after recovery. `names`: those in the directory.

@@ -68,6 +68,7 @@ impl Log {
             // A round may have been interrupted.
             log.sparse_to = log.active_segment_base().unwrap_or_default();
         }
+        log.find_foreign_gaps();
         // Whoever wrote before this start, and nobody knows when, has a whole term from now on.
         log.expire_producers(now_ms);
         log.check_invariants();

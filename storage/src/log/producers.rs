@@ -9,6 +9,8 @@
 //! Producers expire by the broker's clock: records may carry any time, those of a backfill old
 //! ones. Where nobody knows when a batch was written (it came from a log, or from a file that does
 //! not say), it counts as written when somebody first asks.
+//! A batch with the leader epoch of a mirror is from a foreign producer, whose id this cluster
+//! gives to somebody else: it has an entry only while its transaction is open.
 //! Deliberately absent: files (see `snapshot`), coordinators, time (callers pass it).
 
 use std::collections::BTreeMap;
@@ -31,6 +33,10 @@ pub(crate) const RING_BATCHES: usize = 5;
 
 /// For [`Producers::replay`]: when the batch was written is not known.
 pub(crate) const SOME_TIME: i64 = i64::MAX;
+
+/// In the place of a coordinator's epoch: of a foreign producer's entry, and of the marker with
+/// which this cluster aborts its transaction.
+pub(crate) const FOREIGN: i32 = -2;
 
 /// A batch a producer wrote, as far as a duplicate must be told from a new one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,6 +106,10 @@ impl ProducerEntry {
     /// The remembered batches, oldest first.
     pub fn batches(&self) -> &[ProducerBatch] {
         &self.ring[..usize::from(self.ring_len)]
+    }
+
+    pub(crate) fn is_foreign(&self) -> bool {
+        self.coordinator_epoch == FOREIGN
     }
 
     pub fn last_ended(&self) -> i64 {
@@ -193,6 +203,12 @@ impl Producers {
             .map(|(&id, entry)| (ProducerId(id), &**entry))
     }
 
+    /// The foreign producers, by the first offset of their open transactions.
+    pub fn foreign(&self) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
+        let open = self.ongoing.values().map(|id| ProducerId(*id));
+        open.filter_map(|id| Some((id, self.get(id).filter(|entry| entry.is_foreign())?)))
+    }
+
     /// Decides about a batch with a producer id that wants to be appended by a leader.
     /// Of a coordinator's own batches only the epoch is checked.
     pub(crate) fn check(
@@ -265,6 +281,11 @@ impl Producers {
         if !header.producer_id.is_some() {
             return None;
         }
+        if header.leader_epoch.is_of_mirror()
+            || marker.is_some_and(|end| end.coordinator_epoch == FOREIGN)
+        {
+            return self.replay_foreign(header, marker, written_ms);
+        }
         if header.is_control() {
             return self.replay_marker(header, marker?, written_ms);
         }
@@ -282,6 +303,25 @@ impl Producers {
                 .insert(header.base_offset, header.producer_id.0);
         }
         None
+    }
+
+    fn replay_foreign(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<&EndTransaction>,
+        written_ms: i64,
+    ) -> Option<AbortedTransaction> {
+        if header.is_transactional() && !header.is_control() {
+            let entry = self.entry(header, written_ms);
+            (entry.coordinator_epoch, entry.ring_len) = (FOREIGN, 0);
+            let first = *entry
+                .current_transaction_first_offset
+                .get_or_insert(header.base_offset);
+            self.ongoing.insert(first, header.producer_id.0);
+        }
+        let aborted = marker.and_then(|marker| self.replay_marker(header, marker, written_ms));
+        self.release(header.producer_id);
+        aborted
     }
 
     fn replay_marker(
@@ -348,7 +388,7 @@ impl Producers {
         }
     }
 
-    /// Drops a producer that a file of idle ones has as it is here.
+    /// Drops a producer that is foreign, or that a file of idle ones has as it is here.
     pub(crate) fn release(&mut self, id: ProducerId) {
         if self
             .get(id)

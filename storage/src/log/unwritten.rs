@@ -34,7 +34,7 @@ impl UnwrittenFirsts {
                 .is_some_and(|(noted, _)| *noted >= epoch)
         };
         // Of a known producer the next sequence is known.
-        if !counts || known.get(id).is_some() || is_noted() {
+        if !counts || known.get(id).is_some_and(|entry| !entry.is_foreign()) || is_noted() {
             return;
         }
         if self.first.len() >= PRODUCERS_MAX {

@@ -9,6 +9,7 @@ mod crashes;
 mod faults;
 mod hostile;
 mod idle;
+mod mirror;
 mod model;
 mod readers;
 mod retention;

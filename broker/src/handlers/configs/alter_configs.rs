@@ -24,6 +24,7 @@ use ottla_protocol::messages::{
 use crate::broker::Configs;
 use crate::context::{RequestContext, TimedOut};
 use crate::errors::Failure;
+use crate::handlers::configs::links;
 use crate::handlers::configs::loggers::{self, LoggerChange};
 use crate::handlers::configs::resource::Resource;
 use crate::handlers::wire::{owned, unexpected};
@@ -137,6 +138,10 @@ fn incremental_change(
 ) -> Result<Wanted, Failure> {
     let resource = match resource {
         Resource::Replicated(resource) => resource,
+        Resource::Link(name) => {
+            let image = configs.metadata.image();
+            return links::change(&image, &name, changes).map(Wanted::Replicated);
+        }
         Resource::Loggers => return loggers::changes(changes).map(Wanted::Loggers),
     };
     let mut wanted = Vec::with_capacity(changes.len());
@@ -227,6 +232,10 @@ fn replacement(
 ) -> Result<Wanted, Failure> {
     let resource = match resource {
         Resource::Replicated(resource) => resource,
+        Resource::Link(name) => {
+            let image = configs.metadata.image();
+            return links::create_or_delete(&image, &name, wanted).map(Wanted::Replicated);
+        }
         Resource::Loggers => return Err(no_log_levels()),
     };
     let image = configs.metadata.image();

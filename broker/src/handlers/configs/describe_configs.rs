@@ -18,8 +18,8 @@ use ottla_protocol::types::BrokerId;
 use crate::broker::Configs;
 use crate::context::RequestContext;
 use crate::errors::Failure;
-use crate::handlers::configs::loggers;
 use crate::handlers::configs::resource::Resource;
+use crate::handlers::configs::{links, loggers};
 use crate::handlers::wire::text;
 use crate::reply::Reply;
 use crate::telemetry::subscription_name;
@@ -34,11 +34,8 @@ pub fn handle(
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        match entries(&configs, &image, resource) {
-            Ok(entries) => {
-                let rows = wanted(entries, resource).map(|entry| row(entry, &request));
-                result.with_configs(rows.collect())
-            }
+        match rows(&configs, &image, resource, &request) {
+            Ok(rows) => result.with_configs(rows),
             Err(failure) => result
                 .with_error_code(failure.code.0)
                 .with_error_message(Some(failure.message)),
@@ -47,17 +44,27 @@ pub fn handle(
     Reply::Now(DescribeConfigsResponse::default().with_results(results.collect()))
 }
 
-fn entries(
+fn rows(
     configs: &Configs<'_>,
     image: &MetadataImage,
     resource: &DescribeConfigsResource,
-) -> Result<Vec<ConfigEntry>, Failure> {
+    request: &DescribeConfigsRequest,
+) -> Result<Vec<DescribeConfigsResourceResult>, Failure> {
     let name = &*resource.resource_name;
-    let parsed = Resource::parse(resource.resource_type, name, configs.node_id)?;
-    let resource = match parsed {
-        Resource::Replicated(resource) => resource,
-        Resource::Loggers => return Ok(loggers::entries()),
+    let entries = match Resource::parse(resource.resource_type, name, configs.node_id)? {
+        Resource::Replicated(resource) => entries(configs, image, resource)?,
+        Resource::Loggers => loggers::entries(),
+        Resource::Link(name) => return Ok(links::rows(configs, image, &name)),
     };
+    let rows = wanted(entries, resource).map(|entry| row(entry, request));
+    Ok(rows.collect())
+}
+
+fn entries(
+    configs: &Configs<'_>,
+    image: &MetadataImage,
+    resource: ConfigResource,
+) -> Result<Vec<ConfigEntry>, Failure> {
     let (broker, cluster) = broker_layers(configs.node_id, image);
     match &resource {
         _ if subscription_name(&resource).is_some() => Ok(describe::describe_client_metrics(

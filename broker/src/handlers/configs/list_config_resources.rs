@@ -10,6 +10,7 @@ use crate::broker::Configs;
 use crate::context::RequestContext;
 use crate::handlers::configs::resource::ResourceType;
 use crate::handlers::wire::text;
+use crate::links::link_name;
 use crate::reply::Reply;
 use crate::telemetry::subscription_name;
 
@@ -71,6 +72,7 @@ fn list(image: &MetadataImage, kind: ResourceType) -> Vec<ConfigResource> {
                 .configs
                 .resources()
                 .filter(|configured| subscription_name(configured).is_none())
+                .filter(|configured| link_name(configured).is_none())
                 .filter_map(|configured| match configured {
                     OurResource::Group(name) => Some(resource(name)),
                     OurResource::Topic(_) | OurResource::Broker(_) | OurResource::BrokerDefault => {

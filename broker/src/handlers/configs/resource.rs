@@ -7,6 +7,7 @@ use ottla_protocol::types::BrokerId;
 
 use crate::errors::Failure;
 use crate::handlers::wire::owned;
+use crate::links::link_name;
 use crate::telemetry;
 
 /// Kafka's numbers for the types.
@@ -49,11 +50,16 @@ pub(super) enum Resource {
     Replicated(ConfigResource),
     /// The log levels of this very process.
     Loggers,
+    /// Kept in the metadata, by rules of its own.
+    Link(String),
 }
 
 impl Resource {
     pub(super) fn parse(number: i8, name: &str, node_id: BrokerId) -> Result<Resource, Failure> {
         let invalid = |message: String| Err(Failure::new(ErrorCode::INVALID_REQUEST, message));
+        if number == ottla_protocol::link::RESOURCE_TYPE {
+            return Ok(Resource::Link(name.to_owned()));
+        }
         let Some(kind) = ResourceType::from_wire(number) else {
             return invalid(format!("configs have no resource type {number}"));
         };
@@ -82,7 +88,7 @@ impl Resource {
             }
             ResourceType::Group => {
                 let group = ConfigResource::Group(owned(name));
-                match telemetry::subscription_name(&group) {
+                match telemetry::subscription_name(&group).or_else(|| link_name(&group)) {
                     Some(_) => invalid("this name is reserved; give the group another".to_owned()),
                     None => Ok(Resource::Replicated(group)),
                 }

@@ -68,6 +68,7 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     let max_bytes = max_bytes.min(crate::quotas::fetch_bytes_max(ctx, follower.is_some()));
     let isolation = match follower {
         Some(follower) => Isolation::Follower(follower),
+        None if request.is_verbatim => Isolation::Verbatim,
         None if request.replica_id == COMPARES_REPLICAS => Isolation::Copy,
         None => isolation(request.isolation_level),
     };

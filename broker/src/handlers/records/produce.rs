@@ -8,6 +8,7 @@
 //! there is nobody to tell, so any error ends the connection.
 
 pub mod gather;
+mod mirror;
 mod opening;
 mod transaction;
 
@@ -21,6 +22,7 @@ use ottla_config::ListenerName;
 use ottla_protocol::batch::{BatchError, RecordBatch};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::leader_hint::CurrentLeader;
+use ottla_protocol::mirror::MIRROR_ACKS;
 use ottla_protocol::produce_view::{PRODUCE_KEY, ProducePartition, ProduceView};
 use ottla_protocol::produce_writer::{ProducePartitionResponse, ProduceWriter};
 use ottla_protocol::types::{Offset, TopicId};
@@ -60,6 +62,9 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
             return Reply::Close(CloseReason::BadRequest);
         }
     };
+    if view.acks == MIRROR_ACKS && view.orders.is_some() {
+        return mirror::handle(ctx, &view, body);
+    }
     let mut waits = Waits {
         commits: LazyWait::new(ctx.signal).for_leader_only(view.acks != ALL_IN_SYNC),
         opens: LazyWait::new(ctx.signal),

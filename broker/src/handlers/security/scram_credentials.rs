@@ -1,5 +1,5 @@
 //! DescribeUserScramCredentials and AlterUserScramCredentials. Clients salt passwords themselves;
-//! of a credential only its mechanism and iterations are ever told.
+//! of a credential only its mechanism and iterations are told, but to a backup.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use ottla_protocol::messages::{
     alter_user_scram_credentials_response as altered,
     describe_user_scram_credentials_response as described,
 };
-use ottla_security::credential::{ITERATIONS, ScramCredential, ScramMechanism};
+use ottla_security::credential::{ITERATIONS, KEYS_TAG, ScramCredential, ScramMechanism};
 
 use super::change::{code_and_message, storable, submit};
 use crate::broker::Cluster;
@@ -63,8 +63,11 @@ pub fn describe(
         let mut result = described::DescribeUserScramCredentialsResult::default();
         (result.error_code, result.error_message) = code_and_message(&found);
         let infos = found.into_iter().flatten().map(|(mechanism, credential)| {
-            described::CredentialInfo::default()
-                .with_mechanism(*mechanism as i8)
+            let mut info = described::CredentialInfo::default();
+            if request.unknown_tagged_fields.contains_key(&KEYS_TAG) {
+                info = info.with_unknown_tagged_field(KEYS_TAG, credential.keys().into());
+            }
+            info.with_mechanism(*mechanism as i8)
                 .with_iterations(credential.iterations.cast_signed())
         });
         result
@@ -128,10 +131,20 @@ fn credential(
     given: &ScramCredentialUpsertion,
 ) -> Result<ScramCredential, Failure> {
     let (salt, salted) = (&given.salt, &given.salted_password);
-    let iterations = given.iterations.cast_unsigned();
+    let keys = given.unknown_tagged_fields.get(&KEYS_TAG);
+    // Negated beside keys, so that brokers which do not know the tag refuse the request.
+    let iterations = match keys {
+        Some(_) => given.iterations.wrapping_neg().cast_unsigned(),
+        None => given.iterations.cast_unsigned(),
+    };
     if !ITERATIONS.contains(&iterations) {
         let (min, max) = ITERATIONS.into_inner();
         return Err(unacceptable(format!("iterations are from {min} to {max}")));
+    }
+    if let Some(keys) = keys {
+        return ScramCredential::from_keys(mechanism, keys, iterations)
+            .filter(|stored| (1..=SALT_BYTES_MAX).contains(&stored.salt.len()))
+            .ok_or_else(|| unacceptable("a stored credential has two keys and a salt"));
     }
     // With an empty salted password anybody could log in.
     if salted.is_empty() || !(1..=SALT_BYTES_MAX).contains(&salt.len()) {

@@ -101,6 +101,9 @@ pub(super) fn offsets(
 fn moment(cluster: &mut Cluster, at: &str) -> Outcome<Moment> {
     let at = cut::parse(at)?;
     let moment = Moment::at(&mut Remote::new(cluster), OFFSETS_TOPIC, &at).map_err(fault)?;
+    if moment.is_archived {
+        say("the commits of that time are read from the archive");
+    }
     if moment.by_timestamps {
         say("append times are not known that far back: the timestamps of the commits served");
     }

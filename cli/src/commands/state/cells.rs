@@ -40,6 +40,14 @@ pub(super) fn brief(bytes: &[u8]) -> String {
     cell
 }
 
+/// A key in a sentence. An empty one has its quotes already.
+pub(super) fn quoted(bytes: &[u8]) -> String {
+    match bytes {
+        [] => brief(bytes),
+        _ => format!("\"{}\"", brief(bytes)),
+    }
+}
+
 /// The rest of a line of CSV. Null is nothing between the commas, an empty text is `""`.
 pub(super) fn put_csv(cells: &[Option<&[u8]>], into: &mut Vec<u8>) {
     for (index, cell) in cells.iter().enumerate() {

@@ -10,6 +10,7 @@ use ottla_cluster_client::cluster::Cluster;
 use ottla_cluster_client::configuration::{Resource, SOURCE_TOPIC, describe};
 use ottla_cluster_client::consumer::reader::{Reader, Reading, Span};
 use ottla_cluster_client::fault::{Exit, Outcome};
+use ottla_cluster_client::mirror::MIRROR_OF;
 use ottla_cluster_client::producer::Producer;
 use ottla_cluster_client::record::Record;
 use ottla_cluster_client::row;
@@ -18,7 +19,7 @@ use ottla_cluster_client::values::{config_value, key_value};
 use ottla_state::Cut;
 use ottla_state::topic::{Moment, State};
 
-use super::session::{Session, shown, tell, tell_left_out};
+use super::session::{Session, needs_logs, shown, tell, tell_left_out};
 use super::writer::{WriteArgs, Writer};
 use super::{PrefixArgs, StateArgs};
 use crate::arguments::ClientArgs;
@@ -57,9 +58,12 @@ pub(crate) struct CopyArgs {
 pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
     let (prefix, into) = (args.prefix.bytes()?, &args.into);
     let (mut session, moment) = Session::at(&args.state, client)?;
+    if args.follow {
+        needs_logs("--follow", &moment)?;
+    }
     let mut writer = Writer::new(Producer::new(client.connect()?), into, &args.write);
     session.catch_interrupt()?;
-    create_like(&mut session.cluster, &moment, args)?;
+    create_like(session.cluster(client)?, &moment, args)?;
     let copied = session.state(&moment, &prefix).and_then(|state| {
         session.each(state.records(), |partition, record| {
             writer.stored.clear();
@@ -69,7 +73,8 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
     });
     // Half a state would pass for a whole one.
     let state = copied.inspect_err(|_| {
-        match delete_all(&mut session.cluster, slice::from_ref(into)).as_deref() {
+        let delete = |cluster| delete_all(cluster, slice::from_ref(into));
+        match session.cluster(client).and_then(delete).as_deref() {
             Ok([(_, Ok(()))]) => tell(&format!("the unfinished topic \"{into}\" is deleted again")),
             _ => tell(&format!(
                 "\"{into}\" is unfinished: `ottla topic delete {into}` removes it"
@@ -97,7 +102,7 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
 fn create_like(cluster: &mut Cluster, source: &Moment, args: &CopyArgs) -> Outcome {
     let described = describe(&Resource::Topic(&source.topic), cluster)?;
     let own = described.iter().flat_map(|result| &result.configs);
-    let own = own.filter(|one| one.config_source == SOURCE_TOPIC);
+    let own = own.filter(|one| one.config_source == SOURCE_TOPIC && one.name.as_str() != MIRROR_OF);
     let own = own.filter_map(|one| Some((one.name.as_str(), one.value.as_deref()?)));
     let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
     let mut configs = BTreeMap::from_iter(own.chain(KEEPING).map(owned));

@@ -8,9 +8,9 @@ use ottla_registry::codec::Decoder;
 use ottla_state::topic::{Diff, State};
 use serde_json::json;
 
-use super::PrefixArgs;
 use super::printer::Printer;
 use super::session::{Session, shown, tell, tell_left_out};
+use super::{ArchiveArgs, PrefixArgs};
 use crate::arguments::ClientArgs;
 use crate::output::{OutputFormat, Table};
 use crate::registry::decoding::DecodeArgs;
@@ -38,6 +38,11 @@ pub(crate) struct DiffArgs {
     count: bool,
     #[command(flatten)]
     decode: DecodeArgs,
+    #[command(flatten)]
+    archive: ArchiveArgs,
+    /// Take only --from from the archive, and --to from the cluster
+    #[arg(long, requires = "archive")]
+    live: bool,
 }
 
 pub(super) fn run(args: &DiffArgs, client: &ClientArgs) -> Outcome {
@@ -46,11 +51,12 @@ pub(super) fn run(args: &DiffArgs, client: &ClientArgs) -> Outcome {
         cut::parse(&args.to)?,
         args.prefix.bytes()?,
     );
-    let mut session = Session::open(client)?;
-    let (from, to) = (
-        session.moment(&args.topic, &from)?,
-        session.moment(&args.topic, &to)?,
-    );
+    let mut session = Session::reading(&args.archive, client)?;
+    let from = session.moment(&args.topic, &from)?;
+    let to = match args.live {
+        true => session.live_moment(&args.topic, &to, client)?,
+        false => session.moment(&args.topic, &to)?,
+    };
     let (from, to) = (session.state(&from, &prefix)?, session.state(&to, &prefix)?);
     let diff = between(&mut session, &from, &to)?;
     if !args.count {

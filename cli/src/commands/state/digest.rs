@@ -9,9 +9,9 @@ use ottla_state::Digest;
 use ottla_state::topic::Moment;
 use serde_json::{Value, json};
 
-use super::AtArgs;
 use super::file::StateFile;
 use super::session::{Session, clear_progress, shown, tell};
+use super::{ArchiveArgs, AtArgs};
 use crate::arguments::ClientArgs;
 use crate::output::Table;
 
@@ -31,6 +31,8 @@ pub(crate) struct DigestArgs {
     /// Of keys and values only. So it is by itself for a file that has no field "headers"
     #[arg(long)]
     without_headers: bool,
+    #[command(flatten)]
+    archive: ArchiveArgs,
 }
 
 pub(super) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
@@ -63,7 +65,7 @@ pub(super) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
         table.print(client.output);
         return Ok(());
     };
-    let mut session = Session::open(client)?;
+    let mut session = Session::reading(&args.archive, client)?;
     let moment = session.moment(topic, &at)?;
     let (digests, mut all) = (
         session.ask(|brokers| moment.digest(brokers))?,

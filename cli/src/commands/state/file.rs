@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use twox_hash::{XxHash3_64, XxHash3_128};
 
-use super::cells::brief;
+use super::cells::quoted;
 use crate::commands::produce::input::{Line, Lines};
 use crate::files;
 
@@ -86,7 +86,7 @@ impl StateFile {
             headers: hash(headers.clone()),
         };
         if let Some(Seen { line, .. }) = self.keys.insert(XxHash3_128::oneshot(&key), seen) {
-            return Err(format!("key \"{}\" is on line {line} already", brief(&key)));
+            return Err(format!("key {} is on line {line} already", quoted(&key)));
         }
         if let Some(value) = value {
             self.digest.add(&key, &value, headers);
@@ -106,7 +106,7 @@ impl StateFile {
             }
             Some(_) => return Ok(()),
         };
-        Err(format!("key \"{}\" {how}", brief(row.key)))
+        Err(format!("key {} {how}", quoted(row.key)))
     }
 
     /// The first line with a value that was not crossed off.

@@ -10,10 +10,10 @@ use ottla_cluster_client::row::{self, Headers, Row};
 use ottla_registry::codec::Decoder;
 use ottla_state::topic::{Moment, Place};
 
-use super::cells::brief;
+use super::cells::quoted;
 use super::printer::Printer;
 use super::session::{Session, clear_progress, shown, tell, tell_left_out};
-use super::{PrefixArgs, StateArgs, sqlite};
+use super::{ArchiveArgs, PrefixArgs, StateArgs, sqlite};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::output::put_bytes;
@@ -32,13 +32,15 @@ struct KeyArgs {
     base64: bool,
     #[command(flatten)]
     schema: KeySchemaArgs,
+    #[command(flatten)]
+    archive: ArchiveArgs,
 }
 
 impl KeyArgs {
     /// With the bytes of the key.
     fn open(&self, client: &ClientArgs) -> Outcome<(Session, Moment, Vec<u8>)> {
         let typed = decoded(&self.key, self.base64)?;
-        let (mut session, moment) = Session::at(&self.state, client)?;
+        let (mut session, moment) = Session::reading_at(&self.archive, &self.state, client)?;
         let Some(encoder) = self.schema.encoder(client)? else {
             return Ok((session, moment, typed));
         };
@@ -82,6 +84,8 @@ pub(crate) struct DumpArgs {
     /// At most so many records; with 0 the keys are only counted
     #[arg(short = 'n', long, value_name = "COUNT")]
     limit: Option<u64>,
+    #[command(flatten)]
+    archive: ArchiveArgs,
     #[command(flatten)]
     destination: Destination,
 }
@@ -156,8 +160,8 @@ pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
     }
     let Some(entry) = found.entry else {
         let typed = decoded(&args.of.key, args.of.base64)?;
-        let (key, topic, at) = (brief(&typed), &moment.topic, shown(&moment));
-        let what = format!("\"{topic}\" has no key \"{key}\" at {at}");
+        let (key, topic, at) = (quoted(&typed), &moment.topic, shown(&moment));
+        let what = format!("\"{topic}\" has no key {key} at {at}");
         return Err(Fault::new("E1721", Exit::NotFound, what));
     };
     let mut decoder = match args.raw {
@@ -179,7 +183,7 @@ pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
 
 pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
     let prefix = args.prefix.bytes()?;
-    let (mut session, moment) = Session::at(&args.state, client)?;
+    let (mut session, moment) = Session::reading_at(&args.archive, &args.state, client)?;
     let mut decoder = args.destination.decoder(client);
     let fill = |session: &mut Session, mut sink: Sink<'_>| {
         let state = session.state(&moment, &prefix)?;
@@ -223,11 +227,14 @@ pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
         counted(count, "record"),
         shown(&moment)
     ));
-    let window = session.ask(|brokers| ottla_state::topic::window(brokers, &moment.topic))?;
-    if window.from.0.iter().any(|offset| *offset > 0) {
+    let from = match moment.is_archived {
+        true => moment.complete_from,
+        // Compaction may have run meanwhile.
+        false => session.window(&moment.topic)?.from,
+    };
+    if from.0.iter().any(|offset| *offset > 0) {
         tell(&format!(
-            "before offsets {}, records may have been removed",
-            window.from
+            "before offsets {from}, records may have been removed"
         ));
     }
     Ok(())

@@ -13,13 +13,13 @@ use ottla_cluster_client::record::Record;
 use ottla_cluster_client::row;
 use ottla_registry::codec::Decoder;
 use ottla_state::At;
-use ottla_state::topic::{Change, Diff, Place, State, window};
+use ottla_state::topic::{Change, Diff, Moment, Place, State, window};
 
 use super::cells::brief;
 use super::printer::Printer;
 use super::session::{Session, shown, tell};
 use super::writer::{WriteArgs, Writer};
-use super::{PrefixArgs, diff};
+use super::{ArchiveArgs, PrefixArgs, diff};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::commands::produce::sender::TRANSACTION_MS;
@@ -45,18 +45,21 @@ pub(crate) struct RevertArgs {
     yes: bool,
     #[command(flatten)]
     write: WriteArgs,
+    #[command(flatten)]
+    archive: ArchiveArgs,
 }
 
 pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
     let (at, prefix, topic) = (cut::parse(&args.at)?, args.prefix.bytes()?, &args.topic);
-    let mut session = Session::open(client)?;
+    let mut session = Session::reading(&args.archive, client)?;
     let then = session.moment(topic, &at)?;
     let wanted = session.state(&then, &prefix)?;
     // One id for the topic: a revert that was killed, or still runs, is aborted by the next.
     let id = format!("ottla-state-revert-{topic}");
     let begin = || Producer::transactional(client.connect()?, &id, TRANSACTION_MS);
     let producer = args.yes.then(begin).transpose()?;
-    let now = session.moment(topic, &At::Latest)?;
+    let now = session.live_moment(topic, &At::Latest, client)?;
+    check_partitions(&then, &now)?;
     let latest = session.state(&now, &prefix)?;
     let diff = diff::between(&mut session, &latest, &wanted)?;
     let keys = diff.added + diff.changed + diff.removed;
@@ -92,13 +95,31 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
         counted(keys, "key"),
         shown(&then)
     ));
+    let but = args
+        .archive
+        .archive
+        .as_ref()
+        .map_or("", |_| " and without --archive");
     tell(&format!(
-        "the same command with --at {} undoes it",
+        "the same command with --at {}{but} undoes it",
         cut::name(&now)
     ));
     // The id is given out again when all markers are written: then the next command sees the state.
-    Transactions::start(&mut session.cluster, &id, TRANSACTION_MS)?;
+    Transactions::start(session.cluster(client)?, &id, TRANSACTION_MS)?;
     report(&written_meanwhile(client, &latest, &prefix, writer.stored)?)
+}
+
+/// Records go back to their partitions, and an earlier topic of the name may have had more.
+fn check_partitions(then: &Moment, now: &Moment) -> Outcome {
+    let (needed, count) = (then.cut().0.len(), now.cut().0.len());
+    let what = format!(
+        "\"{}\" had {needed} partitions then, and has {count} now",
+        now.topic
+    );
+    match needed <= count {
+        true => Ok(()),
+        false => Err(Fault::new("E2093", Exit::Conflict, what)),
+    }
 }
 
 fn send(

@@ -1,54 +1,76 @@
-//! One command's questions to a cluster, with a line of progress on a terminal, and what a person
-//! should know beside each answer.
+//! One command's questions to a cluster or an archive, with a line of progress on a terminal, and
+//! what a person should know beside each answer.
 
-use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::sync_channel;
-use std::time::{Duration, Instant};
 
+use ottla_archive::catalog::Catalog;
+use ottla_archive::past::Archived;
 use ottla_cluster_client::cluster::Cluster;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::state::Remote;
 use ottla_protocol::record::RecordRef;
-use ottla_state::topic::{Moment, Page, Pages, State};
+use ottla_state::topic::{Moment, Page, Pages, State, Window, window};
 use ottla_state::{At, Brokers, StateError, time_text};
 
-use super::StateArgs;
+use super::{ArchiveArgs, StateArgs};
 use crate::arguments::ClientArgs;
+use crate::commands::backup::open_store;
 use crate::commands::produce::counted;
 use crate::interrupt::stop_signal;
 use crate::output::say;
-
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-const BAR_WIDTH: usize = 25;
-
-static PROGRESS_IS_SHOWN: AtomicBool = AtomicBool::new(false);
+use crate::progress::Meter;
+pub(super) use crate::progress::clear_progress;
 
 pub(super) struct Session {
-    pub(super) cluster: Cluster,
+    /// Beside an archive, only once it is needed.
+    cluster: Option<Cluster>,
+    archive: Option<Archived>,
     /// What the line of progress calls the work.
     pub(super) doing: &'static str,
-    /// When progress was shown last; `None`: nobody looks.
-    shown: Option<Instant>,
+    meter: Meter,
     stopped: Arc<AtomicBool>,
 }
 
 impl Session {
     pub(super) fn open(client: &ClientArgs) -> Outcome<Session> {
+        Session::reading(&ArchiveArgs::default(), client)
+    }
+
+    pub(super) fn reading(from: &ArchiveArgs, client: &ClientArgs) -> Outcome<Session> {
+        let open = |url| {
+            let store = open_store(Some(url), &from.archive_option, client)?;
+            Archived::open(Catalog::open(store)?)
+        };
+        let archive = from.archive.as_deref().map(open).transpose()?;
         Ok(Session {
-            cluster: client.connect()?,
+            cluster: archive.is_none().then(|| client.connect()).transpose()?,
+            archive,
             doing: "reading the log",
-            shown: io::stderr().is_terminal().then(Instant::now),
+            meter: Meter::new(),
             stopped: Arc::default(),
         })
     }
 
     pub(super) fn at(args: &StateArgs, client: &ClientArgs) -> Outcome<(Session, Moment)> {
+        Session::reading_at(&ArchiveArgs::default(), args, client)
+    }
+
+    pub(super) fn reading_at(
+        from: &ArchiveArgs,
+        args: &StateArgs,
+        client: &ClientArgs,
+    ) -> Outcome<(Session, Moment)> {
         let at = args.at.parse()?;
-        let mut session = Session::open(client)?;
+        let mut session = Session::reading(from, client)?;
         let moment = session.moment(&args.topic, &at)?;
         Ok((session, moment))
+    }
+
+    pub(super) fn cluster(&mut self, client: &ClientArgs) -> Outcome<&mut Cluster> {
+        let cluster = self.cluster.take().map_or_else(|| client.connect(), Ok)?;
+        Ok(self.cluster.insert(cluster))
     }
 
     /// From now on Ctrl-C makes questions fail, so that the command can tidy up.
@@ -66,16 +88,17 @@ impl Session {
         work: impl FnOnce(&mut dyn Brokers) -> Result<T, StateError>,
     ) -> Outcome<T> {
         let watcher = |done, total| {
-            if self
-                .shown
-                .is_some_and(|shown| shown.elapsed() >= PROGRESS_INTERVAL)
-            {
-                self.shown = Some(Instant::now());
-                show_progress(self.doing, done, total);
-            }
+            self.meter.show(self.doing, done, total);
             !self.stopped.load(Ordering::Relaxed)
         };
-        let outcome = work(&mut Remote::new(&mut self.cluster).watched_by(watcher));
+        let outcome = match (&self.archive, self.cluster.as_mut().map(Remote::new)) {
+            (Some(archive), None) => work(&mut archive.brokers().watched_by(watcher)),
+            (Some(archive), Some(mut remote)) => {
+                work(&mut archive.brokers().beside(&mut remote).watched_by(watcher))
+            }
+            (None, Some(remote)) => work(&mut remote.watched_by(watcher)),
+            (None, None) => unreachable!("a session begins with one of them"),
+        };
         if self.is_stopped() {
             return Err(Fault::new(
                 "E1727",
@@ -87,11 +110,38 @@ impl Session {
     }
 
     pub(super) fn moment(&mut self, topic: &str, at: &At) -> Outcome<Moment> {
-        let moment = self.ask(|brokers| Moment::at(brokers, topic, at))?;
-        if moment.by_timestamps {
-            tell("when these records were appended is not known: the cut is by their timestamps");
+        match &self.archive {
+            Some(archive) => Ok(archive.moment(topic, at).inspect(tell_guess)?),
+            None => self.asked_moment(topic, at),
+        }
+    }
+
+    /// Of the cluster, also beside an archive.
+    pub(super) fn live_moment(
+        &mut self,
+        topic: &str,
+        at: &At,
+        client: &ClientArgs,
+    ) -> Outcome<Moment> {
+        self.cluster(client)?;
+        self.asked_moment(topic, at)
+    }
+
+    fn asked_moment(&mut self, topic: &str, at: &At) -> Outcome<Moment> {
+        let moment = self
+            .ask(|brokers| Moment::at(brokers, topic, at))
+            .inspect(tell_guess)?;
+        if moment.is_archived {
+            tell("this cut lies before the window of the logs: it is read from the archive");
         }
         Ok(moment)
+    }
+
+    pub(super) fn window(&mut self, topic: &str) -> Outcome<Window> {
+        match &self.archive {
+            Some(archive) => Ok(archive.window(topic)?),
+            None => self.ask(|brokers| window(brokers, topic)),
+        }
     }
 
     pub(super) fn state(&mut self, moment: &Moment, prefix: &[u8]) -> Outcome<State> {
@@ -122,31 +172,24 @@ impl Session {
     }
 }
 
-impl Drop for Session {
-    fn drop(&mut self) {
-        clear_progress();
-    }
-}
-
-fn show_progress(doing: &str, done: u64, total: u64) {
-    let percent = (done.saturating_mul(100) / total.max(1)).min(100) as usize;
-    let bar = "#".repeat(percent * BAR_WIDTH / 100);
-    let line = format!("\r\x1b[K[{bar:BAR_WIDTH$}] {percent:3}% {doing}\r");
-    let mut terminal = io::stderr().lock();
-    PROGRESS_IS_SHOWN.store(true, Ordering::Relaxed);
-    let _nobody_looks = terminal.write_all(line.as_bytes());
-}
-
-/// Before anything else goes to the terminal.
-pub(super) fn clear_progress() {
-    if PROGRESS_IS_SHOWN.swap(false, Ordering::Relaxed) {
-        let _nobody_looks = io::stderr().write_all(b"\r\x1b[K");
-    }
-}
-
 pub(super) fn tell(text: &str) {
     clear_progress();
     say(text);
+}
+
+fn tell_guess(moment: &Moment) {
+    if moment.by_timestamps {
+        tell("when these records were appended is not known: the cut is by their timestamps");
+    }
+}
+
+/// For `work` that an archive cannot stand in for.
+pub(super) fn needs_logs(work: &str, moment: &Moment) -> Outcome {
+    let what = format!("{work} needs a cut that the brokers' logs still have");
+    match moment.is_archived {
+        true => Err(Fault::new("E2092", Exit::NotFound, what)),
+        false => Ok(()),
+    }
 }
 
 /// A time is shown in UTC, so whoever meant another zone sees it.

@@ -7,9 +7,9 @@ use ottla_state::time_text;
 use ottla_state::topic::{self, Check, Verdict};
 use serde_json::json;
 
-use super::StateArgs;
 use super::cells::brief;
-use super::session::{Session, clear_progress, shown, tell};
+use super::session::{Session, clear_progress, needs_logs, shown, tell};
+use super::{ArchiveArgs, StateArgs};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::output::Table;
@@ -18,6 +18,8 @@ use crate::output::Table;
 pub(crate) struct WindowArgs {
     /// Name of the topic
     topic: String,
+    #[command(flatten)]
+    archive: ArchiveArgs,
 }
 
 #[derive(Debug, Args)]
@@ -33,7 +35,7 @@ pub(crate) struct SnapshotArgs {
 }
 
 pub(super) fn window(args: &WindowArgs, client: &ClientArgs) -> Outcome {
-    let window = Session::open(client)?.ask(|brokers| topic::window(brokers, &args.topic))?;
+    let window = Session::reading(&args.archive, client)?.window(&args.topic)?;
     let mut table = Table::new(&["from_time", "to_time", "from", "to"]);
     table.row(vec![
         json!(time_text(window.from_ms)),
@@ -42,6 +44,9 @@ pub(super) fn window(args: &WindowArgs, client: &ClientArgs) -> Outcome {
         json!(window.to.to_string()),
     ]);
     table.print(client.output);
+    if window.has_archive {
+        tell("older cuts are looked for in the archive of the cluster");
+    }
     Ok(())
 }
 
@@ -78,6 +83,7 @@ pub(super) fn snapshot(args: &SnapshotArgs, client: &ClientArgs) -> Outcome {
 
 pub(super) fn verify(args: &StateArgs, client: &ClientArgs) -> Outcome {
     let (mut session, moment) = Session::at(args, client)?;
+    needs_logs("comparing replicas", &moment)?;
     let checks = session.ask(|brokers| moment.verify(brokers))?;
     let mut table = Table::new(&["partition", "broker", "from", "verdict", "keys", "detail"]);
     let (mut wrong, mut unchecked) = (0, 0);
@@ -101,6 +107,7 @@ pub(super) fn verify(args: &StateArgs, client: &ClientArgs) -> Outcome {
             Via::Best | Via::Log => "log",
             Via::Snapshot => "snapshot",
             Via::Index => "index",
+            Via::Archive => "archive",
         };
         let place = [json!(partition), json!(broker.0), json!(from)];
         table.row([place, [json!(word), json!(keys), json!(detail)]].concat());

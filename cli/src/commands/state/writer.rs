@@ -7,7 +7,7 @@ use ottla_cluster_client::record::Record;
 use ottla_protocol::error::ErrorCode;
 use ottla_state::topic::Place;
 
-use super::cells::brief;
+use super::cells::quoted;
 use crate::commands::produce::Codec;
 
 const PORTION_BYTES: usize = 4 << 20;
@@ -67,7 +67,7 @@ impl<'a> Writer<'a> {
 fn about(record: &Record, fault: &Fault) -> Fault {
     let mut fault = fault.clone();
     if let Some(key) = &record.key {
-        fault.what = format!("key \"{}\": {}", brief(key), fault.what);
+        fault.what = format!("key {}: {}", quoted(key), fault.what);
     }
     match fault.code {
         Some(ErrorCode::MESSAGE_TOO_LARGE) => {

@@ -66,7 +66,7 @@ fn the_window_holds_compaction_back_by_append_times() {
     checkpoint(&test, &partition);
     let end_at = |now_ms| {
         partition
-            .cleanable(now_ms)
+            .cleanable(None, now_ms)
             .unwrap()
             .unwrap()
             .first_uncleanable

@@ -36,7 +36,7 @@ pub(super) struct Opening {
 }
 
 /// Tells the request when it is dropped: also when the work ended by a defect.
-struct Tell(Arc<ProduceWait>);
+pub(super) struct Tell(pub(super) Arc<ProduceWait>);
 
 impl Drop for Tell {
     fn drop(&mut self) {

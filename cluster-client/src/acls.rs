@@ -1,7 +1,5 @@
 //! ACLs to and from the wire. A deletion names each ACL, so that exactly what was shown goes.
 
-use ottla_cluster_client::cluster::{Cluster, str_bytes};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::messages::create_acls_request::AclCreation;
 use ottla_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use ottla_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
@@ -9,13 +7,14 @@ use ottla_security::Principal;
 use ottla_security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use ottla_security::filter::ANY;
 
-use crate::commands::accepted;
+use crate::cluster::{Cluster, accepted, str_bytes};
+use crate::fault::{Exit, Fault, Outcome};
 
 /// The controller looks at every ACL for each filter, and does nothing else meanwhile.
 const FILTERS_MAX: usize = 100;
 
 /// All of the cluster's, sorted.
-pub(super) fn describe(cluster: &mut Cluster) -> Outcome<Vec<Acl>> {
+pub fn describe(cluster: &mut Cluster) -> Outcome<Vec<Acl>> {
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(ANY)
         .with_resource_name_filter(None)
@@ -51,7 +50,7 @@ pub(super) fn describe(cluster: &mut Cluster) -> Outcome<Vec<Acl>> {
     Ok(acls)
 }
 
-pub(super) fn create(cluster: &mut Cluster, acls: &[Acl]) -> Outcome {
+pub fn create(cluster: &mut Cluster, acls: &[Acl]) -> Outcome {
     let creations = acls.iter().map(|acl| {
         AclCreation::default()
             .with_resource_type(acl.resource_type as i8)
@@ -69,7 +68,7 @@ pub(super) fn create(cluster: &mut Cluster, acls: &[Acl]) -> Outcome {
     Ok(())
 }
 
-pub(super) fn delete(cluster: &mut Cluster, acls: &[Acl]) -> Outcome {
+pub fn delete(cluster: &mut Cluster, acls: &[Acl]) -> Outcome {
     for some in acls.chunks(FILTERS_MAX) {
         let filters = some.iter().map(|acl| {
             DeleteAclsFilter::default()

@@ -1,0 +1,155 @@
+//! Making a backup: take a [`Goal`], have a [`Copier`] reach it, publish its manifest.
+//!
+//! The archive is the only memory of how far a copy has come, so any writer goes on where any other
+//! has stopped, and two at once only store something twice.
+
+use std::collections::BTreeMap;
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_protocol::types::TopicId;
+
+use crate::catalog::{Catalog, Hole};
+use crate::format::Manifest;
+
+mod copier;
+mod goal;
+mod lane;
+mod plan;
+
+pub use copier::Copier;
+pub use goal::Goal;
+
+/// So often a backup moves its moment because compaction or retention has overtaken it.
+const PASSES_MAX: usize = 4;
+
+/// One partition to copy.
+#[derive(Clone, Debug)]
+pub struct Task {
+    pub topic: String,
+    pub topic_id: TopicId,
+    pub partition: i32,
+    /// Read in place of the leader, as long as it has what is wanted.
+    pub replica: Option<i32>,
+    pub end: i64,
+}
+
+impl Task {
+    pub(crate) fn of(&self) -> (TopicId, i32) {
+        (self.topic_id, self.partition)
+    }
+
+    fn at(&self) -> (String, i32) {
+        (self.topic.clone(), self.partition)
+    }
+}
+
+/// What came of a [`Task`].
+#[derive(Clone, Debug, Default)]
+pub struct Copied {
+    /// The archive needs nothing below from the cluster.
+    pub end: i64,
+    pub size_bytes: u64,
+    pub objects: u64,
+    /// What was wanted, and gone.
+    pub holes: Vec<Hole>,
+    pub fault: Option<Fault>,
+    /// Compaction had taken records that states before this time need.
+    exact_from_ms: Option<i64>,
+    generation: u32,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Progress {
+    /// In offsets.
+    pub done: u64,
+    pub total: u64,
+    pub size_bytes: u64,
+}
+
+/// Coordinators of transactions are not restored: the markers in the topics tell all.
+pub fn is_archived(topic: &str) -> bool {
+    topic != "__transaction_state" && !topic.contains('@')
+}
+
+#[derive(Default)]
+pub struct Created {
+    /// It was published, unless all topics have failed.
+    pub manifest: Manifest,
+    pub size_bytes: u64,
+    pub objects: u64,
+    /// By topic, partition and first offset.
+    pub holes: BTreeMap<(String, i32, i64), Hole>,
+    pub faults: Vec<Fault>,
+}
+
+/// One whole backup. `whole`: with the settings that belong to no topic.
+pub fn create(
+    cluster: &mut Cluster,
+    catalog: &Catalog,
+    (wanted, whole): (&dyn Fn(&str) -> bool, bool),
+    rate_bytes_per_s: Option<u64>,
+    watcher: &mut dyn FnMut(&Progress) -> bool,
+) -> Outcome<Created> {
+    let mut copier = Copier::new(catalog.clone(), rate_bytes_per_s);
+    let mut created = Created::default();
+    for _ in 0..PASSES_MAX {
+        let mut goal = Goal::now(cluster, wanted, whole)?;
+        let (tasks, mut is_overtaken) = (goal.tasks.clone(), false);
+        let marks = BTreeMap::from_iter(goal.manifest.marks());
+        for (task, copied) in tasks.iter().zip(copier.copy(cluster, &tasks, watcher)?) {
+            created.size_bytes += copied.size_bytes;
+            created.objects += copied.objects;
+            for hole in copied.holes {
+                is_overtaken |= hole.offsets.end > marks[&task.of()].start;
+                created.holes.insert(
+                    (task.topic.clone(), task.partition, hole.offsets.start),
+                    hole,
+                );
+            }
+            if let Some(fault) = copied.fault {
+                goal.fail(task.topic_id, fault);
+            } else if copied.exact_from_ms > Some(goal.manifest.time_ms) {
+                is_overtaken = true;
+                let fault = unfinished(task, "compaction keeps overtaking the copy");
+                goal.fail(
+                    task.topic_id,
+                    fault.hint("give the topic an ottla.state.window.ms"),
+                );
+            } else if copied.generation > 0 || copied.end > task.end {
+                // The backup before is no guide after a new generation or a quicker writer.
+                goal.stored
+                    .insert(task.of(), (copied.generation, copied.end));
+            }
+        }
+        for task in goal.unreached(catalog)? {
+            goal.fail(
+                task.topic_id,
+                unfinished(&task, "the store does not list what it took"),
+            );
+        }
+        (created.manifest, created.faults) = (goal.manifest, goal.faults);
+        if !is_overtaken {
+            break;
+        }
+    }
+    if created.faults.is_empty() || !created.manifest.topics.is_empty() {
+        catalog.publish(created.manifest.clone())?;
+    }
+    Ok(created)
+}
+
+fn unfinished(task: &Task, why: &str) -> Fault {
+    let what = format!("{}-{} was not copied", task.topic, task.partition);
+    Fault::new("E2048", Exit::Failed, what).why(why)
+}
+
+fn diverged(task: &Task, why: &str) -> Fault {
+    let what = format!(
+        "{}-{} is not the log that was archived",
+        task.topic, task.partition
+    );
+    Fault::new("E2047", Exit::Conflict, what).why(format!(
+        "{why}: it was cut, as after an unclean election or a lost disk"
+    ))
+}

@@ -1,0 +1,333 @@
+//! Copies partitions into the archive: one thread fetches, a few others store what it has sealed.
+//!
+//! Memory: [`DRAFT_BYTES_MAX`], one answer of each broker, and [`PARALLEL`] objects on their way.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::thread::{Scope, ScopedJoinHandle};
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::Bytes;
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::mirror::{Limits, Stretch, may_pass};
+use ottla_cluster_client::values::epoch_ms;
+use ottla_protocol::types::TopicId;
+
+use super::lane::Lane;
+use super::plan::{Plan, Tail};
+use super::{Copied, Progress, Task, diverged, unfinished};
+use crate::catalog::{Catalog, Object, folder};
+use crate::format::{Kind, Name};
+use crate::store::{PARALLEL, in_parallel, joined};
+
+/// Beyond this, only the fullest drafts are added to: objects stay large with many partitions.
+const DRAFT_BYTES_MAX: usize = 32 << 20;
+const PIECE_BYTES: usize = 4 << 20;
+const FETCH_BYTES: u64 = 8 << 20;
+const FETCH_PARTITIONS_MAX: usize = 500;
+const PAUSE: Duration = Duration::from_millis(50);
+/// How far this machine's clock may be behind the cluster's.
+const SKEW_MAX_MS: i64 = 600_000;
+/// The id of the fault that a log ends before the offset that was asked for.
+const ENDS_BEFORE: &str = "E2003";
+
+pub struct Copier {
+    catalog: Catalog,
+    rate_bytes_per_s: Option<u64>,
+    /// Spares the next call the listing of each partition.
+    tails: BTreeMap<(TopicId, i32), Tail>,
+}
+
+impl Copier {
+    pub fn new(catalog: Catalog, rate_bytes_per_s: Option<u64>) -> Copier {
+        Copier {
+            catalog,
+            rate_bytes_per_s,
+            tails: BTreeMap::new(),
+        }
+    }
+
+    pub fn set_rate(&mut self, rate_bytes_per_s: Option<u64>) {
+        self.rate_bytes_per_s = rate_bytes_per_s;
+    }
+
+    /// Fills every gap below each task's end. It fails as a whole when the store does, when no
+    /// broker answers, or when `watcher` says false; what was stored until then counts.
+    pub fn copy(
+        &mut self,
+        cluster: &mut Cluster,
+        tasks: &[Task],
+        watcher: &mut dyn FnMut(&Progress) -> bool,
+    ) -> Outcome<Vec<Copied>> {
+        let plans = tasks.iter().zip(self.plans(tasks)?);
+        let mut lanes = Vec::from_iter(plans.map(|(task, plan)| Lane::new(task, plan)));
+        std::thread::scope(|scope| {
+            let run = Run {
+                copier: self,
+                cluster,
+                lanes: &mut lanes,
+                leaders: BTreeMap::new(),
+                uploads: VecDeque::new(),
+                progress: Progress::default(),
+                watcher,
+            };
+            run.finish(scope)
+        })?;
+        for lane in lanes.iter_mut().filter(|lane| lane.copied.fault.is_none()) {
+            let tail = lane.plan.tail;
+            (lane.copied.end, lane.copied.generation) = (tail.end, tail.generation);
+            if tail.end > 0 {
+                self.tails.insert(lane.task.of(), tail);
+            }
+        }
+        Ok(lanes.into_iter().map(|lane| lane.copied).collect())
+    }
+
+    fn plans(&mut self, tasks: &[Task]) -> Outcome<Vec<Plan>> {
+        let (tails, catalog) = (std::mem::take(&mut self.tails), &self.catalog);
+        let promised = std::sync::LazyLock::new(|| {
+            catalog
+                .last_sound(i64::MAX)
+                .map(|last| BTreeMap::from_iter(last.marks()))
+        });
+        in_parallel(tasks, |task| {
+            if task.end == 0 {
+                let tail = tails.get(&task.of()).copied().unwrap_or_default();
+                return Ok(Plan {
+                    tail,
+                    ..Plan::default()
+                });
+            }
+            if let Some(tail) = tails.get(&task.of())
+                && let Some(plan) = Plan::behind(*tail, catalog, task)?
+            {
+                return Ok(plan);
+            }
+            let promised = promised.as_ref().map_err(Fault::clone)?.get(&task.of());
+            Plan::listed(catalog, task, promised.copied().unwrap_or_default())
+        })
+    }
+}
+
+/// One call of [`Copier::copy`].
+struct Run<'a, 'scope, 'task> {
+    copier: &'scope Copier,
+    cluster: &'a mut Cluster,
+    lanes: &'a mut [Lane<'task>],
+    leaders: BTreeMap<(TopicId, i32), i32>,
+    /// By the place of their lane. They count in this order, so that an end has no gap below it.
+    uploads: VecDeque<(usize, Name, ScopedJoinHandle<'scope, Outcome>)>,
+    progress: Progress,
+    watcher: &'a mut dyn FnMut(&Progress) -> bool,
+}
+
+impl<'scope> Run<'_, 'scope, '_> {
+    fn finish(mut self, scope: &'scope Scope<'scope, '_>) -> Outcome {
+        let mut moved_at = Instant::now();
+        loop {
+            let (began, size_before) = (Instant::now(), self.progress.size_bytes);
+            self.wait_until(began)?;
+            let chosen = self.choose();
+            if chosen.is_empty() {
+                return self.collect(0);
+            }
+            let is_patient = moved_at.elapsed() < self.cluster.timeout();
+            let has_moved = match self.fetch(&chosen, is_patient) {
+                Err(fault) if is_patient && may_pass(&fault) => false,
+                other => other?,
+            };
+            for at in chosen {
+                for (name, chunks) in std::mem::take(&mut self.lanes[at].sealed) {
+                    self.collect(PARALLEL - 1)?;
+                    self.upload(scope, at, name, chunks);
+                }
+            }
+            if has_moved {
+                let rate = self.copier.rate_bytes_per_s.unwrap_or(u64::MAX).max(1);
+                let seconds = (self.progress.size_bytes - size_before) as f64 / rate as f64;
+                self.wait_until(began + Duration::from_secs_f64(seconds))?;
+                moved_at = Instant::now();
+            } else {
+                self.wait_until(began + PAUSE)?;
+            }
+        }
+    }
+
+    fn choose(&self) -> Vec<usize> {
+        let size = |at: &usize| self.lanes[*at].draft.size_bytes();
+        let all = 0..self.lanes.len();
+        let mut open = Vec::from_iter(all.filter(|at| self.lanes[*at].wants().is_some()));
+        open.sort_by_key(|at| Reverse(size(at)));
+        let is_full = open.iter().map(size).sum::<usize>() > DRAFT_BYTES_MAX;
+        open.truncate(if is_full { 2 } else { FETCH_PARTITIONS_MAX });
+        open
+    }
+
+    /// Tells whether any lane has come further.
+    fn fetch(&mut self, chosen: &[usize], is_patient: bool) -> Outcome<bool> {
+        if chosen
+            .iter()
+            .any(|at| !self.leaders.contains_key(&self.lanes[*at].task.of()))
+        {
+            self.find_leaders(chosen)?;
+        }
+        let (mut brokers, mut from) = (BTreeMap::new(), BTreeMap::new());
+        for lane in chosen.iter().map(|at| &self.lanes[*at]) {
+            let leader = self
+                .leaders
+                .get(&lane.task.of())
+                .copied()
+                .filter(|id| *id >= 0);
+            brokers.extend(lane.replica.or(leader).map(|id| (lane.task.at(), id)));
+            from.extend(lane.wants().map(|offset| (lane.task.at(), offset)));
+        }
+        let rate = self.copier.rate_bytes_per_s.unwrap_or(u64::MAX);
+        let limits = Limits {
+            partition_bytes: PIECE_BYTES,
+            total_bytes: (rate / 4).clamp(1, FETCH_BYTES) as usize,
+            ..Limits::default()
+        };
+        let mut answers = self.cluster.fetch_stretches(&brokers, &from, limits);
+        // Fetches go by name: only now is it sure that the name still meant this topic.
+        self.find_leaders(chosen)?;
+        let mut has_moved = false;
+        for &at in chosen {
+            let task = self.lanes[at].task;
+            let answer = answers.remove(&task.at());
+            let taken = match answer.filter(|_| self.leaders.contains_key(&task.of())) {
+                Some(answer) => self.take(at, answer, is_patient),
+                None => Err(unfinished(task, "its topic was deleted meanwhile")),
+            };
+            has_moved |= taken.unwrap_or_else(|fault| {
+                self.lanes[at].seal();
+                self.lanes[at].copied.fault = Some(fault);
+                true
+            });
+        }
+        Ok(has_moved)
+    }
+
+    fn find_leaders(&mut self, chosen: &[usize]) -> Outcome {
+        let names = BTreeSet::from_iter(chosen.iter().map(|at| self.lanes[*at].task.topic.clone()));
+        self.leaders.clear();
+        for topic in self
+            .cluster
+            .metadata(Some(&Vec::from_iter(names)), false)?
+            .topics
+        {
+            for one in topic.partitions {
+                self.leaders.insert(
+                    (TopicId(topic.topic_id), one.partition_index),
+                    one.leader_id.0,
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, at: usize, answer: Outcome<Stretch>, is_patient: bool) -> Outcome<bool> {
+        let lane = &mut self.lanes[at];
+        let task = lane.task;
+        let is_leader = lane.replica.is_none();
+        let fault = match answer {
+            Ok(stretch) if !stretch.is_empty() => {
+                self.progress.size_bytes += stretch.batches.len() as u64;
+
+                return lane
+                    .take(stretch, || kept_since_ms(self.cluster, task))
+                    .map(|()| true);
+            }
+            // Other partitions have filled the answer.
+            Ok(it) if it.is_empty() && it.high_watermark > it.from && is_patient => {
+                return Ok(false);
+            }
+            Ok(it) if it.high_watermark < lane.plan.tail.end => {
+                diverged(task, &format!("it ends at offset {}", it.high_watermark))
+            }
+            Ok(it) => unfinished(
+                task,
+                &format!("its leader gives nothing at offset {}", it.from),
+            ),
+            Err(fault) if is_leader && fault.id == ENDS_BEFORE => {
+                return Err(diverged(task, "it ends before the archive does"));
+            }
+            Err(fault) if is_leader && !may_pass(&fault) => return Err(fault),
+            Err(fault) => fault,
+        };
+        lane.turn_to_leader();
+        if is_patient || !is_leader {
+            Ok(!is_leader)
+        } else {
+            Err(fault)
+        }
+    }
+
+    fn upload(
+        &mut self,
+        scope: &'scope Scope<'scope, '_>,
+        at: usize,
+        name: Name,
+        chunks: Vec<Bytes>,
+    ) {
+        let (lane, store) = (&self.lanes[at], &self.copier.catalog.store);
+        let path = format!("{}/{name}", folder(lane.task.of()));
+        let mended = Object::named(lane.task.of(), &name);
+        let mended = mended.filter(|object| lane.plan.notes.contains(&object.note()));
+        let thread = scope.spawn(move || {
+            store.put(&path, chunks)?;
+            mended.map_or(Ok(()), |object| store.delete(&object.note_path()))
+        });
+        self.uploads.push_back((at, name, thread));
+    }
+
+    /// Counts the uploads that are done, and waits until no more than `most` are under way.
+    fn collect(&mut self, most: usize) -> Outcome {
+        loop {
+            let must = self.uploads.len() > most;
+            let next = self
+                .uploads
+                .pop_front_if(|(_, _, thread)| must || thread.is_finished());
+            let Some((at, name, thread)) = next else {
+                return Ok(());
+            };
+            joined(thread)?;
+            let Lane { copied, plan, .. } = &mut self.lanes[at];
+            if name.generation == plan.tail.generation {
+                copied.end = name.offsets.end;
+            }
+            if let Kind::Records(seal) = name.kind {
+                copied.objects += 1;
+                copied.size_bytes += seal.size_bytes;
+            }
+        }
+    }
+
+    /// Tells the watcher at least once.
+    fn wait_until(&mut self, until: Instant) -> Outcome {
+        loop {
+            self.collect(PARALLEL)?;
+            let left = self
+                .lanes
+                .iter()
+                .map(Lane::left)
+                .fold(0, u64::saturating_add);
+            self.progress.total = self.progress.total.max(left);
+            self.progress.done = self.progress.total - left;
+            if !(self.watcher)(&self.progress) {
+                return Err(Fault::new("E2048", Exit::Failed, "the copy was stopped"));
+            }
+            match until.checked_duration_since(Instant::now()) {
+                Some(rest) => std::thread::sleep(rest.min(PAUSE)),
+                None => return Ok(()),
+            }
+        }
+    }
+}
+
+/// Compaction has taken no tombstone and no marker that was appended after this time.
+fn kept_since_ms(cluster: &mut Cluster, task: &Task) -> i64 {
+    let kept_ms = cluster.topic_config(&task.topic, "delete.retention.ms");
+    let kept_ms: i64 = kept_ms.and_then(|text| text.parse().ok()).unwrap_or(0);
+    (epoch_ms(SystemTime::now()) + SKEW_MAX_MS).saturating_sub(kept_ms)
+}

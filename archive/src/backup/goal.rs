@@ -1,0 +1,189 @@
+//! The moment of a backup, and whether the archive has come so far.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use ottla_cluster_client::cluster::{Cluster, name_of};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::mirror::Limits;
+use ottla_cluster_client::state::Remote;
+use ottla_cluster_client::values::epoch_ms;
+use ottla_protocol::types::{Offset, TopicId};
+use ottla_state::question::Bounds;
+use ottla_state::topic::Horizon;
+use ottla_state::{StateError, TopicLayout};
+use ottla_storage::log::{Edge, Heritage};
+
+use super::{Task, is_archived, unfinished};
+use crate::catalog::{Catalog, arrange};
+use crate::format::{Manifest, Marks, Topic};
+use crate::settings::Settings;
+use crate::store::in_parallel;
+
+#[derive(Default)]
+pub struct Goal {
+    pub manifest: Manifest,
+    pub tasks: Vec<Task>,
+    /// Why topics were left out.
+    pub(super) faults: Vec<Fault>,
+    /// Generation and end in the archive, as last seen.
+    pub(super) stored: BTreeMap<(TopicId, i32), (u32, i64)>,
+}
+
+impl Goal {
+    /// `whole`: with the settings that belong to no topic.
+    pub fn now(cluster: &mut Cluster, wanted: &dyn Fn(&str) -> bool, whole: bool) -> Outcome<Goal> {
+        let mut topics = cluster.metadata(None, false)?.topics;
+        topics.retain(|topic| is_archived(name_of(topic)) && wanted(name_of(topic)));
+        let names = Vec::from_iter(topics.iter().map(|topic| name_of(topic).to_owned()));
+        let ids = BTreeSet::from_iter(topics.iter().map(|topic| TopicId(topic.topic_id)));
+        let mut goal = Goal::default();
+        // Before the ends, so that no group's position lies beyond them.
+        goal.manifest.settings = Settings::of(cluster, &names, whole)?;
+        let horizon = Horizon::now(&mut Remote::new(cluster), &|topic| ids.contains(&topic.id));
+        let horizon = horizon.map_err(|error| match error {
+            StateError::NotServed => Fault::new("E2049", Exit::Failed, "this cluster is not Ottla"),
+            other => other.into(),
+        })?;
+        goal.manifest.time_ms = horizon
+            .time_ms
+            .unwrap_or_else(|| epoch_ms(SystemTime::now()));
+        for (layout, bounds) in &horizon.topics {
+            goal.add(cluster, layout, bounds);
+        }
+        for (name, error) in horizon.left_out.into_values() {
+            goal.manifest
+                .lacks
+                .push(format!("{name} is left out: {error}"));
+            goal.faults.push(error.into());
+        }
+        Ok(goal)
+    }
+
+    fn add(&mut self, cluster: &mut Cluster, layout: &TopicLayout, bounds: &[Bounds]) {
+        let mut partitions = Vec::from_iter(bounds.iter().map(marks));
+        let (mut leaders, mut trimmed) = (BTreeMap::new(), BTreeMap::new());
+        for ((partition, replicas), marks) in (0..).zip(&layout.partitions).zip(&partitions) {
+            let is_follower = |id: &&_| **id != replicas.leader && replicas.in_sync.contains(id);
+            let task = Task {
+                topic: layout.name.clone(),
+                topic_id: layout.id,
+                partition,
+                replica: replicas.all.iter().find(is_follower).map(|id| id.0),
+                end: marks.end,
+            };
+            if marks.start > 0 {
+                leaders.insert(task.at(), replicas.leader.0);
+                trimmed.insert(task.at(), marks.end);
+            }
+            self.tasks.push(task);
+        }
+        // Only a fetch tells when the start has moved, apart from what compaction did since.
+        let limits = Limits {
+            partition_bytes: 1,
+            ..Limits::default()
+        };
+        for ((_, partition), stretch) in cluster.fetch_stretches(&leaders, &trimmed, limits) {
+            let marks = &mut partitions[partition as usize];
+            if let Some(told) = stretch.ok().and_then(|it| Heritage::decode(&it.heritage?))
+                && told.deletion.below.0 == marks.start
+            {
+                marks.deletion = told.deletion;
+            }
+        }
+        self.manifest.topics.push(Topic {
+            id: layout.id,
+            name: layout.name.clone(),
+            since_ms: self.manifest.time_ms,
+            until_ms: self.manifest.time_ms,
+            partitions,
+        });
+    }
+
+    /// The backup goes on without this topic, and says so.
+    pub fn leave_out(&mut self, topic_id: TopicId, why: &str) {
+        for topic in self
+            .manifest
+            .topics
+            .extract_if(.., |topic| topic.id == topic_id)
+        {
+            self.manifest
+                .lacks
+                .push(format!("{} is left out: {why}", topic.name));
+        }
+        self.tasks.retain(|task| task.topic_id != topic_id);
+    }
+
+    pub(super) fn fail(&mut self, topic_id: TopicId, fault: Fault) {
+        self.leave_out(topic_id, &fault.what);
+        self.faults.push(fault);
+    }
+
+    /// The tasks whose objects are not all there. It looks only beyond the backup before, and
+    /// completes the manifest, which may be published once none is left.
+    pub fn unreached(&mut self, catalog: &Catalog) -> Outcome<Vec<Task>> {
+        let before = BTreeMap::from_iter(catalog.last_sound(self.manifest.time_ms)?.marks());
+        let before = |task: &Task| before.get(&task.of()).copied().unwrap_or_default();
+        let mut open = self.tasks.clone();
+        open.retain(|task| self.is_open(task));
+        let found = in_parallel(&open, |task| stored(catalog, task, before(task)))?;
+        for (task, stored) in open.iter().zip(found) {
+            if task.end < before(task).end {
+                let why = "it ends before the last backup: it was cut, or two backups have crossed";
+                self.fail(task.topic_id, unfinished(task, why));
+            }
+            self.stored.insert(task.of(), stored);
+        }
+        for topic in &mut self.manifest.topics {
+            for (partition, marks) in (0..).zip(&mut topic.partitions) {
+                marks.generation = self.stored.get(&(topic.id, partition)).map_or(0, |it| it.0);
+            }
+        }
+        let open = self.tasks.iter().filter(|task| self.is_open(task));
+        Ok(open.cloned().collect())
+    }
+
+    fn is_open(&self, task: &Task) -> bool {
+        self.stored.get(&task.of()).is_none_or(|it| it.1 < task.end)
+    }
+}
+
+fn marks(bounds: &Bounds) -> Marks {
+    let end = bounds.high_watermark.max(bounds.log_start);
+    let at_the_latest = Edge {
+        below: Offset(bounds.log_start),
+        cut: Offset(bounds.window_offset),
+        time_ms: bounds.window_ms,
+    };
+    Marks {
+        start: bounds.log_start,
+        end,
+        last_stable: bounds.last_stable,
+        generation: 0,
+        marker_skew_ms: bounds.marker_skew_ms,
+        deletion: if bounds.log_start > 0 {
+            at_the_latest
+        } else {
+            Edge::default()
+        },
+    }
+}
+
+/// The newest generation, and how far it goes without a gap.
+fn stored(catalog: &Catalog, task: &Task, before: Marks) -> Outcome<(u32, i64)> {
+    if task.end <= before.end {
+        return Ok((before.generation, before.end));
+    }
+    let names = catalog.names(task.of(), Some((before.generation, before.end)))?;
+    let generation = names
+        .last()
+        .map_or(before.generation, |name| name.generation);
+    let from = if generation == before.generation {
+        before.end
+    } else {
+        0
+    };
+    let parts = arrange(task.of(), &names, generation, from..from);
+    let last = parts.iter().take_while(|part| !part.is_wanting()).last();
+    Ok((generation, last.map_or(from, |part| part.offsets().end)))
+}

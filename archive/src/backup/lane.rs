@@ -1,0 +1,233 @@
+//! The copy of one partition, without I/O: stretches come in, objects go out.
+//!
+//! Wherever the log may have become another (at first, after an error, in a new leader epoch), the
+//! last archived batch is read again and compared.
+
+use bytes::Bytes;
+use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::mirror::Stretch;
+use ottla_protocol::batch::BatchHeader;
+use ottla_storage::log::{Edge, Heritage};
+
+use super::plan::{Gap, Plan, Seam};
+use super::{Copied, Task, diverged};
+use crate::catalog::{Cause, Hole};
+use crate::format::{Draft, Kind, Name, Piece};
+
+const OBJECT_BYTES: usize = 16 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Check {
+    Due,
+    /// By the last fetch, which brought nothing else.
+    JustPassed,
+    Passed,
+}
+
+pub(super) struct Lane<'a> {
+    pub(super) task: &'a Task,
+    pub(super) plan: Plan,
+    pub(super) replica: Option<i32>,
+    pub(super) copied: Copied,
+    pub(super) draft: Draft,
+    /// To be stored, in this order.
+    pub(super) sealed: Vec<(Name, Vec<Bytes>)>,
+    check: Check,
+    /// Whether the gap at hand has got a piece.
+    has_begun: bool,
+}
+
+impl<'a> Lane<'a> {
+    pub(super) fn new(task: &'a Task, mut plan: Plan) -> Lane<'a> {
+        plan.gaps
+            .retain(|gap| !gap.offsets.is_empty() || gap.seam.batch.is_some());
+        let starts = plan.gaps.iter().map(|gap| gap.offsets.start);
+        Lane {
+            task,
+            replica: task.replica,
+            copied: Copied {
+                end: starts.fold(plan.tail.end, i64::min),
+                ..Copied::default()
+            },
+            plan,
+            draft: Draft::default(),
+            sealed: Vec::new(),
+            check: Check::Due,
+            has_begun: false,
+        }
+    }
+
+    /// Where to fetch; `None` when it is done or has failed.
+    pub(super) fn wants(&self) -> Option<i64> {
+        let gap = self
+            .plan
+            .gaps
+            .front()
+            .filter(|_| self.copied.fault.is_none())?;
+        Some(
+            self.to_compare()
+                .map_or(gap.offsets.start, |batch| batch.last_offset().0),
+        )
+    }
+
+    fn to_compare(&self) -> Option<BatchHeader> {
+        self.plan
+            .gaps
+            .front()?
+            .seam
+            .batch
+            .filter(|_| self.check == Check::Due)
+    }
+
+    /// In offsets.
+    pub(super) fn left(&self) -> u64 {
+        self.plan
+            .gaps
+            .iter()
+            .map(|gap| gap.offsets.end.abs_diff(gap.offsets.start))
+            .sum()
+    }
+
+    pub(super) fn turn_to_leader(&mut self) {
+        (self.replica, self.check) = (None, Check::Due);
+    }
+
+    /// Takes a stretch that is not empty. `kept_since_ms`: from when on appended tombstones and
+    /// markers are sure to be in the log still.
+    pub(super) fn take(
+        &mut self,
+        stretch: Stretch,
+        kept_since_ms: impl FnOnce() -> i64,
+    ) -> Outcome {
+        let Gap { offsets, seam, .. } = self.plan.gaps[0].clone();
+        let heritage = stretch.heritage.as_deref().and_then(Heritage::decode);
+        let compaction = heritage
+            .as_ref()
+            .map(|it| it.compaction)
+            .unwrap_or_default();
+        if !self.fits(stretch.headers().next(), compaction)? {
+            return Ok(());
+        }
+        let mut piece = Piece {
+            offsets: stretch.from..stretch.end,
+            log_start: stretch.log_start_offset,
+            heritage,
+            batches: stretch.batches,
+        };
+        piece.trim(&offsets);
+        if !piece.offsets.is_empty() {
+            // A tombstone may have come and gone unseen, and its key would be back in a restore.
+            if !self.has_begun
+                && !stretch.is_lost
+                && (piece.log_start + 1..compaction.below.0).contains(&offsets.start)
+                && compaction != seam.compaction
+                && seam.time_ms <= kept_since_ms()
+            {
+                self.begin_generation();
+                return Ok(());
+            }
+            match stretch.is_lost {
+                true => self.lose(&piece),
+                false => self.keep(&piece, compaction),
+            }
+            (self.check, self.has_begun) = (Check::Passed, true);
+            self.plan.gaps[0].offsets.start = piece.offsets.end;
+        }
+        self.end_gap();
+        Ok(())
+    }
+
+    /// False: the seam must be read first.
+    fn fits(&mut self, first: Option<BatchHeader>, compaction: Edge) -> Outcome<bool> {
+        if let Some(archived) = self.to_compare() {
+            if first.is_some_and(|found| !may_become(&archived, &found, compaction)) {
+                let why = format!(
+                    "it has other records at offset {}",
+                    archived.last_offset().0
+                );
+                return Err(diverged(self.task, &why));
+            }
+            self.check = Check::JustPassed;
+        } else if self.check == Check::Passed
+            && let Some((archived, found)) = self.plan.gaps[0].seam.batch.zip(first)
+            && archived.leader_epoch != found.leader_epoch
+        {
+            self.check = Check::Due;
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn keep(&mut self, piece: &Piece, compaction: Edge) {
+        self.plan.gaps[0].seam.pass(piece);
+        self.copied.exact_from_ms = self.copied.exact_from_ms.max(compaction.time_ms);
+        self.draft.push(piece);
+        if self.draft.size_bytes() >= OBJECT_BYTES {
+            self.seal();
+        }
+    }
+
+    fn lose(&mut self, Piece { offsets, .. }: &Piece) {
+        self.seal();
+        self.plan.gaps[0].seam = Seam::default();
+        let cause = self.plan.gaps[0].cause;
+        if cause == Cause::Removed {
+            let generation = self.plan.tail.generation;
+            let name = Name {
+                generation,
+                offsets: offsets.clone(),
+                kind: Kind::Removed,
+            };
+            self.sealed.push((name, Vec::new()));
+        }
+        self.copied.holes.push(Hole {
+            offsets: offsets.clone(),
+            cause,
+        });
+    }
+
+    fn end_gap(&mut self) {
+        let Some(ended) = self.plan.gaps.pop_front_if(|gap| gap.offsets.is_empty()) else {
+            return;
+        };
+        self.seal();
+        if ended.offsets.end >= self.plan.tail.end {
+            (self.plan.tail.end, self.plan.tail.seam) = (ended.offsets.end, ended.seam);
+        }
+        match self.plan.gaps.front_mut() {
+            Some(next) if next.offsets.start == ended.offsets.end && next.seam.batch.is_none() => {
+                next.seam = ended.seam;
+            }
+            _ => (self.check, self.has_begun) = (Check::Due, false),
+        }
+    }
+
+    fn begin_generation(&mut self) {
+        self.plan.tail.generation = self.plan.tail.generation.saturating_add(1);
+        (self.plan.tail.end, self.copied.end) = (0, 0);
+        self.plan.gaps = [Gap::new(0..self.task.end, Seam::default())].into();
+    }
+
+    pub(super) fn seal(&mut self) {
+        let draft = std::mem::take(&mut self.draft);
+        self.sealed
+            .extend(draft.seal(self.task.of(), self.plan.tail.generation));
+    }
+}
+
+/// Whether a log that had `archived` can answer `found` in its place without having been cut.
+fn may_become(archived: &BatchHeader, found: &BatchHeader, compaction: Edge) -> bool {
+    let is_compacted = archived.base_offset < compaction.below;
+    if found.base_offset > archived.last_offset() {
+        return is_compacted;
+    }
+    let place = |it: &BatchHeader| (it.base_offset, it.last_offset_delta, it.leader_epoch);
+    // Replicas compact at different times, so the archive may have the thinner one.
+    let was_compacted =
+        archived.record_count <= archived.last_offset_delta || archived.has_delete_horizon();
+    // Compaction and repair leave empty batches over any offsets.
+    found.record_count == 0
+        || archived.record_count == 0
+        || place(found) == place(archived)
+            && (found.crc == archived.crc || is_compacted || was_compacted)
+}

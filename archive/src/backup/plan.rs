@@ -1,0 +1,172 @@
+//! What the archive lacks of a partition, and what it has just before each such place.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use ottla_cluster_client::fault::Outcome;
+use ottla_protocol::batch::BatchHeader;
+use ottla_storage::log::Edge;
+
+use super::Task;
+use crate::catalog::{Catalog, Cause, DAMAGED, Hole, Object, Part, arrange};
+use crate::format::{Kind, Marks, Name, Piece, batches};
+
+/// The last of what is archived, to which more must fit.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Seam {
+    pub(super) batch: Option<BatchHeader>,
+    pub(super) compaction: Edge,
+    /// Nothing behind it was appended earlier.
+    pub(super) time_ms: i64,
+}
+
+impl Seam {
+    pub(super) fn pass(&mut self, piece: &Piece) {
+        self.batch = batches(&piece.batches)
+            .last()
+            .map(|last| *last.header())
+            .or(self.batch);
+        if let Some(heritage) = &piece.heritage {
+            self.compaction = heritage.compaction;
+            self.time_ms = heritage
+                .spans
+                .last()
+                .map_or(self.time_ms, |span| span.time_ms);
+        }
+    }
+}
+
+/// Offsets to copy. Without any, the seam is only compared with the log.
+#[derive(Clone)]
+pub(super) struct Gap {
+    pub(super) offsets: Range<i64>,
+    pub(super) seam: Seam,
+    /// What they are if the cluster no longer has them.
+    pub(super) cause: Cause,
+}
+
+impl Gap {
+    pub(super) fn new(offsets: Range<i64>, seam: Seam) -> Gap {
+        Gap {
+            offsets,
+            seam,
+            cause: Cause::Removed,
+        }
+    }
+}
+
+/// Where a finished copy has ended.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Tail {
+    pub(super) generation: u32,
+    pub(super) end: i64,
+    pub(super) seam: Seam,
+}
+
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) tail: Tail,
+    pub(super) gaps: VecDeque<Gap>,
+    /// Notes of damage, which go when their object is written again.
+    pub(super) notes: Vec<Name>,
+}
+
+impl Plan {
+    /// `None` if another writer has gone on meanwhile.
+    pub(super) fn behind(tail: Tail, catalog: &Catalog, task: &Task) -> Outcome<Option<Plan>> {
+        let mut plan = Plan {
+            tail,
+            ..Plan::default()
+        };
+        if task.end != tail.end {
+            if !catalog
+                .names(task.of(), Some((tail.generation, tail.end)))?
+                .is_empty()
+            {
+                return Ok(None);
+            }
+            plan.gaps
+                .push_back(Gap::new(tail.end..task.end.max(tail.end), tail.seam));
+        }
+        Ok(Some(plan))
+    }
+
+    /// `promised`: by the last backup.
+    pub(super) fn listed(catalog: &Catalog, task: &Task, promised: Marks) -> Outcome<Plan> {
+        let mut names = catalog.names(task.of(), None)?;
+        loop {
+            let generations = names.iter().map(|name| name.generation);
+            let generation = generations.fold(promised.generation, u32::max);
+            let promised = if generation == promised.generation {
+                promised.end
+            } else {
+                0
+            };
+            let parts = arrange(task.of(), &names, generation, 0..promised);
+            let mut damaged = Vec::new();
+            let mut plan = Plan::of(&parts, promised, task.end, |object| {
+                let mut seam = Seam::default();
+                match catalog.head(object) {
+                    Err(fault) if fault.id == DAMAGED => damaged.push(object.clone()),
+                    head => {
+                        let (pieces, last) = head?;
+                        pieces.iter().for_each(|piece| seam.pass(piece));
+                        seam.batch = last;
+                    }
+                }
+                Ok(seam)
+            })?;
+            if damaged.is_empty() {
+                names.retain(|name| matches!(name.kind, Kind::Damaged(_)));
+                (plan.tail.generation, plan.notes) = (generation, names);
+                return Ok(plan);
+            }
+            for object in damaged {
+                catalog.store.put(&object.note_path(), Vec::new())?;
+                names.push(object.note());
+            }
+        }
+    }
+
+    fn of(
+        parts: &[Part],
+        promised: i64,
+        end: i64,
+        mut seam_of: impl FnMut(&Object) -> Outcome<Seam>,
+    ) -> Outcome<Plan> {
+        let mut seam_before = |at: usize| match parts[..at].last() {
+            Some(Part::Object(object)) => seam_of(object),
+            _ => Ok(Seam::default()),
+        };
+        let mut plan = Plan::default();
+        for (at, part) in parts
+            .iter()
+            .enumerate()
+            .filter(|(_, part)| part.is_wanting())
+        {
+            let mut gap = Gap::new(part.offsets().clone(), seam_before(at)?);
+            // Beyond the last backup, a gap is where a writer died between two uploads.
+            if let Part::Hole(Hole { offsets, cause }) = part
+                && offsets.start < promised
+            {
+                gap.offsets.end = offsets.end.min(promised);
+                plan.gaps.push_back(Gap {
+                    cause: *cause,
+                    ..gap
+                });
+                gap = Gap::new(promised..offsets.end, Seam::default());
+            }
+            plan.gaps
+                .extend(Some(gap).filter(|gap| !gap.offsets.is_empty()));
+        }
+        let from = parts.last().map_or(0, |part| part.offsets().end);
+        (plan.tail.end, plan.tail.seam) = (from, seam_before(parts.len())?);
+        if !plan.gaps.is_empty() {
+            // Nothing is mended from a log that has become another.
+            plan.gaps.push_front(Gap::new(from..from, plan.tail.seam));
+        }
+        plan.gaps
+            .push_back(Gap::new(from..end.max(from), plan.tail.seam));
+        Ok(plan)
+    }
+}

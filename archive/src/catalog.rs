@@ -1,0 +1,118 @@
+//! An archive that is open: whose it is, its backups, and the objects of each partition, verified
+//! when they are read. Nothing is cached, since others may be writing.
+
+use std::sync::Arc;
+
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use serde_json::{Value, json};
+
+use crate::format::VERSION;
+use crate::store::Store;
+
+mod manifests;
+mod objects;
+mod parts;
+
+pub(crate) use objects::folder;
+pub use parts::{Cause, Hole, Object, Part, arrange};
+
+/// The id of the fault that there is nothing at this place.
+pub const NO_ARCHIVE: &str = "E2043";
+/// The id of the fault that one object is damaged, missing or swapped; the others may be sound.
+pub const DAMAGED: &str = "E2046";
+const IDENTITY: &str = "ottla-archive.json";
+
+#[derive(Clone)]
+pub struct Catalog {
+    pub(crate) store: Store,
+    cluster_id: Arc<str>,
+}
+
+impl Catalog {
+    /// Writes nothing.
+    pub fn open(store: Store) -> Outcome<Catalog> {
+        let url = store.url();
+        // In this order, since another writer may be founding the archive: its identity is first.
+        let other = store.list("", None)?.into_iter().next();
+        let foreign = |why: String| {
+            Fault::new("E2044", Exit::Conflict, format!("{url} is not an archive")).why(why)
+        };
+        let Some(bytes) = store.get(IDENTITY, 1 << 16)? else {
+            return Err(match other {
+                Some(name) => foreign(format!("it holds {name:?} and no {IDENTITY}")),
+                None => Fault::new(
+                    NO_ARCHIVE,
+                    Exit::NotFound,
+                    format!("no archive is at {url}"),
+                ),
+            });
+        };
+        let identity: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        match (identity["format"].as_u64(), identity["cluster_id"].as_str()) {
+            (Some(format), _) if format > VERSION.into() => Err(Fault::new(
+                "E2045",
+                Exit::Failed,
+                format!("a newer Ottla has written {url}"),
+            )
+            .why(format!(
+                "it has format {format}; this one reads up to {VERSION}"
+            ))),
+            (Some(1..), Some(id)) => Ok(Catalog {
+                store,
+                cluster_id: id.into(),
+            }),
+            _ => Err(foreign(format!("its {IDENTITY} is damaged"))
+                .hint("it is JSON with `format` and `cluster_id`, which each manifest has, too")),
+        }
+    }
+
+    /// For a writer: an empty place becomes this cluster's archive.
+    pub fn open_for(store: Store, cluster_id: &str) -> Outcome<Catalog> {
+        let catalog = match Catalog::open(store.clone()) {
+            Err(fault) if fault.id == NO_ARCHIVE => {
+                let identity = json!({"format": VERSION, "cluster_id": cluster_id});
+                store.prepare()?;
+                store.put(IDENTITY, vec![format!("{identity}\n").into()])?;
+                Catalog::open(store)?
+            }
+            other => other?,
+        };
+        catalog.check(cluster_id)?;
+        catalog.store.prepare()?;
+        Ok(catalog)
+    }
+
+    /// Whether it is this cluster's.
+    pub fn check(&self, cluster_id: &str) -> Outcome {
+        if self.cluster_id() == cluster_id {
+            return Ok(());
+        }
+        let what = format!("{} is the archive of another cluster", self.url());
+        let why = format!(
+            "it belongs to {:?}, and this is {cluster_id:?}",
+            self.cluster_id
+        );
+        Err(Fault::new("E2044", Exit::Conflict, what).why(why))
+    }
+
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    pub fn url(&self) -> &str {
+        self.store.url()
+    }
+
+    fn decoded<T>(
+        &self,
+        path: &str,
+        max_bytes: u64,
+        decode: impl FnOnce(&bytes::Bytes) -> Result<T, String>,
+    ) -> Outcome<T> {
+        let bytes = self.store.get(path, max_bytes)?;
+        let decoded = bytes
+            .as_ref()
+            .map_or_else(|| Err("is missing".to_owned()), decode);
+        decoded.map_err(|flaw| Fault::new(DAMAGED, Exit::Unhealthy, format!("{path} {flaw}")))
+    }
+}

@@ -1,0 +1,110 @@
+//! The backups of an archive. Manifests lie in a folder for each day, so that one is found with two
+//! short listings.
+
+use std::ops::RangeInclusive;
+
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_state::time_text;
+
+use super::{Catalog, DAMAGED, NO_ARCHIVE};
+use crate::format::{Manifest, SIZE_BYTES_MAX};
+
+fn day(time_ms: i64) -> String {
+    time_text(time_ms)[.."2026-12-18".len()].to_owned()
+}
+
+fn path(time_ms: i64) -> String {
+    format!("manifests/{}/{time_ms}.json", day(time_ms))
+}
+
+impl Catalog {
+    /// The times of backups, rising. A day is listed when the iterator comes to it.
+    pub fn times(
+        &self,
+        within: RangeInclusive<i64>,
+    ) -> Outcome<impl DoubleEndedIterator<Item = Outcome<i64>>> {
+        let wanted = day(*within.start())..=day(*within.end());
+        let mut days = self.store.list("manifests", None)?;
+        days.retain(|day| wanted.contains(day) && day.len() == wanted.end().len());
+        Ok(days.into_iter().flat_map(move |day| {
+            let folder = format!("manifests/{day}");
+            let time = |name: &String| {
+                let time_ms = name.strip_suffix(".json")?.parse().ok()?;
+                let is_in_place = path(time_ms) == format!("{folder}/{name}");
+                (is_in_place && within.contains(&time_ms)).then_some(Ok(time_ms))
+            };
+            match self.store.list(&folder, None) {
+                Ok(names) => names.iter().filter_map(time).collect(),
+                Err(fault) => vec![Err(fault)],
+            }
+        }))
+    }
+
+    pub fn manifest(&self, time_ms: i64) -> Outcome<Manifest> {
+        let read = self.decoded(&path(time_ms), SIZE_BYTES_MAX, |bytes| {
+            Manifest::decode(bytes, &self.cluster_id, time_ms)
+        });
+        read.map_err(|fault| match fault.id {
+            DAMAGED => fault.hint("remove that file: the other backups do not need it"),
+            _ => fault,
+        })
+    }
+
+    pub fn at_or_before(&self, time_ms: i64) -> Outcome<Option<Manifest>> {
+        let found = self.times(0..=time_ms)?.next_back();
+        found.map(|time_ms| self.manifest(time_ms?)).transpose()
+    }
+
+    pub fn at_or_after(&self, time_ms: i64) -> Outcome<Option<Manifest>> {
+        let found = self.times(time_ms..=i64::MAX)?.next();
+        found.map(|time_ms| self.manifest(time_ms?)).transpose()
+    }
+
+    pub fn latest(&self) -> Outcome<Option<Manifest>> {
+        self.at_or_before(i64::MAX)
+    }
+
+    /// The latest, which must exist.
+    pub fn newest(&self) -> Outcome<Manifest> {
+        self.latest()?.ok_or_else(|| self.no_backup())
+    }
+
+    pub(crate) fn no_backup(&self) -> Fault {
+        let what = format!("{} has no finished backup", self.url());
+        Fault::new(NO_ARCHIVE, Exit::NotFound, what)
+            .hint("`ottla backup create` goes on where it stopped")
+    }
+
+    /// What a writer builds on. A damaged manifest must not keep it from making a sound one.
+    pub(crate) fn last_sound(&self, by_ms: i64) -> Outcome<Manifest> {
+        for time_ms in self.times(0..=by_ms)?.rev() {
+            match self.manifest(time_ms?) {
+                Err(fault) if fault.id == DAMAGED => {}
+                other => return other,
+            }
+        }
+        Ok(Manifest::default())
+    }
+
+    /// Makes it a backup. All its objects must be there.
+    pub fn publish(&self, mut manifest: Manifest) -> Outcome {
+        manifest.carry(&self.last_sound(manifest.time_ms)?);
+        self.put_manifest(&manifest)?;
+        // A backup of other topics may have begun later and ended sooner.
+        for time_ms in self.times(manifest.time_ms + 1..=i64::MAX)? {
+            let mut later = self.last_sound(time_ms?)?;
+            if !later.carry(&manifest) {
+                break;
+            }
+            self.put_manifest(&later)?;
+        }
+        Ok(())
+    }
+
+    fn put_manifest(&self, manifest: &Manifest) -> Outcome {
+        let bytes = manifest.encode(&self.cluster_id).map_err(|error| {
+            Fault::new("E2041", Exit::Failed, "cannot write a manifest").why(error.to_string())
+        })?;
+        self.store.put(&path(manifest.time_ms), vec![bytes.into()])
+    }
+}

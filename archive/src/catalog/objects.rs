@@ -1,0 +1,70 @@
+//! Listing and reading the objects of a partition.
+
+use ottla_cluster_client::fault::Outcome;
+use ottla_protocol::batch::BatchHeader;
+use ottla_protocol::types::TopicId;
+
+use super::{Catalog, Object, Part, arrange};
+use crate::format::{self, Name, Piece, Topic};
+
+pub(crate) fn folder((topic_id, partition): (TopicId, i32)) -> String {
+    format!("topics/{}/{partition}", topic_id.0)
+}
+
+impl Catalog {
+    /// From offset 0 to the end that `topic` names, and on as long as nothing is missing.
+    pub fn parts(&self, topic: &Topic, partition: i32) -> Outcome<Vec<Part>> {
+        let marks = topic
+            .partitions
+            .get(partition as usize)
+            .copied()
+            .unwrap_or_default();
+        let of = (topic.id, partition);
+        let mut parts = arrange(of, &self.names(of, None)?, marks.generation, 0..marks.end);
+        let is_unfinished = |part: &Part| part.is_wanting() && part.offsets().start >= marks.end;
+        parts.truncate(parts.iter().position(is_unfinished).unwrap_or(parts.len()));
+        Ok(parts)
+    }
+
+    /// `beyond`: a generation, and an offset in it.
+    pub(crate) fn names(
+        &self,
+        of: (TopicId, i32),
+        beyond: Option<(u32, i64)>,
+    ) -> Outcome<Vec<Name>> {
+        let after = beyond.map(|(generation, end)| Name::behind(generation, end));
+        let names = self.store.list(&folder(of), after.as_deref())?;
+        Ok(names.iter().filter_map(|name| Name::parse(name)).collect())
+    }
+
+    pub fn read(&self, object: &Object) -> Outcome<Vec<Piece>> {
+        // One byte more shows an object that is too long.
+        let pieces = self.decoded(&object.path(), object.size_bytes + 1, |bytes| {
+            format::decode(object.of(), &object.name, bytes)
+        })?;
+        Ok(trimmed(pieces, object))
+    }
+
+    /// Its pieces without their batches, for the price of its head.
+    pub fn outline(&self, object: &Object) -> Outcome<Vec<Piece>> {
+        Ok(trimmed(self.head(object)?.0, object))
+    }
+
+    /// With the header of its last batch.
+    pub(crate) fn head(&self, object: &Object) -> Outcome<(Vec<Piece>, Option<BatchHeader>)> {
+        self.decoded(&object.path(), object.seal.head_bytes, |bytes| {
+            let pieces = format::decode_head(object.of(), &object.name, bytes)?;
+            Ok((pieces, format::last_batch(bytes)))
+        })
+    }
+}
+
+fn trimmed(mut pieces: Vec<Piece>, object: &Object) -> Vec<Piece> {
+    if object.offsets != object.name.offsets {
+        pieces
+            .iter_mut()
+            .for_each(|piece| piece.trim(&object.offsets));
+        pieces.retain(|piece| !piece.offsets.is_empty());
+    }
+    pieces
+}

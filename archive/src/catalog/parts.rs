@@ -1,0 +1,160 @@
+//! From the names in a partition's folder, which may overlap, to one row of objects and holes.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::Range;
+
+use ottla_protocol::types::TopicId;
+
+use super::folder;
+use crate::format::{Kind, Name, Seal};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Part {
+    Object(Object),
+    Hole(Hole),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Object {
+    pub topic_id: TopicId,
+    pub partition: i32,
+    /// Without those that the object before has, too.
+    pub offsets: Range<i64>,
+    pub size_bytes: u64,
+    pub(crate) name: Name,
+    pub(super) seal: Seal,
+}
+
+/// Offsets of which the archive knows nothing. What compaction took is no hole.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hole {
+    pub offsets: Range<i64>,
+    pub cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Removed,
+    Missing,
+    Damaged,
+}
+
+impl Part {
+    pub fn offsets(&self) -> &Range<i64> {
+        let (Part::Object(Object { offsets, .. }) | Part::Hole(Hole { offsets, .. })) = self;
+        offsets
+    }
+
+    /// Whether the cluster may have what is not here.
+    pub(crate) fn is_wanting(&self) -> bool {
+        matches!(self, Part::Hole(hole) if hole.cause != Cause::Removed)
+    }
+}
+
+impl Object {
+    pub(crate) fn named((topic_id, partition): (TopicId, i32), name: &Name) -> Option<Object> {
+        let Kind::Records(seal) = name.kind else {
+            return None;
+        };
+        Some(Object {
+            topic_id,
+            partition,
+            offsets: name.offsets.clone(),
+            size_bytes: seal.size_bytes,
+            name: name.clone(),
+            seal,
+        })
+    }
+
+    pub(crate) fn of(&self) -> (TopicId, i32) {
+        (self.topic_id, self.partition)
+    }
+
+    pub fn path(&self) -> String {
+        format!("{}/{}", folder(self.of()), self.name)
+    }
+
+    /// The name that says that it is damaged.
+    pub(crate) fn note(&self) -> Name {
+        Name {
+            kind: Kind::Damaged(self.seal),
+            ..self.name.clone()
+        }
+    }
+
+    pub(crate) fn note_path(&self) -> String {
+        format!("{}/{}", folder(self.of()), self.note())
+    }
+}
+
+impl fmt::Display for Hole {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cause = match self.cause {
+            Cause::Removed => "were removed before they were archived",
+            Cause::Missing => "are missing from the archive",
+            Cause::Damaged => "are damaged in the archive",
+        };
+        write!(
+            out,
+            "offsets {} to {} {cause}",
+            self.offsets.start,
+            self.offsets.end - 1
+        )
+    }
+}
+
+/// Each offset of one generation once, from the start of `least` to its end or the last name's.
+pub fn arrange(
+    of: (TopicId, i32),
+    names: &[Name],
+    generation: u32,
+    least: Range<i64>,
+) -> Vec<Part> {
+    let mut names = Vec::from_iter(names.iter().filter(|name| name.generation == generation));
+    names.sort_by_key(|name| (name.offsets.start, name.offsets.end));
+    let end = names
+        .iter()
+        .map(|name| name.offsets.end)
+        .fold(least.end, i64::max);
+    let (objects, notes): (Vec<&Name>, Vec<&Name>) = names
+        .iter()
+        .partition(|name| matches!(name.kind, Kind::Records(_)));
+    let damaged = BTreeSet::from_iter(notes.iter().filter_map(|note| match note.kind {
+        Kind::Damaged(seal) => Some(seal.checksum),
+        _ => None,
+    }));
+    let (mut parts, mut next) = (Vec::new(), least.start);
+    for mut object in objects
+        .into_iter()
+        .filter_map(|name| Object::named(of, name))
+    {
+        if object.offsets.end > next && !damaged.contains(&object.seal.checksum) {
+            explain(next..object.offsets.start, &notes, &mut parts);
+            object.offsets.start = object.offsets.start.max(next);
+            next = object.offsets.end;
+            parts.push(Part::Object(object));
+        }
+    }
+    explain(next..end, &notes, &mut parts);
+    parts
+}
+
+fn explain(mut gap: Range<i64>, notes: &[&Name], parts: &mut Vec<Part>) {
+    let mut notes = notes.iter().peekable();
+    while !gap.is_empty() {
+        while notes
+            .next_if(|note| note.offsets.end <= gap.start)
+            .is_some()
+        {}
+        let (end, cause) = match notes.peek() {
+            None => (gap.end, Cause::Missing),
+            Some(note) if note.offsets.start > gap.start => (note.offsets.start, Cause::Missing),
+            Some(note) if note.kind == Kind::Removed => (note.offsets.end, Cause::Removed),
+            Some(note) => (note.offsets.end, Cause::Damaged),
+        };
+        let offsets = gap.start..end.min(gap.end);
+        gap.start = offsets.end;
+        parts.push(Part::Hole(Hole { offsets, cause }));
+    }
+}

@@ -1,0 +1,22 @@
+//! The names and bytes of an archive, without I/O: `docs/adr/0026-the-format-of-an-archive.md`.
+//!
+//! What is read may be anything. It is checked, takes memory in proportion to its length, and no
+//! text in it becomes part of a path. Errors say what is wrong, to follow the name of the object.
+
+mod manifest;
+mod name;
+mod object;
+
+pub use manifest::{Manifest, Marks, Topic};
+pub use name::{Kind, Name, Seal};
+pub(crate) use object::last_batch;
+pub use object::{Draft, Piece, batches, decode, decode_head};
+
+/// Raised when an older program would misread an archive. New fields of JSON do not raise it.
+pub const VERSION: u32 = 1;
+/// Of an object or a manifest.
+pub(crate) const SIZE_BYTES_MAX: u64 = 1 << 30;
+
+fn checksum(bytes: &[u8]) -> u64 {
+    twox_hash::XxHash3_64::oneshot(bytes)
+}

@@ -1,0 +1,152 @@
+//! A manifest: how far each partition had come at one moment, and the settings of that moment.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::types::{Offset, TopicId};
+use ottla_storage::log::Edge;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::{VERSION, checksum};
+use crate::settings::Settings;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// By the cluster's clock.
+    pub time_ms: i64,
+    /// All that were ever archived, so that nobody has to search older manifests for one.
+    pub topics: Vec<Topic>,
+    /// A sentence for each topic that was wanted and left out.
+    pub lacks: Vec<String>,
+    pub settings: Settings,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Topic {
+    pub id: TopicId,
+    pub name: String,
+    /// The times of its first backup and of its last, of which `partitions` speaks.
+    pub since_ms: i64,
+    pub until_ms: i64,
+    pub partitions: Vec<Marks>,
+}
+
+/// A partition, a moment after [`Topic::until_ms`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Marks {
+    pub start: i64,
+    /// Below lies all that was appended by then, and every marker of a commit that had begun.
+    pub end: i64,
+    pub last_stable: i64,
+    /// Of its objects.
+    #[serde(skip_serializing_if = "is_default")]
+    pub generation: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    pub marker_skew_ms: Option<i64>,
+    #[serde(with = "StoredEdge", skip_serializing_if = "is_default")]
+    pub deletion: Edge,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Edge")]
+struct StoredEdge {
+    below: Offset,
+    cut: Offset,
+    time_ms: Option<i64>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+#[derive(Serialize, Deserialize)]
+struct Envelope {
+    format: u32,
+    cluster_id: String,
+    checksum: String,
+    manifest: Box<RawValue>,
+}
+
+fn checksum_of(manifest: &RawValue) -> String {
+    format!("{:016x}", checksum(manifest.get().as_bytes()))
+}
+
+impl Manifest {
+    pub fn encode(&self, cluster_id: &str) -> serde_json::Result<Vec<u8>> {
+        let manifest = serde_json::value::to_raw_value(self)?;
+        serde_json::to_vec(&Envelope {
+            format: VERSION,
+            cluster_id: cluster_id.to_owned(),
+            checksum: checksum_of(&manifest),
+            manifest,
+        })
+    }
+
+    pub fn decode(bytes: &[u8], cluster_id: &str, time_ms: i64) -> Result<Manifest, String> {
+        // serde's own message may quote a value, and users' keys are among them.
+        let unread = |error: serde_json::Error| format!("is garbled at column {}", error.column());
+        let envelope: Envelope = serde_json::from_slice(bytes).map_err(unread)?;
+        if envelope.format != VERSION {
+            return Err(format!(
+                "has format {}, unlike its archive",
+                envelope.format
+            ));
+        }
+        if envelope.checksum != checksum_of(&envelope.manifest) {
+            return Err("has a wrong checksum".to_owned());
+        }
+        let manifest: Manifest = serde_json::from_str(envelope.manifest.get()).map_err(unread)?;
+        if envelope.cluster_id != cluster_id || manifest.time_ms != time_ms {
+            return Err("is swapped: it is of another cluster or time".to_owned());
+        }
+        let is_possible = |topic: &Topic| {
+            topic
+                .name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
+                && [0, topic.since_ms, topic.until_ms, time_ms].is_sorted()
+                && topic
+                    .partitions
+                    .iter()
+                    .all(|marks| [0, marks.start, marks.end].is_sorted())
+        };
+        match manifest.topics.iter().all(is_possible) {
+            true => Ok(manifest),
+            false => Err("describes a topic that cannot be".to_owned()),
+        }
+    }
+
+    /// The topics of this very backup.
+    pub fn current(&self) -> impl Iterator<Item = &Topic> {
+        self.topics
+            .iter()
+            .filter(|topic| topic.until_ms == self.time_ms)
+    }
+
+    pub(crate) fn marks(&self) -> impl Iterator<Item = ((TopicId, i32), Marks)> {
+        self.topics.iter().flat_map(|topic| {
+            (0..)
+                .zip(&topic.partitions)
+                .map(|(partition, marks)| ((topic.id, partition), *marks))
+        })
+    }
+
+    /// Takes over what an earlier manifest knows; tells whether that was news.
+    pub(crate) fn carry(&mut self, earlier: &Manifest) -> bool {
+        let before = std::mem::take(&mut self.topics);
+        let mut all = BTreeMap::new();
+        for topic in before.iter().chain(&earlier.topics) {
+            let known = all
+                .entry((&topic.name, topic.id))
+                .or_insert_with(|| topic.clone());
+            let since_ms = known.since_ms.min(topic.since_ms);
+            if topic.until_ms > known.until_ms {
+                known.clone_from(topic);
+            }
+            known.since_ms = since_ms;
+        }
+        self.topics = all.into_values().collect();
+        self.topics != before
+    }
+}

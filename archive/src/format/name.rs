@@ -1,0 +1,82 @@
+//! The names in a partition's folder. A listing alone tells what the archive has of it.
+
+use std::fmt;
+use std::ops::Range;
+
+use super::SIZE_BYTES_MAX;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Name {
+    pub generation: u32,
+    pub offsets: Range<i64>,
+    pub kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Records(Seal),
+    /// A note that those records did not pass verification.
+    Damaged(Seal),
+    /// A note that the cluster had removed these offsets before they were copied.
+    Removed,
+}
+
+/// Ties a name to one content: the checksum covers the head, which has those of the batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seal {
+    pub head_bytes: u64,
+    pub size_bytes: u64,
+    pub checksum: u64,
+}
+
+impl Name {
+    /// `None` for whatever [`fmt::Display`] would not have written.
+    pub fn parse(text: &str) -> Option<Name> {
+        let (stem, ending) = text.split_once('.')?;
+        let mut fields = stem.split('-');
+        let generation = fields.next()?.parse().ok()?;
+        let (end, from) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        let mut seal = || {
+            let seal = Seal {
+                head_bytes: fields.next()?.parse().ok()?,
+                size_bytes: fields.next()?.parse().ok()?,
+                checksum: u64::from_str_radix(fields.next()?, 16).ok()?,
+            };
+            let fits = (1..=seal.size_bytes).contains(&seal.head_bytes);
+            (fits && seal.size_bytes <= SIZE_BYTES_MAX).then_some(seal)
+        };
+        let kind = match ending {
+            "records" => Kind::Records(seal()?),
+            "damaged" => Kind::Damaged(seal()?),
+            _ => Kind::Removed,
+        };
+        let name = Name {
+            generation,
+            offsets: from..end,
+            kind,
+        };
+        (from < end && name.to_string() == text).then_some(name)
+    }
+
+    /// Sorts behind the names that end by `end`, and before those that reach further.
+    pub(crate) fn behind(generation: u32, end: i64) -> String {
+        format!("{generation:06}-{end:020}z")
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Range { start, end } = self.offsets;
+        write!(out, "{:06}-{end:020}-{start:020}", self.generation)?;
+        let (seal, ending) = match self.kind {
+            Kind::Records(seal) => (seal, "records"),
+            Kind::Damaged(seal) => (seal, "damaged"),
+            Kind::Removed => return out.write_str(".removed"),
+        };
+        write!(
+            out,
+            "-{}-{}-{:016x}.{ending}",
+            seal.head_bytes, seal.size_bytes, seal.checksum
+        )
+    }
+}

@@ -1,0 +1,236 @@
+//! An object of records: a head that can be read alone, then batches as the log had them.
+
+use std::ops::Range;
+
+use bytes::{Buf, BufMut, Bytes};
+use ottla_cluster_client::mirror::Stretch;
+use ottla_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordBatchView};
+use ottla_protocol::types::{Offset, TopicId};
+use ottla_storage::log::Heritage;
+
+use super::{Kind, Name, Seal, VERSION, checksum};
+
+const MAGIC: &[u8] = b"OTTLAARC";
+
+/// What one read of a log gave.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Piece {
+    /// With those that compaction had emptied.
+    pub offsets: Range<i64>,
+    pub log_start: i64,
+    /// Append times, and the window at the time of the read.
+    pub heritage: Option<Heritage>,
+    pub batches: Bytes,
+}
+
+impl Piece {
+    /// Keeps what touches `offsets`.
+    pub(crate) fn trim(&mut self, offsets: &Range<i64>) {
+        let from = Offset(self.offsets.start.max(offsets.start));
+        let end = Offset(self.offsets.end.min(offsets.end));
+        self.offsets = from.0..end.0;
+        let (mut skipped, mut kept) = (0, 0);
+        for batch in batches(&self.batches).take_while(|batch| batch.base_offset() < end) {
+            kept += batch.size_bytes();
+            if batch.last_offset() < from {
+                skipped = kept;
+            }
+        }
+        self.batches = self.batches.slice(skipped..kept);
+        if let Some(Heritage { spans, .. }) = &mut self.heritage {
+            spans.retain(|span| (span.from >= from || span.end > from) && span.from < end);
+            for span in spans {
+                (span.from, span.end) = (span.from.max(from), span.end.min(end));
+            }
+        }
+    }
+
+    pub fn into_stretch(self) -> Stretch {
+        Stretch {
+            from: self.offsets.start,
+            end: self.offsets.end,
+            batches: self.batches,
+            heritage: self.heritage.as_ref().map(Heritage::encode),
+            ..Stretch::default()
+        }
+    }
+}
+
+/// Up to the first that is not whole.
+pub fn batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatchView<'_>> {
+    std::iter::from_fn(move || {
+        let batch = RecordBatchView::parse(bytes).ok()?;
+        bytes = &bytes[batch.size_bytes()..];
+        Some(batch)
+    })
+}
+
+/// An object that is being gathered.
+#[derive(Default)]
+pub struct Draft {
+    offsets: Option<Range<i64>>,
+    entries: Vec<u8>,
+    batches: Vec<u8>,
+}
+
+impl Draft {
+    /// It must begin where the last one ended. Its batches are copied: a slice would keep the whole
+    /// answer of a broker in memory.
+    pub fn push(&mut self, piece: &Piece) {
+        self.offsets
+            .get_or_insert_with(|| piece.offsets.clone())
+            .end = piece.offsets.end;
+        let heritage = piece
+            .heritage
+            .as_ref()
+            .map(Heritage::encode)
+            .unwrap_or_default();
+        self.entries.put_i64(piece.offsets.end);
+        self.entries.put_i64(piece.log_start);
+        self.entries.put_u32(piece.batches.len() as u32);
+        self.entries.put_u64(checksum(&piece.batches));
+        self.entries.put_u32(heritage.len() as u32);
+        self.entries.put_slice(&heritage);
+        self.batches.put_slice(&piece.batches);
+    }
+
+    pub fn size_bytes(&self) -> usize {
+        self.entries.len() + self.batches.len()
+    }
+
+    /// Its name and content, unless it is empty.
+    pub fn seal(self, of: (TopicId, i32), generation: u32) -> Option<(Name, Vec<Bytes>)> {
+        let offsets = self.offsets?;
+        let last = batches(&self.batches)
+            .last()
+            .and_then(|last| last.bytes().first_chunk());
+        let last = last.unwrap_or(&[0; BATCH_HEADER_BYTES]).to_vec();
+        let head = [label(of, generation, &offsets), self.entries, last].concat();
+        let kind = Kind::Records(Seal {
+            head_bytes: head.len() as u64,
+            size_bytes: (head.len() + self.batches.len()) as u64,
+            checksum: checksum(&head),
+        });
+        let name = Name {
+            generation,
+            offsets,
+            kind,
+        };
+        Some((name, vec![head.into(), self.batches.into()]))
+    }
+}
+
+/// What an object begins with.
+fn label((topic_id, partition): (TopicId, i32), generation: u32, offsets: &Range<i64>) -> Vec<u8> {
+    let mut label = MAGIC.to_vec();
+    label.put_u32(VERSION);
+    label.put_slice(topic_id.0.as_bytes());
+    label.put_i32(partition);
+    label.put_u32(generation);
+    label.put_i64(offsets.start);
+    label.put_i64(offsets.end);
+    label
+}
+
+struct Entry {
+    piece: Piece,
+    size_bytes: usize,
+    checksum: u64,
+}
+
+fn entry(head: &mut &[u8], from: i64) -> Option<Entry> {
+    let end = head.try_get_i64().ok().filter(|end| *end > from)?;
+    let log_start = head.try_get_i64().ok()?;
+    let (size_bytes, checksum) = (head.try_get_u32().ok()? as usize, head.try_get_u64().ok()?);
+    let heritage = match head.try_get_u32().ok()? as usize {
+        0 => None,
+        len => Some(Heritage::decode(head.split_off(..len)?)?),
+    };
+    let piece = Piece {
+        offsets: from..end,
+        log_start,
+        heritage,
+        batches: Bytes::new(),
+    };
+    Some(Entry {
+        piece,
+        size_bytes,
+        checksum,
+    })
+}
+
+fn entries(of: (TopicId, i32), name: &Name, bytes: &[u8]) -> Result<(Seal, Vec<Entry>), String> {
+    let Kind::Records(seal) = name.kind else {
+        return Err("is only a note".to_owned());
+    };
+    let label = label(of, name.generation, &name.offsets);
+    if bytes.len() >= label.len() && bytes.starts_with(MAGIC) && !bytes.starts_with(&label) {
+        return Err("is swapped: it says that it is another object".to_owned());
+    }
+    let head = bytes
+        .get(..seal.head_bytes as usize)
+        .ok_or("is cut short")?;
+    let sound = head
+        .strip_prefix(&label[..])
+        .filter(|_| checksum(head) == seal.checksum);
+    let mut rest = sound.ok_or("has a wrong checksum in its head")?;
+    let (mut all, mut from) = (Vec::new(), name.offsets.start);
+    while rest.len() != BATCH_HEADER_BYTES || from != name.offsets.end {
+        let entry = entry(&mut rest, from).ok_or("has a head that cannot be read")?;
+        from = entry.piece.offsets.end;
+        all.push(entry);
+    }
+    Ok((seal, all))
+}
+
+/// The pieces without their batches, from the first [`Seal::head_bytes`].
+pub fn decode_head(of: (TopicId, i32), name: &Name, bytes: &[u8]) -> Result<Vec<Piece>, String> {
+    Ok(entries(of, name, bytes)?
+        .1
+        .into_iter()
+        .map(|entry| entry.piece)
+        .collect())
+}
+
+/// The header of the last batch, from a head that was decoded. A writer compares it with the log.
+pub(crate) fn last_batch(head: &[u8]) -> Option<BatchHeader> {
+    BatchHeader::parse(head.last_chunk::<BATCH_HEADER_BYTES>()?).ok()
+}
+
+pub fn decode(of: (TopicId, i32), name: &Name, bytes: &Bytes) -> Result<Vec<Piece>, String> {
+    let (seal, entries) = entries(of, name, bytes)?;
+    let listed: u64 = entries.iter().map(|entry| entry.size_bytes as u64).sum();
+    if bytes.len() as u64 != seal.size_bytes || seal.head_bytes + listed != seal.size_bytes {
+        return Err(format!("is not {} bytes long", seal.size_bytes));
+    }
+    let mut rest = bytes.slice(seal.head_bytes as usize..);
+    let fill = |entry: Entry| {
+        let piece = Piece {
+            batches: rest.split_to(entry.size_bytes),
+            ..entry.piece
+        };
+        if checksum(&piece.batches) != entry.checksum {
+            return Err("has a wrong checksum".to_owned());
+        }
+        is_orderly(&piece)
+            .then_some(piece)
+            .ok_or_else(|| "has batches out of place".to_owned())
+    };
+    entries.into_iter().map(fill).collect()
+}
+
+/// Whole batches with rising offsets, each of which touches the piece's.
+fn is_orderly(piece: &Piece) -> bool {
+    let (mut next, mut size_bytes) = (0, 0);
+    for batch in batches(&piece.batches) {
+        let base = batch.base_offset().0;
+        let end = base
+            .checked_add(i64::from(batch.header().last_offset_delta) + 1)
+            .unwrap_or(0);
+        if !(next..piece.offsets.end).contains(&base) || end <= base.max(piece.offsets.start) {
+            return false;
+        }
+        (next, size_bytes) = (end, size_bytes + batch.size_bytes());
+    }
+    size_bytes == piece.batches.len()
+}

@@ -1,0 +1,198 @@
+//! Continuous archiving: two threads in every broker, for which nobody ever waits.
+//!
+//! One makes sure of the archive (`place.rs`) and tells the hold of each new backup; in one broker
+//! it also chooses moments and writes their manifests (`scribe.rs`). The other copies this broker's
+//! share of the partitions (`share.rs`). Brokers speak to each other through the store, so a log
+//! gives up only what its own broker has read in a manifest. Two brokers that take the same duty
+//! for a moment do some work twice, and no harm.
+
+mod place;
+mod scribe;
+mod share;
+mod trouble;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use std::{io, thread};
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::Outcome;
+use ottla_protocol::types::TopicId;
+
+use crate::format::{Manifest, Topic};
+use crate::store::Store;
+use place::{Beginning, Place};
+use scribe::Scribe;
+use share::{Order, Share};
+use trouble::Trouble;
+
+const BEAT_MIN: Duration = Duration::from_millis(100);
+const BEAT_MAX: Duration = Duration::from_secs(5);
+
+/// The broker in which a keeper runs.
+pub trait Host: Send + Sync + 'static {
+    fn connect(&self) -> Outcome<Cluster>;
+    /// `None` until this broker has joined its cluster and opened its logs.
+    fn view(&self) -> Option<View>;
+    /// `None` if the replica here cannot be read.
+    fn log(&self, partition: &Placement) -> Option<LocalLog>;
+    /// Retention and compaction may touch what these have, and nothing else.
+    fn release(&self, archived: &[Topic]);
+    fn count_copied(&self, size_bytes: u64);
+    fn count_failure(&self);
+}
+
+/// Configuration and metadata at one moment.
+pub struct View {
+    pub node_id: i32,
+    pub cluster_id: Arc<str>,
+    /// The broker that writes manifests.
+    pub scribe: i32,
+    pub archive_id: Option<String>,
+    pub interval: Duration,
+    pub max_bytes_per_second: Option<u64>,
+    /// Of the topics that are archived.
+    pub partitions: Vec<Placement>,
+}
+
+impl View {
+    /// The time between two looks at the store.
+    fn beat(&self) -> Duration {
+        (self.interval / 10).clamp(BEAT_MIN, BEAT_MAX)
+    }
+}
+
+pub struct Placement {
+    pub topic: Arc<str>,
+    pub topic_id: TopicId,
+    pub partition: i32,
+    pub leader: Option<i32>,
+    /// Those that are alive and in sync, in the order of the assignment.
+    pub followers: Vec<i32>,
+}
+
+type PartitionId = (TopicId, i32);
+
+impl Placement {
+    fn id(&self) -> PartitionId {
+        (self.topic_id, self.partition)
+    }
+
+    /// Assignments spread first followers over the brokers as they spread leaders.
+    fn copier(&self) -> Option<i32> {
+        let leader = self.leader?;
+        Some(self.followers.first().copied().unwrap_or(leader))
+    }
+}
+
+pub struct LocalLog {
+    pub log_start_offset: i64,
+    pub compacted_to: i64,
+    pub high_watermark: i64,
+    pub size_bytes: u64,
+    /// Where its newest backup ends.
+    pub archived_end: Option<i64>,
+}
+
+/// Archives until it is dropped. Its threads are not joined: a mount may hang for ever, and work
+/// that is cut off anywhere leaves a sound archive.
+pub struct Keeper(Arc<Shared>);
+
+struct Shared {
+    host: Box<dyn Host>,
+    store: Store,
+    stopping: AtomicBool,
+}
+
+impl Shared {
+    fn goes_on(&self) -> bool {
+        !self.stopping.load(Ordering::Acquire)
+    }
+}
+
+impl Keeper {
+    pub fn start(store: Store, host: impl Host) -> io::Result<Keeper> {
+        let keeper = Keeper(Arc::new(Shared {
+            host: Box::new(host),
+            store,
+            stopping: AtomicBool::new(false),
+        }));
+        let (orders, taken) = mpsc::sync_channel(0);
+        let named = |name: &str| thread::Builder::new().name(name.to_owned());
+        let shared = Arc::clone(&keeper.0);
+        named("archive-copy").spawn(move || Share::run(&shared, &taken))?;
+        let shared = Arc::clone(&keeper.0);
+        named("archive").spawn(move || watch(&shared, &orders))?;
+        Ok(keeper)
+    }
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        self.0.stopping.store(true, Ordering::Release);
+        self.0.store.cancel();
+    }
+}
+
+fn watch(shared: &Shared, orders: &mpsc::SyncSender<Order>) {
+    let (mut known, mut scribe) = (Known::default(), None);
+    let mut reaching = Trouble::new("reaching the archive");
+    let mut writing = Trouble::new("writing backups");
+    while shared.goes_on() {
+        let Some(view) = shared.host.view() else {
+            thread::sleep(BEAT_MIN);
+            continue;
+        };
+        if known.archive_id != view.archive_id {
+            shared.host.release(&[]);
+            (known, scribe) = (Known::default(), None);
+            known.archive_id.clone_from(&view.archive_id);
+        }
+        if view.scribe != view.node_id {
+            scribe = None;
+        }
+        if let Some(order) = reaching.note(shared, known.look(shared, &view)) {
+            let place = Arc::clone(&order.place);
+            // A copier that is still at work gets a newer order when it is done.
+            let _ = orders.try_send(order);
+            if view.scribe == view.node_id {
+                let scribe: &mut Scribe = scribe.get_or_insert_default();
+                let step = scribe.step(&*shared.host, &view, &place, &known.backup);
+                writing.note(shared, step);
+            }
+        }
+        thread::sleep(view.beat());
+    }
+}
+
+/// What this broker has seen of one archive.
+#[derive(Default)]
+struct Known {
+    archive_id: Option<String>,
+    /// `None` after a failure.
+    place: Option<Arc<Place>>,
+    backup: Manifest,
+    beginning: Beginning,
+}
+
+impl Known {
+    fn look(&mut self, shared: &Shared, view: &View) -> Outcome<Option<Order>> {
+        let Some(id) = &view.archive_id else {
+            return self.beginning.step(shared, view).map(|()| None);
+        };
+        let is_new = self.place.is_none();
+        let place = match self.place.take() {
+            Some(place) => place.check().map(|()| place)?,
+            None => Arc::new(Place::open(&shared.store, &view.cluster_id, id)?),
+        };
+        let bulletin = place.bulletin()?;
+        if is_new || bulletin.backup_ms > self.backup.time_ms {
+            self.backup = place.catalog.last_sound(i64::MAX)?;
+            shared.host.release(&self.backup.topics);
+        }
+        self.place = Some(Arc::clone(&place));
+        let wanted = bulletin.wanted.into_iter().collect();
+        Ok(Some(Order { place, wanted }))
+    }
+}

@@ -1,0 +1,139 @@
+//! This broker's share of the partitions: when each is copied, how far, and from which replica.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, mpsc};
+use std::time::Instant;
+
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+
+use super::place::Place;
+use super::trouble::Trouble;
+use super::{LocalLog, PartitionId, Placement, Shared, View};
+use crate::backup::{Copier, Task};
+
+/// So much of one partition does not wait for the next backup.
+const GATHERED_BYTES: u64 = 32 << 20;
+
+pub(super) struct Order {
+    pub(super) place: Arc<Place>,
+    pub(super) wanted: BTreeMap<PartitionId, i64>,
+}
+
+/// All that is remembered of the store; it is forgotten whenever the store fails.
+pub(super) struct Share {
+    place: Arc<Place>,
+    copier: Copier,
+    /// How far each partition is copied, and since when.
+    stored: BTreeMap<PartitionId, (i64, Instant)>,
+}
+
+impl Share {
+    pub(super) fn run(shared: &Shared, orders: &mpsc::Receiver<Order>) {
+        let mut trouble = Trouble::new("copying to the archive");
+        let mut kept: Option<Share> = None;
+        for order in orders {
+            let Some(view) = shared.host.view() else {
+                continue;
+            };
+            let fits = |one: &Share| Arc::ptr_eq(&one.place, &order.place);
+            let mut share = kept.take().filter(fits).unwrap_or_else(|| Share {
+                copier: Copier::new(order.place.catalog.clone(), None),
+                place: Arc::clone(&order.place),
+                stored: BTreeMap::new(),
+            });
+            let Some(tasks) = share.due(shared, &view, &order) else {
+                kept = Some(share);
+                continue;
+            };
+            share.copier.set_rate(view.max_bytes_per_second);
+            let copied = share.copy(shared, &tasks);
+            kept = copied.is_ok().then_some(share);
+            let outcome = copied.and_then(|fault| fault.map_or(Ok(Some(())), Err));
+            trouble.note(shared, outcome);
+        }
+    }
+
+    /// A task for each partition of the share, so that the copier remembers them all; `None` when
+    /// none of them has anything to copy.
+    fn due(&mut self, shared: &Shared, view: &View, order: &Order) -> Option<Vec<Task>> {
+        let (before, now) = (std::mem::take(&mut self.stored), Instant::now());
+        let (mut tasks, mut is_due) = (Vec::new(), false);
+        let is_mine = |one: &&Placement| one.copier() == Some(view.node_id);
+        for one in view.partitions.iter().filter(is_mine) {
+            let log = shared.host.log(one);
+            let archived_end = log.as_ref().and_then(|log| log.archived_end);
+            let (stored, since) = before.get(&one.id()).copied().unwrap_or((0, now));
+            let stored = stored.max(archived_end.unwrap_or(0));
+            let has_news = log.as_ref().is_some_and(|log| log.high_watermark > stored);
+            let since = if has_news { since } else { now };
+            self.stored.insert(one.id(), (stored, since));
+            // Also when no backup asks: the scribe may fail, or a sibling partition be offline.
+            let is_late = now - since > view.interval * 2;
+            let is_ripe = |log: &&LocalLog| is_late || bytes_from(log, stored) >= GATHERED_BYTES;
+            let ripe_end = log.as_ref().filter(is_ripe).map(|log| log.high_watermark);
+            // A follower learns the high watermark a fetch later; the leader is to be spared.
+            let is_here = |end: &i64| log.as_ref().is_none_or(|log| log.high_watermark >= *end);
+            let end = ripe_end.max(order.wanted.get(&one.id()).copied().filter(is_here));
+            let end = end.filter(|end| *end > stored);
+            is_due |= end.is_some();
+            // A replica whose disk was short of room may have compacted what its leader still has.
+            let is_whole = |log: &LocalLog| archived_end.is_none() || log.compacted_to <= stored;
+            tasks.push(Task {
+                topic: one.topic.to_string(),
+                topic_id: one.topic_id,
+                partition: one.partition,
+                replica: log.filter(is_whole).map(|_| view.node_id),
+                end: end.unwrap_or(stored),
+            });
+        }
+        is_due.then_some(tasks)
+    }
+
+    /// Answers what kept a single partition from being copied.
+    fn copy(&mut self, shared: &Shared, tasks: &[Task]) -> Outcome<Option<Fault>> {
+        let (mut cluster, mut counted) = (shared.host.connect()?, 0);
+        let mut count = |size_bytes: u64| {
+            shared.host.count_copied(size_bytes.saturating_sub(counted));
+            counted = size_bytes.max(counted);
+        };
+        let copied = self.copier.copy(&mut cluster, tasks, &mut |progress| {
+            count(progress.size_bytes);
+            shared.goes_on()
+        })?;
+        count(copied.iter().map(|one| one.size_bytes).sum());
+        self.place.check()?;
+        let (mut first_fault, mut holes) = (None, Vec::new());
+        for (task, copied) in tasks.iter().zip(copied) {
+            let name = format!("{}-{}", task.topic, task.partition);
+            if let Some(stored) = self
+                .stored
+                .get_mut(&task.of())
+                .filter(|it| it.0 != copied.end)
+            {
+                *stored = (copied.end, Instant::now());
+            }
+            holes.extend(copied.holes.iter().map(|hole| format!("{name}: {hole}")));
+            first_fault = first_fault.or_else(|| Some(not_copied(&name, copied.fault?)));
+        }
+        if let Some(first) = holes.first() {
+            tracing::warn!(holes = holes.len(), first, "the archive has a hole");
+        }
+        Ok(first_fault)
+    }
+}
+
+fn not_copied(partition: &str, cause: Fault) -> Fault {
+    let why = [Some(cause.what), cause.why].into_iter().flatten();
+    Fault {
+        hint: cause.hint,
+        why: Some(why.collect::<Vec<_>>().join(": ")),
+        ..Fault::new("E2062", Exit::Partial, format!("{partition} is not copied"))
+    }
+}
+
+/// As if all offsets of the log were of one size.
+fn bytes_from(log: &LocalLog, offset: i64) -> u64 {
+    let all = (log.high_watermark - log.log_start_offset).max(1);
+    let part = (log.high_watermark - offset).clamp(0, all);
+    (log.size_bytes as f64 * part as f64 / all as f64) as u64
+}

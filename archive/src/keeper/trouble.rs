@@ -1,0 +1,55 @@
+//! Failures of one duty: all are counted, the log gets a line a minute and one when they end.
+
+use std::time::{Duration, Instant};
+
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+
+use super::Shared;
+
+const SAY_EVERY: Duration = Duration::from_secs(60);
+const RIGHTS_HINT: &str = "brokers archive as their own user: add it to super.users";
+
+pub(super) struct Trouble {
+    duty: &'static str,
+    /// By the id of the fault, so that one cause does not hide another.
+    said: Vec<(&'static str, Instant)>,
+    owes_good_news: bool,
+}
+
+impl Trouble {
+    pub(super) fn new(duty: &'static str) -> Trouble {
+        Trouble {
+            duty,
+            said: Vec::new(),
+            owes_good_news: false,
+        }
+    }
+
+    /// `Ok(None)`: there was nothing to do, which shows neither failure nor success.
+    pub(super) fn note<T>(&mut self, shared: &Shared, outcome: Outcome<Option<T>>) -> Option<T> {
+        let done = outcome
+            .map_err(|fault| self.failed(shared, &fault))
+            .ok()??;
+        if std::mem::take(&mut self.owes_good_news) {
+            tracing::info!(archive = shared.store.url(), "{} works again", self.duty);
+        }
+        Some(done)
+    }
+
+    fn failed(&mut self, shared: &Shared, fault: &Fault) {
+        if !shared.goes_on() {
+            return;
+        }
+        shared.host.count_failure();
+        self.said.retain(|(_, at)| at.elapsed() < SAY_EVERY);
+        if self.said.iter().all(|(id, _)| *id != fault.id) {
+            self.said.push((fault.id, Instant::now()));
+            self.owes_good_news = true;
+            let (why, hint) = (fault.why.as_deref(), fault.hint.as_deref());
+            let is_denied = fault.exit == Exit::Auth && fault.code.is_some();
+            let hint = is_denied.then_some(RIGHTS_HINT).or(hint);
+            let (archive, id) = (shared.store.url(), fault.id);
+            tracing::warn!(archive, id, why, hint, "{}: {}", self.duty, fault.what);
+        }
+    }
+}

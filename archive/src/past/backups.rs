@@ -1,0 +1,118 @@
+//! One topic through the manifests: which backup reaches a cut, and where its logs began then.
+
+use ottla_cluster_client::fault::Outcome;
+use ottla_protocol::types::Offset;
+use ottla_storage::log::Edge;
+
+use crate::catalog::Catalog;
+use crate::format::{Marks, Topic};
+
+pub(super) struct Backups<'a> {
+    pub(super) catalog: &'a Catalog,
+    /// As its last backup has it.
+    pub(super) last: &'a Topic,
+}
+
+impl Backups<'_> {
+    fn read(&self, time_ms: i64) -> Outcome<Option<Topic>> {
+        let mut topics = self.catalog.manifest(time_ms)?.topics.into_iter();
+        Ok(topics.find(|topic| topic.id == self.last.id))
+    }
+
+    /// The topic in its first backup from that time on, and the other topics of that manifest.
+    pub(super) fn reaching(&self, time_ms: i64) -> Outcome<(Topic, Vec<Topic>)> {
+        for at in self
+            .catalog
+            .times(time_ms.max(self.last.since_ms)..=self.last.until_ms)?
+        {
+            let mut topics = self.catalog.manifest(at?)?.topics;
+            topics.retain(|topic| topic.until_ms >= time_ms);
+            if let Some(own) = topics.iter().position(|topic| topic.id == self.last.id) {
+                return Ok((topics.swap_remove(own), topics));
+            }
+        }
+        Ok((self.last.clone(), Vec::new()))
+    }
+
+    /// Of each partition the last deletion up to that time, as `topic` and earlier backups saw it.
+    pub(super) fn deletions(&self, topic: &Topic, time_ms: i64) -> Outcome<Vec<Edge>> {
+        let is_later = |edge: &Edge| edge.time_ms > Some(time_ms);
+        let partitions = 0..topic.partitions.len() as i32;
+        let mut edges = Vec::from_iter(partitions.map(|partition| deletion(topic, partition)));
+        let mut until_ms = topic.until_ms;
+        while edges.iter().any(is_later) {
+            let before = self
+                .catalog
+                .times(self.last.since_ms..=until_ms - 1)?
+                .next_back();
+            let before = before
+                .map(|at| self.read(at?))
+                .transpose()?
+                .flatten()
+                .unwrap_or_default();
+            for (partition, edge) in (0..).zip(&mut edges).filter(|(_, edge)| is_later(edge)) {
+                *edge = deletion(&before, partition);
+            }
+            until_ms = before.until_ms;
+        }
+        Ok(edges)
+    }
+
+    /// The last backup that `is_before`, and the first that is not.
+    pub(super) fn split(&self, is_before: impl Fn(&Topic) -> bool) -> Outcome<[Option<Topic>; 2]> {
+        if is_before(self.last) {
+            return Ok([Some(self.last.clone()), None]);
+        }
+        let times = self
+            .catalog
+            .times(self.last.since_ms..=self.last.until_ms - 1)?;
+        let times: Vec<i64> = times.collect::<Outcome<_>>()?;
+        let mut sides = [None, Some(self.last.clone())];
+        halve(times.len(), |at| -> Outcome<bool> {
+            let topic = self.read(times[at])?;
+            let is_before = topic.as_ref().is_none_or(&is_before);
+            sides[usize::from(!is_before)] = topic;
+            Ok(is_before)
+        })?;
+        Ok(sides)
+    }
+}
+
+/// A partition that was added later was empty until then.
+pub(super) fn marks(topic: &Topic, partition: i32) -> Marks {
+    topic
+        .partitions
+        .get(partition as usize)
+        .copied()
+        .unwrap_or_default()
+}
+
+/// A log start that no edge explains counts from the backup that saw it.
+pub(super) fn deletion(topic: &Topic, partition: i32) -> Edge {
+    match marks(topic, partition) {
+        Marks {
+            start, deletion, ..
+        } if deletion.below.0 >= start => deletion,
+        Marks { start, .. } => Edge {
+            below: Offset(start),
+            cut: Offset(start),
+            time_ms: Some(topic.until_ms),
+        },
+    }
+}
+
+/// [`slice::partition_point`] with a question that may fail.
+pub(super) fn halve<E>(
+    count: usize,
+    mut is_before: impl FnMut(usize) -> Result<bool, E>,
+) -> Result<usize, E> {
+    let mut open = 0..count;
+    while !open.is_empty() {
+        let middle = open.start.midpoint(open.end);
+        match is_before(middle)? {
+            true => open.start = middle + 1,
+            false => open.end = middle,
+        }
+    }
+    Ok(open.start)
+}

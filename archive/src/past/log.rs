@@ -1,0 +1,232 @@
+//! A partition's objects as a replica of [`ottla_state`]. Their generation stands in for the leader
+//! epoch: it, too, says which of several histories a cut belongs to.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_cluster_client::fault::Fault;
+use ottla_protocol::record::RecordLimits;
+use ottla_protocol::types::TopicId;
+use ottla_state::partition::{Desk, Expiry, Limits, Replica, Snapshots, Source};
+use ottla_state::question::{Answer, Ask, Bounds, Question, Via};
+use ottla_state::{Refusal, StateError};
+use ottla_storage::disk::{Disk, MemoryDisk};
+
+use super::shelf::Shelf;
+use super::{Watch, failed};
+use crate::catalog::{DAMAGED, Part};
+use crate::format::{Marks, Piece, Topic, batches};
+
+pub(super) struct Log<'a> {
+    pub(super) shelf: &'a Shelf,
+    of: (TopicId, i32),
+    pub(super) marks: Marks,
+    /// The time of the backup that `marks` are of.
+    pub(super) until_ms: i64,
+    watch: Watch<'a>,
+    /// While a cut is sought, reads go around what is lost; for a state they fail there.
+    goes_around: bool,
+    /// A read went around something that the archive once had.
+    pub(super) met_damage: Cell<bool>,
+    /// What a refusal has no room for.
+    fault: Cell<Option<Fault>>,
+}
+
+/// Of a cut that was found exact.
+pub(super) fn state(
+    shelf: &Shelf,
+    question: &Question,
+    limits: Limits,
+    watch: Watch<'_>,
+) -> Result<Result<Answer, Refusal>, StateError> {
+    let Ask::State(basis, Via::Archive, _) = &question.ask else {
+        return Ok(Err(Refusal::NoShortcut));
+    };
+    let log = Log {
+        shelf,
+        of: (question.topic_id, question.partition),
+        marks: Marks {
+            end: basis.end,
+            generation: basis.epoch.cast_unsigned(),
+            ..Marks::default()
+        },
+        until_ms: 0,
+        watch,
+        goes_around: false,
+        met_damage: Cell::default(),
+        fault: Cell::default(),
+    };
+    log.answer(&question.ask, limits)
+}
+
+impl<'a> Log<'a> {
+    /// To seek a cut in.
+    pub(super) fn new(shelf: &'a Shelf, topic: &Topic, partition: i32, watch: Watch<'a>) -> Self {
+        Log {
+            shelf,
+            of: (topic.id, partition),
+            marks: super::backups::marks(topic, partition),
+            until_ms: topic.until_ms,
+            watch,
+            goes_around: true,
+            met_damage: Cell::default(),
+            fault: Cell::default(),
+        }
+    }
+
+    pub(super) fn answer(
+        &self,
+        ask: &Ask,
+        limits: Limits,
+    ) -> Result<Result<Answer, Refusal>, StateError> {
+        let desk = Desk {
+            replica: self,
+            snapshots: &Snapshots::default(),
+            index: None,
+            limits,
+            expiry: Expiry {
+                count_max: 0,
+                age_max_ms: 0,
+            },
+        };
+        let answer = desk.answer(ask);
+        self.fault
+            .take()
+            .map_or(Ok(answer), |fault| Err(failed(fault)))
+    }
+
+    /// The store's own fault, if that is behind the refusal.
+    pub(super) fn error(&self, topic: &Topic, refusal: Refusal) -> StateError {
+        match self.fault.take() {
+            Some(fault) => failed(fault),
+            None => StateError::Refused {
+                topic: topic.name.clone(),
+                partition: self.of.1,
+                refusal,
+            },
+        }
+    }
+
+    pub(super) fn refusal(&self, fault: Fault) -> Refusal {
+        let refusal = self.damaged(fault.what.clone());
+        self.fault.set(Some(fault));
+        refusal
+    }
+
+    pub(super) fn parts(&self) -> Result<Arc<Vec<Part>>, Refusal> {
+        self.shelf
+            .parts(self.of, &self.marks)
+            .map_err(|fault| self.refusal(fault))
+    }
+
+    /// What retention took first is no damage: a broker, too, does without those markers.
+    pub(super) fn go_around(&self, part: &Part) {
+        if matches!(part, Part::Object(_)) || part.is_wanting() {
+            self.met_damage.set(true);
+        }
+    }
+
+    fn pieces(&self, part: &Part) -> Result<Arc<Vec<Piece>>, Refusal> {
+        match part {
+            Part::Object(object) => match self.shelf.pieces(object) {
+                Err(fault) if fault.id == DAMAGED && self.goes_around => {}
+                read => return read.map_err(|fault| self.refusal(fault)),
+            },
+            Part::Hole(hole) if !self.goes_around => return Err(self.damaged(hole.to_string())),
+            Part::Hole(_) => {}
+        }
+        self.go_around(part);
+        Ok(Arc::default())
+    }
+}
+
+/// Those that have one of the offsets.
+pub(super) fn among<'a>(parts: &'a [Part], offsets: &Range<i64>) -> &'a [Part] {
+    let rest = &parts[parts.partition_point(|part| part.offsets().end <= offsets.start)..];
+    let is_in = |part: &Part| !offsets.is_empty() && part.offsets().start < offsets.end;
+    &rest[..rest.partition_point(is_in)]
+}
+
+impl Source for Log<'_> {
+    /// The rest of a piece, however little is asked for: it is in memory anyway.
+    fn read(&self, offset: i64, _: u32) -> Result<Vec<Bytes>, Refusal> {
+        for part in among(&self.parts()?, &(offset..self.marks.end)) {
+            self.reached(offset)?;
+            for piece in self
+                .pieces(part)?
+                .iter()
+                .filter(|piece| piece.offsets.end > offset)
+            {
+                let before = batches(&piece.batches).take_while(|one| one.last_offset().0 < offset);
+                let rest = piece
+                    .batches
+                    .slice(before.map(|one| one.size_bytes()).sum::<usize>()..);
+                if !rest.is_empty() {
+                    return Ok(vec![rest]);
+                }
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    fn reached(&self, offset: i64) -> Result<(), Refusal> {
+        match (self.watch)(offset) {
+            true => Ok(()),
+            false => Err(Refusal::Failed(StateError::GivenUp.to_string())),
+        }
+    }
+
+    fn record_limits(&self) -> RecordLimits {
+        RecordLimits::default()
+    }
+
+    fn damaged(&self, why: String) -> Refusal {
+        // A later backup may have put another object in its place.
+        self.shelf.forget_listings();
+        Refusal::Failed(format!("the archive cannot be read: {why}"))
+    }
+}
+
+impl Replica for Log<'_> {
+    fn id(&self) -> (TopicId, i32) {
+        self.of
+    }
+
+    /// Without a window and a present: which cuts are exact is judged when one is found.
+    fn bounds(&self) -> Result<Bounds, Refusal> {
+        Ok(Bounds {
+            last_stable: self.marks.end,
+            high_watermark: self.marks.end,
+            log_end: self.marks.end,
+            now_ms: i64::MAX,
+            marker_skew_ms: self.marks.marker_skew_ms,
+            ..Bounds::default()
+        })
+    }
+
+    fn check_leads(&self) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    fn epoch_at(&self, _: i64) -> Result<i32, Refusal> {
+        Ok(self.marks.generation.cast_signed())
+    }
+
+    fn offset_at(&self, time_ms: i64) -> Result<(i64, bool), Refusal> {
+        self.choose(time_ms, &self.untimed_at(time_ms)?)
+    }
+
+    fn append_times(&self, offsets: &[i64]) -> Result<Vec<Option<i64>>, Refusal> {
+        self.times_of(offsets)
+    }
+
+    fn directory(&self) -> (Arc<dyn Disk>, String) {
+        (Arc::new(MemoryDisk::new()), String::new())
+    }
+
+    fn admit(&self, _: u64) -> Result<(), Refusal> {
+        Err(Refusal::Failed("an archive keeps no snapshots".to_owned()))
+    }
+}

@@ -1,0 +1,146 @@
+//! An archive in the place of a cluster: one broker that leads everything and answers at once.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::time::{Duration, Instant};
+
+use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_state::partition::Limits;
+use ottla_state::question::{Answer, Question, Reply, Request, Work};
+use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout};
+
+use super::log::{self, Log};
+use super::shelf::Shelf;
+use crate::format::Topic;
+
+/// No broker has this id.
+const ARCHIVE: BrokerId = BrokerId(i32::MIN);
+/// For the keys of one pass: what a broker takes by default.
+const MEMORY_BYTES: usize = 256 << 20;
+
+pub struct Reading<'a> {
+    shelf: &'a Shelf,
+    cluster: Option<&'a mut dyn Brokers>,
+    watcher: Box<dyn FnMut(u64, u64) -> bool + 'a>,
+    /// Those that are searched for the markers of torn transactions.
+    pub(super) topics: BTreeMap<TopicId, &'a Topic>,
+    /// That search went around a lost object.
+    pub(super) met_damage: bool,
+}
+
+pub(super) fn layout(topic: &Topic) -> TopicLayout {
+    let replicas = Replicas {
+        leader: ARCHIVE,
+        all: vec![ARCHIVE],
+        in_sync: vec![ARCHIVE],
+    };
+    TopicLayout {
+        name: topic.name.clone(),
+        id: topic.id,
+        partitions: vec![replicas; topic.partitions.len()],
+    }
+}
+
+impl<'a> Reading<'a> {
+    pub(super) fn new(shelf: &'a Shelf) -> Reading<'a> {
+        Reading {
+            shelf,
+            cluster: None,
+            watcher: Box::new(|_, _| true),
+            topics: BTreeMap::new(),
+            met_damage: false,
+        }
+    }
+
+    /// See [`Brokers::progress`].
+    #[must_use]
+    pub fn watched_by(self, watcher: impl FnMut(u64, u64) -> bool + 'a) -> Reading<'a> {
+        Reading {
+            watcher: Box::new(watcher),
+            ..self
+        }
+    }
+
+    /// All but the questions of this archive's moments go to `cluster`, so that a state of each can
+    /// be compared.
+    #[must_use]
+    pub fn beside(self, cluster: &'a mut dyn Brokers) -> Reading<'a> {
+        Reading {
+            cluster: Some(cluster),
+            ..self
+        }
+    }
+
+    /// Of the question with this place among `count`.
+    fn answer(
+        &mut self,
+        question: &Question,
+        (place, count): (u64, u64),
+    ) -> Result<Result<Answer, Refusal>, StateError> {
+        let watcher = RefCell::new(&mut self.watcher);
+        let watch = |offset| {
+            watcher.borrow_mut()(
+                place * 1000 + question.ask.thousandths(offset),
+                count * 1000,
+            )
+        };
+        let chance = RandomState::new();
+        let limits = Limits {
+            memory_bytes: MEMORY_BYTES,
+            hash_key: (chance.hash_one(0), chance.hash_one(1)),
+        };
+        let Some(topic) = self.topics.get(&question.topic_id) else {
+            return log::state(self.shelf, question, limits, &watch);
+        };
+        let log = Log::new(self.shelf, topic, question.partition, &watch);
+        let answer = log.answer(&question.ask, limits);
+        self.met_damage |= log.met_damage.get();
+        answer
+    }
+}
+
+impl Brokers for Reading<'_> {
+    fn layout(&mut self, name: Option<&str>) -> Result<Vec<TopicLayout>, StateError> {
+        if let Some(cluster) = &mut self.cluster {
+            return cluster.layout(name);
+        }
+        let all = self.topics.values().copied();
+        Ok(all
+            .filter(|one| name.is_none_or(|name| one.name == name))
+            .map(layout)
+            .collect())
+    }
+
+    fn call(&mut self, broker: BrokerId, request: Request) -> Result<Reply, StateError> {
+        match (&mut self.cluster, &request.work) {
+            (_, Work::New(all)) if broker == ARCHIVE => {
+                let count = all.len() as u64;
+                let answers = (0..)
+                    .zip(all)
+                    .map(|(place, one)| self.answer(one, (place, count)));
+                answers.collect::<Result<_, _>>().map(Reply::Done)
+            }
+            (Some(cluster), _) => cluster.call(broker, request),
+            (None, _) => Err(StateError::NotServed),
+        }
+    }
+
+    fn may_hide_topics(&self) -> bool {
+        self.cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.may_hide_topics())
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn pause(&mut self, pause: Duration) {
+        std::thread::sleep(pause);
+    }
+
+    fn progress(&mut self, done: u64, total: u64) -> bool {
+        (self.watcher)(done, total)
+    }
+}

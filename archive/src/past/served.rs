@@ -1,0 +1,107 @@
+//! The archive of a cluster as its brokers read it for their clients, who have no credentials for
+//! the store and are not told where it is. Topics are looked up by id, so another cluster's archive
+//! has none of them.
+
+use std::sync::{Arc, OnceLock};
+
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_protocol::types::TopicId;
+use ottla_state::archive::{Archive, Lack};
+use ottla_state::partition::Limits;
+use ottla_state::question::{Answer, Ask, Question};
+use ottla_state::{At, Refusal, StateError};
+
+use super::cut::Cutter;
+use super::shelf::Shelf;
+use super::{Archived, Watch, failed, log};
+use crate::catalog::{Catalog, NO_ARCHIVE};
+use crate::store::Store;
+
+pub struct Served {
+    store: Store,
+    shelf: OnceLock<Arc<Shelf>>,
+}
+
+impl Served {
+    /// The store is not touched before somebody asks.
+    pub fn new(store: Store) -> Served {
+        Served {
+            store,
+            shelf: OnceLock::new(),
+        }
+    }
+
+    fn shelf(&self) -> Outcome<Arc<Shelf>> {
+        if let Some(shelf) = self.shelf.get() {
+            return Ok(Arc::clone(shelf));
+        }
+        let catalog = Catalog::open(self.store.clone())?;
+        Ok(Arc::clone(
+            self.shelf.get_or_init(|| Arc::new(Shelf::new(catalog))),
+        ))
+    }
+
+    fn cut(
+        &self,
+        (name, id): (&str, TopicId),
+        at: &At,
+        watch: Watch<'_>,
+    ) -> Result<Result<Answer, Refusal>, StateError> {
+        let archived = match self.shelf().and_then(Archived::on) {
+            Err(fault) if fault.id == NO_ARCHIVE => return Ok(Err(Refusal::NoShortcut)),
+            archived => archived.map_err(failed)?,
+        };
+        let Some(topic) = archived.topics.iter().find(|topic| topic.id == id) else {
+            return Ok(Err(Refusal::NoShortcut));
+        };
+        let mut lack: Lack = match Cutter::new(&archived, topic, watch).exact(at) {
+            Err(StateError::NotArchived { lack, .. }) => *lack,
+            cut => return Ok(Ok(Answer::ArchivedCut(Ok(cut?)))),
+        };
+        // Rights to today's topic are none to what somebody else kept under its name.
+        if let At::Time(time_ms) = at
+            && archived
+                .topic_at(name, *time_ms)
+                .is_some_and(|then| then.id != id)
+        {
+            lack.why += " (`ottla state --archive` reads the earlier topic of this name)";
+        }
+        Ok(Ok(Answer::ArchivedCut(Err(lack))))
+    }
+}
+
+impl Archive for Served {
+    fn answer(
+        &self,
+        topic: &str,
+        question: &Question,
+        limits: Limits,
+        watch: Watch<'_>,
+    ) -> Result<Answer, Refusal> {
+        let answer = match &question.ask {
+            Ask::ArchivedCut(at) => self.cut((topic, question.topic_id), at, watch),
+            _ => self
+                .shelf()
+                .map_err(failed)
+                .and_then(|one| log::state(&one, question, limits, watch)),
+        };
+        answer.unwrap_or_else(|error| {
+            let Fault { id, what, why, .. } = error.into();
+            if watch(0) {
+                tracing::warn!(
+                    topic,
+                    id,
+                    what,
+                    why,
+                    "a state cannot be read from the archive"
+                );
+            }
+            let why = format!("the archive cannot be read ({id}); the broker's log says why");
+            Err(Refusal::Failed(why))
+        })
+    }
+
+    fn stop(&self) {
+        self.store.cancel();
+    }
+}

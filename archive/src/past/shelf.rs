@@ -1,0 +1,175 @@
+//! What was read of an archive lately, within fixed bounds. Objects never change; a listing does,
+//! so it is forgotten when it has led to a failure.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use ottla_cluster_client::fault::Outcome;
+use ottla_protocol::types::TopicId;
+use ottla_storage::log::{Edge, Span};
+use parking_lot::Mutex;
+
+use crate::catalog::{Catalog, DAMAGED, Object, Part, arrange};
+use crate::format::{Marks, Piece};
+
+const OBJECTS_BYTES: usize = 96 << 20;
+const SUMMARIES_BYTES: usize = 16 << 20;
+const LISTINGS_BYTES: usize = 16 << 20;
+/// What an entry takes besides its value, about.
+const ENTRY_BYTES: usize = 400;
+
+pub(super) struct Shelf {
+    pub(super) catalog: Catalog,
+    objects: Kept<Vec<Piece>>,
+    summaries: Kept<Summary>,
+    listings: Kept<Vec<Part>>,
+}
+
+/// What finding and judging a cut needs of most objects.
+#[derive(Default)]
+pub(super) struct Summary {
+    pub(super) first: Option<Span>,
+    /// Offsets that compaction had been at when they were read, with the window that it had left.
+    pub(super) compacted: Vec<(Range<i64>, Edge)>,
+}
+
+impl Shelf {
+    pub(super) fn new(catalog: Catalog) -> Shelf {
+        Shelf {
+            catalog,
+            objects: Kept::new(OBJECTS_BYTES),
+            summaries: Kept::new(SUMMARIES_BYTES),
+            listings: Kept::new(LISTINGS_BYTES),
+        }
+    }
+
+    /// Without a gap from 0 to the end of `marks`.
+    pub(super) fn parts(&self, of: (TopicId, i32), marks: &Marks) -> Outcome<Arc<Vec<Part>>> {
+        let Marks {
+            generation, end, ..
+        } = *marks;
+        self.listings.get(format!("{of:?} {generation} {end}"), || {
+            let names = if end > 0 {
+                self.catalog.names(of, None)?
+            } else {
+                Vec::new()
+            };
+            let mut parts = arrange(of, &names, generation, 0..end);
+            parts.retain(|part| part.offsets().start < end);
+            parts.shrink_to_fit();
+            Ok((size_of_val(&parts[..]), parts))
+        })
+    }
+
+    pub(super) fn forget_listings(&self) {
+        *self.listings.entries.lock() = Entries::new();
+    }
+
+    pub(super) fn pieces(&self, object: &Object) -> Outcome<Arc<Vec<Piece>>> {
+        self.objects.get(key(object), || {
+            let mut pieces = self.catalog.read(object)?;
+            pieces.iter_mut().for_each(|piece| piece.heritage = None);
+            Ok((object.size_bytes as usize, pieces))
+        })
+    }
+
+    pub(super) fn spans(&self, object: &Object) -> Outcome<Vec<Span>> {
+        let pieces = self.catalog.outline(object)?;
+        Ok(pieces.into_iter().flat_map(own_spans).collect())
+    }
+
+    /// `None`: its head is damaged.
+    pub(super) fn summary(&self, object: &Object) -> Outcome<Option<Arc<Summary>>> {
+        let read = self.summaries.get(key(object), || {
+            let mut summary = Summary::default();
+            for piece in self.catalog.outline(object)? {
+                let edge = piece
+                    .heritage
+                    .as_ref()
+                    .map(|one| one.compaction)
+                    .unwrap_or_default();
+                let offsets = piece.offsets.start..piece.offsets.end.min(edge.below.0);
+                if !offsets.is_empty() {
+                    summary.compacted.push((offsets, edge));
+                }
+                summary.first = summary.first.or_else(|| own_spans(piece).first().copied());
+            }
+            Ok((size_of_val(&summary.compacted[..]), summary))
+        });
+        match read {
+            Err(fault) if fault.id == DAMAGED => Ok(None),
+            read => read.map(Some),
+        }
+    }
+}
+
+/// A broker may send times of the neighbours, too.
+fn own_spans(mut piece: Piece) -> Vec<Span> {
+    piece.trim(&piece.offsets.clone());
+    piece
+        .heritage
+        .map(|heritage| heritage.spans)
+        .unwrap_or_default()
+}
+
+fn key(object: &Object) -> String {
+    format!("{} {:?}", object.path(), object.offsets)
+}
+
+/// The oldest entries make room. The newest stays, however large it is.
+struct Kept<T> {
+    max_bytes: usize,
+    entries: Mutex<Entries<T>>,
+}
+
+struct Entries<T> {
+    by_key: BTreeMap<String, Arc<T>>,
+    /// With their sizes.
+    by_age: VecDeque<(String, usize)>,
+    size_bytes: usize,
+}
+
+impl<T> Entries<T> {
+    fn new() -> Entries<T> {
+        Entries {
+            by_key: BTreeMap::new(),
+            by_age: VecDeque::new(),
+            size_bytes: 0,
+        }
+    }
+}
+
+impl<T> Kept<T> {
+    fn new(max_bytes: usize) -> Kept<T> {
+        Kept {
+            max_bytes,
+            entries: Mutex::new(Entries::new()),
+        }
+    }
+
+    /// `read` runs without the lock, and tells the size with the value.
+    fn get(&self, key: String, read: impl FnOnce() -> Outcome<(usize, T)>) -> Outcome<Arc<T>> {
+        if let Some(known) = self.entries.lock().by_key.get(&key) {
+            return Ok(Arc::clone(known));
+        }
+        let (size_bytes, value) = read()?;
+        let (size_bytes, value) = (size_bytes + ENTRY_BYTES, Arc::new(value));
+        let mut entries = self.entries.lock();
+        while entries.size_bytes + size_bytes > self.max_bytes
+            && let Some((oldest, its_bytes)) = entries.by_age.pop_front()
+        {
+            entries.by_key.remove(&oldest);
+            entries.size_bytes -= its_bytes;
+        }
+        if entries
+            .by_key
+            .insert(key.clone(), Arc::clone(&value))
+            .is_none()
+        {
+            entries.by_age.push_back((key, size_bytes));
+            entries.size_bytes += size_bytes;
+        }
+        Ok(value)
+    }
+}

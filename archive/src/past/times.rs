@@ -1,0 +1,105 @@
+//! From times to offsets and back, by the heads of a partition's objects.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use ottla_state::Refusal;
+use ottla_state::partition::{Source, first_younger};
+use ottla_storage::log::Span;
+
+use super::backups::halve;
+use super::log::{Log, among};
+use super::shelf::Summary;
+use crate::catalog::Part;
+
+impl Log<'_> {
+    /// `None`: it is a hole, or damaged.
+    pub(super) fn summary(&self, part: &Part) -> Result<Option<Arc<Summary>>, Refusal> {
+        self.reached(part.offsets().start)?;
+        match part {
+            Part::Object(object) => self
+                .shelf
+                .summary(object)
+                .map_err(|fault| self.refusal(fault)),
+            Part::Hole(_) => Ok(None),
+        }
+    }
+
+    fn spans(&self, part: &Part) -> Result<Vec<Span>, Refusal> {
+        match (part, self.summary(part)?) {
+            (Part::Object(one), Some(_)) => self.shelf.spans(one).map_err(|why| self.refusal(why)),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    fn first_span(&self, parts: &[Part]) -> Result<Option<Span>, Refusal> {
+        for part in parts {
+            if let Some(span) = self.summary(part)?.and_then(|summary| summary.first) {
+                return Ok(Some(span));
+            }
+        }
+        Ok(None)
+    }
+
+    /// What lies before these offsets was appended by then, and what lies behind them later.
+    pub(super) fn untimed_at(&self, time_ms: i64) -> Result<Range<i64>, Refusal> {
+        let (parts, is_before) = (self.parts()?, |span: &Span| span.time_ms <= time_ms);
+        let begun = halve(parts.len(), |at| {
+            Ok(self
+                .first_span(&parts[at..])?
+                .as_ref()
+                .is_some_and(is_before))
+        })?;
+        let spans = parts[..begun].last().map(|part| self.spans(part));
+        let spans = spans.transpose()?.unwrap_or_default();
+        let (before, after) = spans.split_at(spans.partition_point(is_before));
+        let next = match after.first() {
+            Some(next) => Some(*next),
+            None => self.first_span(&parts[begun..])?,
+        };
+        let most = next.map_or(self.marks.end, |next| next.from.0.min(self.marks.end));
+        let least = before.last().map_or(0, |last| last.end.0);
+        // An edge of the window, too, tells how long the log was at its time.
+        let mut edges = vec![self.marks.deletion];
+        for part in among(&parts, &(least..most)) {
+            match self.summary(part)? {
+                Some(summary) => edges.extend(summary.compacted.iter().map(|(_, edge)| *edge)),
+                None => self.go_around(part),
+            }
+        }
+        edges.retain(|edge| edge.time_ms.is_some_and(|at| at <= time_ms));
+        Ok(edges
+            .iter()
+            .map(|edge| edge.cut.0)
+            .fold(least, i64::max)
+            .min(most)..most)
+    }
+
+    /// The cut among such offsets; true if their timestamps had to serve. At the time of the backup
+    /// they were there, whatever their timestamps claim.
+    pub(super) fn choose(
+        &self,
+        time_ms: i64,
+        untimed: &Range<i64>,
+    ) -> Result<(i64, bool), Refusal> {
+        match untimed.is_empty() || time_ms >= self.until_ms {
+            true => Ok((untimed.end, false)),
+            false => Ok((first_younger(self, untimed, time_ms)?, true)),
+        }
+    }
+
+    /// Of ascending offsets.
+    pub(super) fn times_of(&self, offsets: &[i64]) -> Result<Vec<Option<i64>>, Refusal> {
+        let (parts, mut times) = (self.parts()?, Vec::with_capacity(offsets.len()));
+        let place = |offset: &i64| parts.partition_point(|part| part.offsets().end <= *offset);
+        for near in offsets.chunk_by(|one, next| place(one) == place(next)) {
+            let spans = parts.get(place(&near[0])).map(|part| self.spans(part));
+            let spans = spans.transpose()?.unwrap_or_default();
+            times.extend(near.iter().map(|offset| {
+                let span = spans.get(spans.partition_point(|span| span.end.0 <= *offset))?;
+                (span.from.0 <= *offset).then_some(span.time_ms)
+            }));
+        }
+        Ok(times)
+    }
+}

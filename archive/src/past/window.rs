@@ -1,0 +1,91 @@
+//! The oldest and the newest exact cut of an archived topic. Each is found by trying a time and
+//! stepping past its flaws, so a cut that is named is one that is answered. Cuts between the two
+//! may be spoilt.
+
+use ottla_state::topic::Window;
+use ottla_state::{Cut, StateError};
+
+use super::backups::{deletion, marks};
+use super::cut::{Cutter, Flaw};
+use super::{created_ms, failed};
+use crate::format::Topic;
+
+impl Cutter<'_> {
+    pub(super) fn window(&self) -> Result<Option<Window>, StateError> {
+        let topic = self.backups.last;
+        let Some((from_ms, from)) = self.seek(created_ms(topic), 1)? else {
+            return Ok(None);
+        };
+        let (to_ms, to) = self
+            .seek(topic.until_ms, -1)?
+            .unwrap_or_else(|| (from_ms, from.clone()));
+        Ok(Some(Window {
+            from,
+            from_ms,
+            to,
+            to_ms,
+            has_archive: false,
+        }))
+    }
+
+    /// Forwards with a `step_ms` of 1, backwards with -1.
+    fn seek(&self, mut time_ms: i64, mut step_ms: i64) -> Result<Option<(i64, Cut)>, StateError> {
+        let life = created_ms(self.backups.last)..=self.backups.last.until_ms;
+        while life.contains(&time_ms) {
+            let found = self.by_time(time_ms)?;
+            let past_ms = match found.flaws.first() {
+                None => {
+                    let ends = found.cut.bases.iter().map(|basis| basis.end);
+                    return Ok(Some((time_ms, Cut(ends.collect()))));
+                }
+                Some(flaw) if flaw.offsets.is_empty() => time_ms,
+                Some(flaw) if step_ms > 0 => self.after(&found.topic, flaw)?.max(time_ms),
+                Some(flaw) => self.before(&found.topic, flaw)?.min(time_ms),
+            };
+            if past_ms == time_ms {
+                // A commit is under way, and nothing tells for how long.
+                time_ms = time_ms.saturating_add(step_ms);
+                step_ms = step_ms.saturating_mul(2);
+            } else {
+                time_ms = past_ms;
+            }
+        }
+        Ok(None)
+    }
+
+    /// A flaw ends when retention passes it, or the partition is copied anew.
+    fn after(&self, topic: &Topic, flaw: &Flaw) -> Result<i64, StateError> {
+        let generation = |one: &Topic| marks(one, flaw.partition).generation;
+        let sides = self.backups.split(|one| {
+            generation(one) <= generation(topic)
+                && deletion(one, flaw.partition).below.0 < flaw.offsets.end
+        });
+        let ended_ms = match sides.map_err(failed)? {
+            [Some(last), Some(next)] if generation(&next) > generation(topic) => {
+                Some(last.until_ms + 1)
+            }
+            [_, next] => next.and_then(|next| deletion(&next, flaw.partition).time_ms),
+        };
+        Ok(ended_ms
+            .into_iter()
+            .chain(flaw.until_ms)
+            .min()
+            .unwrap_or(i64::MAX))
+    }
+
+    /// The last backup without it, or just before the last record in front of it.
+    fn before(&self, topic: &Topic, flaw: &Flaw) -> Result<i64, StateError> {
+        let (partition, first) = (flaw.partition, flaw.offsets.start);
+        let reach = |one: &Topic| (marks(one, partition).generation, marks(one, partition).end);
+        let sides = self
+            .backups
+            .split(|one| reach(one) <= (reach(topic).0, first));
+        let [last, _] = sides.map_err(failed)?;
+        let times = self.in_log(topic, partition, |log| log.times_of(&[first - 1]))?;
+        let times = times.into_iter().flatten().map(|time_ms| time_ms - 1);
+        Ok(times
+            .chain(last.map(|last| last.until_ms))
+            .max()
+            .unwrap_or(i64::MIN))
+    }
+}

@@ -1,0 +1,108 @@
+//! From an archive back into a running cluster, as things were at one time.
+//!
+//! [`source`] and [`target`] look, [`choice`] and [`plan`] decide without I/O, [`carry_out`]
+//! writes. A restore keeps no file: how far an interrupted one came is read from the cluster.
+
+pub mod choice;
+mod copy;
+pub mod plan;
+pub mod source;
+mod steps;
+pub mod target;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::ScopedJoinHandle;
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::Outcome;
+
+use crate::catalog::Catalog;
+use plan::Plan;
+use source::Source;
+pub use steps::{Event, carry_out};
+use target::Target;
+
+pub type Matcher = Box<dyn Fn(&str) -> bool + Sync>;
+
+/// What the user asks for.
+#[derive(Default)]
+pub struct Wish {
+    /// `None`: that of an interrupted restore, or of the last backup of these topics.
+    pub time_ms: Option<i64>,
+    /// Each with its text. Without any: those that are renamed, or else all.
+    pub topics: Vec<(String, Matcher)>,
+    pub exclude: Option<Matcher>,
+    pub renames: BTreeMap<String, String>,
+    pub suffix: String,
+    pub group_suffix: String,
+    pub no_groups: bool,
+    pub replication_factor: Option<i16>,
+    /// Also those below the log start of that time.
+    pub all_records: bool,
+    pub keep_retention: bool,
+    pub allow_missing: bool,
+    /// Partitions at once.
+    pub parallel: usize,
+}
+
+impl Wish {
+    /// Whether what belongs to no topic comes back, too.
+    fn is_whole(&self) -> bool {
+        self.topics.is_empty() && self.renames.is_empty() && self.suffix.is_empty()
+    }
+
+    fn new_name(&self, name: &str) -> String {
+        let renamed = self.renames.get(name).cloned();
+        renamed.unwrap_or_else(|| format!("{name}{}", self.suffix))
+    }
+}
+
+/// Changes nothing.
+pub fn prepare(
+    catalog: &Catalog,
+    cluster: &mut Cluster,
+    wish: &Wish,
+    now_ms: i64,
+) -> Outcome<Plan> {
+    let newest = catalog.newest()?;
+    let target = Target::of(cluster, wish.is_whole())?;
+    let choice = choice::choose(&newest.topics, &target, wish)?;
+    let source = Source::read(catalog, choice, wish)?;
+    let mut plan = Plan::new(source, &target, wish, now_ms);
+    plan.obstacles
+        .extend(steps::create(cluster, &plan.topics, true)?);
+    Ok(plan)
+}
+
+/// The results in the order of `items`. After a failure no further item is begun.
+fn in_parallel<I: Sync, S, T: Send>(
+    items: &[I],
+    threads: usize,
+    begin: impl Fn() -> Outcome<S> + Sync,
+    work: impl Fn(&mut S, &I) -> Outcome<T> + Sync,
+) -> Outcome<Vec<T>> {
+    let next = AtomicUsize::new(0);
+    let worker = || -> Outcome<Vec<(usize, T)>> {
+        let mut own = begin()?;
+        std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
+            .take_while(|at| *at < items.len())
+            .map(|at| Ok((at, work(&mut own, &items[at])?)))
+            .collect()
+    };
+    let worker = || worker().inspect_err(|_| next.store(items.len(), Ordering::Relaxed));
+    std::thread::scope(|scope| {
+        let mut results = BTreeMap::new();
+        let threads = 0..threads.max(1).min(items.len());
+        for thread in Vec::from_iter(threads.map(|_| scope.spawn(worker))) {
+            results.extend(joined(thread)?);
+        }
+        Ok(results.into_values().collect())
+    })
+}
+
+fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}

@@ -1,0 +1,92 @@
+//! Which time is meant, and which of the archive's topics: one name may have belonged to several.
+
+use std::collections::BTreeMap;
+
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_coordinator::OFFSETS_TOPIC;
+use ottla_protocol::schema_id::SCHEMAS_TOPIC;
+use ottla_state::time_text;
+
+use super::Wish;
+use super::target::Target;
+use crate::format::Topic;
+
+const TOPICS_NAMED_MAX: usize = 10;
+
+#[derive(Debug)]
+pub struct Choice {
+    pub time_ms: i64,
+    pub topics: Vec<Topic>,
+    /// Wanted, but their last backup is older.
+    pub ended: Vec<Topic>,
+}
+
+pub fn choose(archived: &[Topic], target: &Target, wish: &Wish) -> Outcome<Choice> {
+    let wanted = Vec::from_iter(archived.iter().filter(|one| is_wanted(&one.name, wish)));
+    let begun = wanted.iter().find_map(|topic| {
+        let mark = target.marks.get(&wish.new_name(&topic.name))?;
+        (mark.topic_id == topic.id).then_some(mark.time_ms)
+    });
+    let last = wanted.iter().map(|topic| topic.until_ms).max();
+    let time_ms = wish.time_ms.or(begun).or(last).unwrap_or(0);
+    for (text, matches) in &wish.topics {
+        check(&wanted, time_ms, &format!("topic \"{text}\""), matches)?;
+    }
+    for old in wish.renames.keys() {
+        check(&wanted, time_ms, &format!("topic \"{old}\""), |name| {
+            name == old
+        })?;
+    }
+    check(&wanted, time_ms, "topic", |_| true)?;
+    let mut born = Vec::from_iter(wanted.into_iter().filter(|one| born_ms(one) <= time_ms));
+    born.sort_by_key(|topic| born_ms(topic));
+    let youngest = BTreeMap::from_iter(born.into_iter().map(|topic| (&topic.name, topic)));
+    let (topics, ended) = youngest
+        .into_values()
+        .cloned()
+        .partition(|one| one.until_ms >= time_ms);
+    Ok(Choice {
+        time_ms,
+        topics,
+        ended,
+    })
+}
+
+fn is_wanted(name: &str, wish: &Wish) -> bool {
+    let is_asked = match wish.topics.is_empty() && wish.renames.is_empty() {
+        true => name != SCHEMAS_TOPIC || wish.is_whole(),
+        false => wish.renames.contains_key(name) || wish.topics.iter().any(|one| one.1(name)),
+    };
+    is_asked && name != OFFSETS_TOPIC && !wish.exclude.as_ref().is_some_and(|is| is(name))
+}
+
+fn born_ms(topic: &Topic) -> i64 {
+    topic.id.created_ms().unwrap_or(0).min(topic.since_ms)
+}
+
+/// Each thing that the user has named must bring a topic.
+fn check(wanted: &[&Topic], time_ms: i64, what: &str, matches: impl Fn(&str) -> bool) -> Outcome {
+    let meant = Vec::from_iter(wanted.iter().filter(|topic| matches(&topic.name)));
+    if meant
+        .iter()
+        .any(|topic| (born_ms(topic)..=topic.until_ms).contains(&time_ms))
+    {
+        return Ok(());
+    }
+    if meant.is_empty() {
+        return Err(Fault::new(
+            "E2065",
+            Exit::NotFound,
+            format!("the archive has no {what} to restore"),
+        )
+        .hint("`ottla backup list` shows what it has"));
+    }
+    let times = meant.iter().take(TOPICS_NAMED_MAX).map(|topic| {
+        let [from, to] = [born_ms(topic), topic.until_ms].map(time_text);
+        format!("it has \"{}\" from {from} to {to}", topic.name)
+    });
+    let what = format!("the archive has no {what} as of {}", time_text(time_ms));
+    Err(Fault::new("E2066", Exit::NotFound, what)
+        .why(Vec::from_iter(times).join("\n"))
+        .hint("give --at one of these times"))
+}

@@ -1,0 +1,234 @@
+//! The records of one partition, from where its mirror ends to the cut. While one object is written
+//! the next are downloaded and checked.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::cluster::offsets::{At, Leaders};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::mirror::{Stretch, may_pass};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::types::Offset;
+use ottla_state::Offsets;
+use ottla_storage::log::{Edge, Marker};
+
+use super::plan::lacking;
+use super::source::Log;
+use super::{Event, joined};
+use crate::catalog::{Catalog, Cause, DAMAGED, Hole, Part};
+use crate::format::{Piece, batches};
+
+const OBJECTS_AHEAD: usize = 2;
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+pub(super) struct Job<'a> {
+    pub catalog: &'a Catalog,
+    pub archived_name: &'a str,
+    pub log: &'a Log,
+    pub at: At,
+    pub allow_missing: bool,
+    pub tell: &'a (dyn Fn(Event) + Sync),
+    /// Another partition has failed.
+    pub is_in_vain: &'a AtomicBool,
+}
+
+/// What outlives an attempt.
+#[derive(Default)]
+struct Reached {
+    end: i64,
+    /// So many parts are told as done.
+    parts: usize,
+}
+
+impl Job<'_> {
+    /// Gives up when the cluster has taken nothing for its timeout.
+    pub(super) fn run(&self, cluster: &mut Cluster) -> Outcome {
+        let (mut reached, mut stuck) = (Reached::default(), (-1, Instant::now()));
+        while let Err(fault) = self.attempt(cluster, &mut reached) {
+            if reached.end > stuck.0 {
+                stuck = (reached.end, Instant::now());
+            }
+            if !may_pass(&fault) || stuck.1.elapsed() >= cluster.timeout() {
+                self.is_in_vain.store(true, Ordering::Relaxed);
+                return Err(fault);
+            }
+            std::thread::sleep(RETRY_BACKOFF);
+        }
+        Ok(())
+    }
+
+    fn attempt(&self, cluster: &mut Cluster, reached: &mut Reached) -> Outcome {
+        let (Log { offsets, parts, .. }, (topic, partition)) = (self.log, &self.at);
+        let leaders = cluster.leaders(&[topic.clone()].into())?;
+        for end in cluster
+            .mirror_ends(&leaders, &[self.at.clone()].into())
+            .into_values()
+        {
+            reached.end = end?;
+        }
+        if reached.end > offsets.end {
+            let what = format!("\"{topic}\" partition {partition} has records beyond the cut");
+            return Err(Fault::new("E2067", Exit::Conflict, what).hint("delete it, and begin anew"));
+        }
+        if offsets.start > 0 && reached.end <= offsets.start {
+            self.write(cluster, &leaders, Stretch::lost(0, offsets.start), reached)?;
+        }
+        self.report(reached);
+        let rest = &parts[parts.partition_point(|part| part.offsets().end <= reached.end)..];
+        std::thread::scope(|scope| {
+            let from = reached.end;
+            let mut reads = rest
+                .iter()
+                .map(|part| scope.spawn(move || self.read(part, from)));
+            let mut ahead = VecDeque::from_iter(reads.by_ref().take(OBJECTS_AHEAD));
+            while let Some(read) = ahead.pop_front()
+                && !self.is_in_vain.load(Ordering::Relaxed)
+            {
+                let stretches = joined(read)?;
+                ahead.extend(reads.next());
+                for stretch in stretches {
+                    match stretch.is_lost {
+                        _ if stretch.end <= reached.end => {}
+                        true => self.skip(cluster, &leaders, stretch.end, reached)?,
+                        false => self.write(cluster, &leaders, stretch, reached)?,
+                    }
+                }
+                self.report(reached);
+            }
+            Ok(())
+        })
+    }
+
+    fn write(
+        &self,
+        cluster: &mut Cluster,
+        leaders: &Leaders,
+        mut stretch: Stretch,
+        reached: &mut Reached,
+    ) -> Outcome {
+        let end = stretch.end;
+        stretch.from = stretch.from.max(reached.end);
+        stretch.log_start_offset = self.log.offsets.start;
+        stretch.high_watermark = self.log.offsets.end;
+        let answers = cluster.write_stretches(leaders, &[(self.at.clone(), stretch)].into());
+        answers.into_values().collect::<Outcome>()?;
+        reached.end = end;
+        Ok(())
+    }
+
+    /// The transactions that are open before a hole are aborted in it, since their markers may be
+    /// lost. Each takes an offset, so a small hole may have to grow.
+    fn skip(
+        &self,
+        cluster: &mut Cluster,
+        leaders: &Leaders,
+        end: i64,
+        reached: &mut Reached,
+    ) -> Outcome {
+        let mut hole = Stretch::lost(reached.end, end);
+        while let Err(fault) = self.write(cluster, leaders, hole.clone(), reached) {
+            if fault.code != Some(ErrorCode::INVALID_RECORD) || !hole.is_lost {
+                return Err(fault);
+            }
+            match hole.end < self.log.offsets.end {
+                true => hole.end += 1,
+                // No commit follows, and the release aborts them.
+                false => hole.is_lost = false,
+            }
+        }
+        if hole.end > end {
+            let flaw = format!(
+                "offsets {end} to {} gave way to abort markers",
+                hole.end - 1
+            );
+            (self.tell)(Event::Missing(
+                lacking(self.archived_name, self.at.1, &flaw).what,
+            ));
+        }
+        Ok(())
+    }
+
+    fn report(&self, reached: &mut Reached) {
+        while let Some(part) = self.log.parts.get(reached.parts)
+            && part.offsets().end <= reached.end
+        {
+            if let Part::Object(object) = part {
+                (self.tell)(Event::Copied(object.size_bytes));
+            }
+            reached.parts += 1;
+        }
+    }
+
+    fn read(&self, part: &Part, from: i64) -> Outcome<Vec<Stretch>> {
+        let offsets = part.offsets().start.max(from)..part.offsets().end;
+        let lost = vec![Stretch::lost(offsets.start, offsets.end)];
+        let Part::Object(mut object) = part.clone() else {
+            return Ok(lost);
+        };
+        object.offsets = offsets.clone();
+        match self.catalog.read(&object) {
+            Err(fault) if fault.id == DAMAGED => {
+                let hole = Hole {
+                    offsets,
+                    cause: Cause::Damaged,
+                };
+                let fault =
+                    lacking(self.archived_name, self.at.1, &hole.to_string()).why(fault.what);
+                if !self.allow_missing {
+                    return Err(fault);
+                }
+                (self.tell)(Event::Missing(fault.what));
+                Ok(lost)
+            }
+            pieces => pieces?
+                .into_iter()
+                .map(|piece| self.stretch(piece))
+                .collect(),
+        }
+    }
+
+    fn stretch(&self, mut piece: Piece) -> Outcome<Stretch> {
+        let Log { offsets, torn, .. } = self.log;
+        // What the source had deleted by the time of the copy is back here.
+        if let Some(heritage) = &mut piece.heritage
+            && heritage.deletion.below > Offset(offsets.start)
+        {
+            heritage.deletion = Edge::default();
+        }
+        if torn
+            .iter_from(piece.offsets.start)
+            .next()
+            .is_some_and(|at| at < piece.offsets.end)
+        {
+            piece.batches = with_aborts(&piece.batches, torn)?;
+        }
+        Ok(piece.into_stretch())
+    }
+}
+
+/// With an abort marker in the place of each commit marker at these offsets.
+fn with_aborts(bytes: &[u8], torn: &Offsets) -> Outcome<Bytes> {
+    let mut out = Vec::with_capacity(bytes.len());
+    for batch in batches(bytes) {
+        let header = batch.header();
+        if !torn.contains(header.base_offset.0) {
+            out.extend_from_slice(batch.bytes());
+            continue;
+        }
+        let marker = Marker {
+            producer_id: header.producer_id,
+            producer_epoch: header.producer_epoch,
+            committed: false,
+            coordinator_epoch: 0,
+            stamp_ms: None,
+        };
+        let built = marker.batch(header.max_timestamp);
+        let mut abort = built.map_err(|why| Fault::new("E1102", Exit::Failed, why.to_string()))?;
+        abort.stamp(header.base_offset, header.leader_epoch);
+        out.extend_from_slice(abort.bytes());
+    }
+    Ok(out.into())
+}

@@ -1,0 +1,302 @@
+//! What a restore will do, where it departs from the source, and what is in its way. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_cluster_client::cluster::offsets::At;
+use ottla_cluster_client::fault::{Exit, Fault};
+use ottla_cluster_client::mirror::MIRROR_OF;
+use ottla_state::time_text;
+
+use super::Wish;
+use super::source::{Groups, Log, Source, SourceTopic};
+use super::target::{JOURNAL, Mark, Target};
+use crate::settings::{Configs, Settings};
+
+const DAY_MS: i64 = 86_400_000;
+const MIN_INSYNC: &str = "min.insync.replicas";
+
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub time_ms: i64,
+    pub topics: Vec<TopicPlan>,
+    /// Offsets with their metadata.
+    pub groups: BTreeMap<String, BTreeMap<At, (i64, String)>>,
+    /// Those that belong to no topic, and that the cluster does not have.
+    pub settings: Settings,
+    pub notes: Vec<String>,
+    /// What is restored around.
+    pub missing: Vec<String>,
+    /// With any of them nothing is done.
+    pub obstacles: Vec<Fault>,
+}
+
+#[derive(Debug)]
+pub struct TopicPlan {
+    pub name: String,
+    pub source: SourceTopic,
+    pub mark: Mark,
+    pub stage: Stage,
+    pub replication_factor: i16,
+    pub configs: Configs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    New,
+    Begun,
+    Filled,
+    InTheWay,
+}
+
+impl Plan {
+    pub fn new(source: Source, target: &Target, wish: &Wish, now_ms: i64) -> Plan {
+        let mut plan = Plan {
+            time_ms: source.time_ms,
+            notes: source.notes,
+            obstacles: source.obstacles,
+            ..Plan::default()
+        };
+        for topic in source.topics {
+            let name = wish.new_name(&topic.name);
+            let mark = Mark {
+                topic_id: topic.id,
+                time_ms: plan.time_ms,
+                all_records: wish.all_records,
+            };
+            let possible = topic.settings.replication_factor.min(target.brokers);
+            let mut topic = TopicPlan {
+                stage: plan.stage(&name, mark, target),
+                replication_factor: wish.replication_factor.unwrap_or(possible),
+                configs: configs(&topic, target),
+                source: topic,
+                name,
+                mark,
+            };
+            plan.fit_replicas(&mut topic, target);
+            if !wish.keep_retention {
+                plan.lift_retention(&mut topic, now_ms);
+            }
+            plan.name_flaws(&topic.source, wish);
+            plan.topics.push(topic);
+        }
+        plan.add_groups(source.groups, target, wish);
+        plan.add_configs(&source.settings.cluster, target);
+        plan.add_rights(source.settings, target);
+        plan
+    }
+
+    fn stage(&mut self, name: &str, mark: Mark, target: &Target) -> Stage {
+        let exists = Fault::new("E2067", Exit::Conflict, format!("topic \"{name}\" exists"));
+        let obstacle = match target.marks.get(name) {
+            _ if self.topics.iter().any(|other| other.name == name) => {
+                Fault::usage(format!("two topics would be called \"{name}\""))
+            }
+            _ if !target.topics.contains(name) => return Stage::New,
+            Some(its) if *its == mark && target.filled.contains(name) => return Stage::Filled,
+            Some(its) if *its == mark => return Stage::Begun,
+            Some(its) if its.topic_id == mark.topic_id => {
+                let with = if its.all_records { "with" } else { "without" };
+                let time = time_text(its.time_ms);
+                exists
+                    .why("another restore of it is not finished")
+                    .hint(format!(
+                        "go on with --at {time} and {with} --all-records, or delete it"
+                    ))
+            }
+            _ => exists.hint("restore beside it with --suffix or --rename, or --exclude it"),
+        };
+        self.obstacles.push(obstacle);
+        Stage::InTheWay
+    }
+
+    fn fit_replicas(&mut self, topic: &mut TopicPlan, target: &Target) {
+        let (name, count) = (&topic.name, topic.replication_factor);
+        let before = topic.source.settings.replication_factor;
+        if count < before {
+            self.notes
+                .push(format!("\"{name}\" gets {count} of its {before} replicas"));
+        }
+        let least = topic
+            .configs
+            .get(MIN_INSYNC)
+            .or_else(|| target.defaults.get(MIN_INSYNC));
+        if least.and_then(|text| text.parse().ok()) > Some(count) {
+            topic
+                .configs
+                .insert(MIN_INSYNC.to_owned(), count.to_string());
+            self.notes
+                .push(format!("\"{name}\" gets {MIN_INSYNC}={count}"));
+        }
+    }
+
+    /// Records keep their timestamps, so the next round of retention would take the old ones.
+    fn lift_retention(&mut self, topic: &mut TopicPlan, now_ms: i64) {
+        let (name, SourceTopic { settings, logs, .. }) = (&topic.name, &topic.source);
+        let too_old = settings.limit("retention.ms").filter(|limit_ms| {
+            let safe_ms = now_ms - limit_ms + DAY_MS.min(limit_ms / 2);
+            logs.iter()
+                .any(|log| !log.offsets.is_empty() && log.timestamp_ms < Some(safe_ms))
+        });
+        let largest = logs.iter().map(Log::size_bytes).max().unwrap_or(0);
+        let too_large = settings
+            .limit("retention.bytes")
+            .filter(|limit| largest > *limit as u64);
+        for (key, limit) in [("retention.ms", too_old), ("retention.bytes", too_large)] {
+            let Some(limit) = limit else { continue };
+            topic.configs.insert(key.to_owned(), "-1".to_owned());
+            self.notes.push(format!(
+                "\"{name}\" gets {key}=-1, or restored records could soon be deleted; \
+                 `ottla topic config {name} --set {key}={limit}` puts the limit back"
+            ));
+        }
+        if settings.get("cleanup.policy").is_none() {
+            let for_ever = [
+                ("cleanup.policy", "delete"),
+                ("retention.ms", "-1"),
+                ("retention.bytes", "-1"),
+            ];
+            topic
+                .configs
+                .extend(for_ever.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            self.notes.push(format!(
+                "\"{name}\" keeps all records: the backup lacks its settings"
+            ));
+        }
+    }
+
+    fn name_flaws(&mut self, topic: &SourceTopic, wish: &Wish) {
+        for (partition, flaw) in &topic.flaws {
+            let mut fault = lacking(&topic.name, *partition, flaw);
+            fault.why = topic.window.as_ref().map(|window| {
+                let [from, to] = [window.from_ms, window.to_ms].map(time_text);
+                format!("the oldest exact time is {from}, the newest {to}")
+            });
+            match wish.allow_missing {
+                true => self.missing.push(fault.what),
+                false => self.obstacles.push(fault),
+            }
+        }
+    }
+
+    fn add_groups(&mut self, groups: Groups, target: &Target, wish: &Wish) {
+        let unfilled = self
+            .topics
+            .iter()
+            .filter(|topic| topic.stage != Stage::Filled);
+        let topics = BTreeMap::from_iter(unfilled.map(|topic| (&topic.source.name, topic)));
+        for (group, positions) in groups {
+            let group = group + &wish.group_suffix;
+            let mut keeps_a_name = false;
+            let clamped = BTreeMap::from_iter(positions.into_iter().filter_map(|one| {
+                let topic = topics.get(&one.topic).filter(|_| one.offset >= 0)?;
+                let log = topic
+                    .source
+                    .logs
+                    .get(usize::try_from(one.partition).ok()?)?;
+                keeps_a_name |= topic.name == one.topic;
+                let offset = one.offset.clamp(log.offsets.start, log.offsets.end);
+                Some(((topic.name.clone(), one.partition), (offset, one.metadata)))
+            }));
+            if clamped.is_empty() || group.starts_with(JOURNAL) {
+                continue;
+            }
+            let active = format!("group \"{group}\" has members");
+            if !target.active_groups.contains(&group) {
+                self.groups.insert(group, clamped);
+            } else if keeps_a_name {
+                // They would begin to read the topic without their positions.
+                let hint = "stop them, or add --group-suffix or --no-groups";
+                self.obstacles
+                    .push(Fault::new("E2068", Exit::Conflict, active).hint(hint));
+            } else {
+                self.notes.push(format!(
+                    "{active} and gets no positions; see --group-suffix"
+                ));
+            }
+        }
+    }
+
+    fn add_configs(&mut self, configs: &Configs, target: &Target) {
+        let own = BTreeSet::from_iter(self.topics.iter().map(|topic| &topic.name));
+        let has_others = target
+            .topics
+            .iter()
+            .any(|name| !own.contains(name) && !name.starts_with("__"));
+        for (key, value) in configs {
+            let why = match target.settings.cluster.get(key) {
+                Some(its) if its == value => continue,
+                _ if key.starts_with("ottla.archive.") => "an archive belongs to one cluster",
+                Some(_) => "the cluster has a value of its own",
+                None if has_others && key.starts_with("log.") => "it would act on other topics",
+                None if key == MIN_INSYNC && value.parse().ok() > Some(target.brokers) => {
+                    "there are too few brokers"
+                }
+                None => {
+                    self.settings.cluster.insert(key.clone(), value.clone());
+                    continue;
+                }
+            };
+            self.notes.push(format!("{key}={value} is not set: {why}"));
+        }
+    }
+
+    fn add_rights(&mut self, mut then: Settings, target: &Target) {
+        let now = &target.settings;
+        for lack in now
+            .lacks
+            .iter()
+            .filter(|lack| !lack.ends_with(crate::settings::SECRET))
+        {
+            let what = "this user cannot see what a restore of the whole cluster would overwrite";
+            self.obstacles
+                .push(Fault::new("E1206", Exit::Auth, what).why(lack));
+        }
+        // A user of whom an interrupted restore has stored one mechanism gets the other.
+        let others = now.users.iter().filter(|user| !then.users.contains(user));
+        for name in BTreeSet::from_iter(others.map(|user| &user.name)) {
+            if then.users.extract_if(.., |user| user.name == *name).count() > 0 {
+                self.notes
+                    .push(format!("user \"{name}\" exists, and keeps its password"));
+            }
+        }
+        then.users.retain(|user| !now.users.contains(user));
+        then.quotas.retain(|quota| {
+            let its = now
+                .quotas
+                .iter()
+                .find(|its| its.entity == quota.entity && its.key == quota.key);
+            if let Some(its) = its.filter(|its| *its != quota) {
+                let (key, value) = (&its.key, its.value);
+                self.notes.push(format!(
+                    "a quota {key} stays {value}; it was {}",
+                    quota.value
+                ));
+            }
+            its.is_none()
+        });
+        let known = BTreeSet::from_iter(&now.acls);
+        then.acls.retain(|acl| !known.contains(acl));
+        if !target.has_authorizer && !then.acls.is_empty() {
+            let count = std::mem::take(&mut then.acls).len();
+            self.notes.push(format!(
+                "ACLs are left out ({count}): without an authorizer everybody may do everything"
+            ));
+        }
+        let to = &mut self.settings;
+        (to.users, to.quotas, to.acls) = (then.users, then.quotas, then.acls);
+    }
+}
+
+fn configs(topic: &SourceTopic, target: &Target) -> Configs {
+    let mut configs = topic.settings.inherited.clone();
+    configs.retain(|key, value| target.defaults.get(key) != Some(value));
+    configs.extend(topic.settings.configs.clone());
+    // These name a link, or brokers, of the source.
+    configs.retain(|key, _| key != MIRROR_OF && !key.ends_with(".throttled.replicas"));
+    configs
+}
+
+pub(super) fn lacking(topic: &str, partition: i32, flaw: &str) -> Fault {
+    let what = format!("\"{topic}\" partition {partition}: {flaw}");
+    Fault::new("E2069", Exit::Unhealthy, what).hint("--allow-missing restores the rest")
+}

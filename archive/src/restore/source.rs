@@ -1,0 +1,385 @@
+//! What the archive has for the chosen time: cuts, objects, settings and groups' positions.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_coordinator::OFFSETS_TOPIC;
+use ottla_coordinator::records::{Decoded, GroupRecord};
+use ottla_protocol::types::TopicId;
+use ottla_state::question::Basis;
+use ottla_state::topic::Window;
+use ottla_state::{At, Offsets, StateError, time_text};
+
+use super::choice::Choice;
+use super::{Wish, in_parallel};
+use crate::catalog::{Catalog, Cause, DAMAGED, Object, Part};
+use crate::format::{Manifest, Topic, batches};
+use crate::past::{Archived, TopicCut};
+use crate::settings::{Position, Settings, TopicSettings};
+
+/// So many backups are looked through, each way, for one that has the settings.
+const BACKUPS_MAX: usize = 200;
+
+pub type Groups = BTreeMap<String, Vec<Position>>;
+
+#[derive(Debug, Default)]
+pub struct Source {
+    pub time_ms: i64,
+    pub topics: Vec<SourceTopic>,
+    pub groups: Groups,
+    /// Those that belong to no topic, if they are wanted.
+    pub settings: Settings,
+    pub notes: Vec<String>,
+    pub obstacles: Vec<Fault>,
+}
+
+#[derive(Debug, Default)]
+pub struct SourceTopic {
+    pub id: TopicId,
+    pub name: String,
+    pub settings: TopicSettings,
+    pub settings_ms: i64,
+    pub logs: Vec<Log>,
+    /// Partitions, and what they lack.
+    pub flaws: Vec<(i32, String)>,
+    /// With flaws: the times that have none.
+    pub window: Option<Window>,
+}
+
+/// What comes back of one partition.
+#[derive(Debug, Default)]
+pub struct Log {
+    pub offsets: Range<i64>,
+    /// Commit markers whose transaction has another one beyond the cut.
+    pub torn: Offsets,
+    /// Dense, and cut to `offsets`.
+    pub parts: Vec<Part>,
+    /// Of its first batch, which retention by time takes first. `None`: not known.
+    pub timestamp_ms: Option<i64>,
+}
+
+impl Log {
+    pub(super) fn objects(&self) -> impl Iterator<Item = &Object> {
+        self.parts.iter().filter_map(|part| match part {
+            Part::Object(object) => Some(object),
+            Part::Hole(_) => None,
+        })
+    }
+
+    /// Of the objects that are read for it.
+    pub fn size_bytes(&self) -> u64 {
+        self.objects().map(|object| object.size_bytes).sum()
+    }
+
+    fn new(basis: &Basis, mut parts: Vec<Part>, all_records: bool) -> Log {
+        let mut offsets = basis.start.min(basis.end)..basis.end;
+        let was_archived =
+            |part: &&Part| !matches!(part, Part::Hole(hole) if hole.cause == Cause::Removed);
+        if all_records && let Some(first) = parts.iter().find(was_archived) {
+            offsets.start = offsets.start.min(first.offsets().start);
+        }
+        parts.retain_mut(|part| {
+            let own = match part {
+                Part::Object(object) => &mut object.offsets,
+                Part::Hole(hole) => &mut hole.offsets,
+            };
+            *own = own.start.max(offsets.start)..own.end.min(offsets.end);
+            own.start < own.end
+        });
+        Log {
+            offsets,
+            torn: basis.torn.clone(),
+            parts,
+            timestamp_ms: None,
+        }
+    }
+
+    fn first_timestamp_ms(&self, catalog: &Catalog) -> Outcome<Option<i64>> {
+        let pieces = match self.objects().next().map(|first| catalog.read(first)) {
+            Some(Err(fault)) if fault.id != DAMAGED => return Err(fault),
+            read => read.and_then(Result::ok).unwrap_or_default(),
+        };
+        let first = pieces
+            .iter()
+            .find_map(|piece| batches(&piece.batches).next());
+        Ok(first.map(|batch| batch.header().max_timestamp))
+    }
+}
+
+fn logs(
+    catalog: &Catalog,
+    cut: &mut TopicCut,
+    settings: &TopicSettings,
+    wish: &Wish,
+) -> Outcome<Vec<Log>> {
+    // Partitions that were added after that time would send keys elsewhere.
+    let count = settings.partitions.max(1) as usize;
+    if cut.bases.iter().skip(count).all(|basis| basis.end == 0) {
+        cut.bases.truncate(count);
+    }
+    let may_expire = !wish.keep_retention && settings.limit("retention.ms").is_some();
+    let read = |_: &mut (), &(partition, basis): &(i32, &Basis)| {
+        let mut log = Log::new(
+            basis,
+            catalog.parts(&cut.topic, partition)?,
+            wish.all_records,
+        );
+        if may_expire {
+            log.timestamp_ms = log.first_timestamp_ms(catalog)?;
+        }
+        Ok(log)
+    };
+    let logs = in_parallel(
+        &Vec::from_iter((0..).zip(&cut.bases)),
+        wish.parallel,
+        || Ok(()),
+        read,
+    )?;
+    // The cut knows only the holes from its own log start on.
+    for ((partition, log), basis) in (0..).zip(&logs).zip(&cut.bases) {
+        for part in &log.parts {
+            if let Part::Hole(hole) = part
+                && hole.offsets.end <= basis.start
+            {
+                cut.flaws.push((partition, hole.to_string()));
+            }
+        }
+    }
+    Ok(logs)
+}
+
+/// The backups around a time.
+struct Backups<'a> {
+    catalog: &'a Catalog,
+    before: Option<Rc<Manifest>>,
+    after: Option<Rc<Manifest>>,
+}
+
+impl Backups<'_> {
+    /// The last that fits up to the time, or else the first after it.
+    fn nearest(
+        &self,
+        fits: impl Fn(&Manifest) -> bool,
+        since_ms: i64,
+    ) -> Outcome<Option<Rc<Manifest>>> {
+        let mut next = self.before.clone();
+        for _ in 0..BACKUPS_MAX {
+            match next.filter(|one| one.time_ms >= since_ms) {
+                Some(one) if fits(&one) => return Ok(Some(one)),
+                Some(one) => next = self.catalog.at_or_before(one.time_ms - 1)?.map(Rc::new),
+                None => break,
+            }
+        }
+        next = self.after.clone();
+        for _ in 0..BACKUPS_MAX {
+            let Some(one) = next.as_ref().filter(|one| !fits(one)) else {
+                return Ok(next);
+            };
+            next = self
+                .catalog
+                .at_or_after(since_ms.max(one.time_ms + 1))?
+                .map(Rc::new);
+        }
+        Ok(None)
+    }
+
+    fn of_topic(&self, topic: &Topic) -> Outcome<Rc<Manifest>> {
+        let has_it = |one: &Manifest| {
+            one.settings
+                .topics
+                .get(&topic.name)
+                .is_some_and(|its| its.id == topic.id.0)
+        };
+        self.nearest(has_it, topic.since_ms)?.ok_or_else(|| {
+            let what = format!(
+                "no backup near that time has the settings of \"{}\"",
+                topic.name
+            );
+            Fault::new("E2066", Exit::NotFound, what).hint("choose the time of one of its backups")
+        })
+    }
+}
+
+impl Source {
+    pub(super) fn read(catalog: &Catalog, choice: Choice, wish: &Wish) -> Outcome<Source> {
+        let time_ms = choice.time_ms;
+        let mut source = Source {
+            time_ms,
+            ..Source::default()
+        };
+        let archived = Archived::open(catalog.clone())?;
+        let backups = Backups {
+            catalog,
+            before: catalog.at_or_before(time_ms)?.map(Rc::new),
+            after: catalog.at_or_after(time_ms)?.map(Rc::new),
+        };
+        let whole = match wish.is_whole() || !choice.ended.is_empty() {
+            true => backups.nearest(|one| one.settings.is_whole, 0)?,
+            false => None,
+        };
+        for topic in &choice.ended {
+            source.leave_out(topic, whole.as_deref());
+        }
+        for topic in &choice.topics {
+            match source.read_topic(&archived, &backups, topic, wish) {
+                Err(fault) if fault.exit == Exit::Unreachable => return Err(fault),
+                read => source.obstacles.extend(read.err()),
+            }
+        }
+        if !wish.no_groups {
+            source.read_groups(&archived, backups.before.as_deref())?;
+        }
+        if wish.is_whole() {
+            source.take_settings(whole.as_deref());
+        }
+        Ok(source)
+    }
+
+    /// Only a topic that is known to be gone by that time is left out without being asked to.
+    fn leave_out(&mut self, topic: &Topic, whole: Option<&Manifest>) {
+        let (name, until) = (format!("\"{}\"", topic.name), time_text(topic.until_ms));
+        // What a backup says of a topic that it left out begins with the name.
+        let is_gone = whole.is_some_and(|whole| {
+            (topic.until_ms + 1..=self.time_ms).contains(&whole.time_ms)
+                && !whole
+                    .lacks
+                    .iter()
+                    .any(|lack| lack.split(' ').next() == Some(&topic.name))
+        });
+        if is_gone {
+            return self
+                .notes
+                .push(format!("{name} is left out: its last backup is of {until}"));
+        }
+        let what = format!("{name} is archived only up to {until}");
+        let hint = "give --at that time, or --exclude the topic and restore it by itself";
+        self.obstacles
+            .push(Fault::new("E2066", Exit::NotFound, what).hint(hint));
+    }
+
+    fn read_topic(
+        &mut self,
+        archived: &Archived,
+        backups: &Backups<'_>,
+        topic: &Topic,
+        wish: &Wish,
+    ) -> Outcome {
+        let (name, catalog) = (&topic.name, backups.catalog);
+        let backup = backups.of_topic(topic)?;
+        let settings = backup.settings.topics[name].clone();
+        let mut cut = archived.cut(topic.id, self.time_ms)?;
+        let is_last = archived
+            .topic_at(name, i64::MAX)
+            .is_some_and(|last| last.id == topic.id);
+        let window = (is_last && !cut.flaws.is_empty())
+            .then(|| archived.window(name).ok())
+            .flatten();
+        if cut.by_timestamps {
+            self.notes.push(format!(
+                "\"{name}\" is cut by its records' timestamps: append times are unknown"
+            ));
+        }
+        let logs = logs(catalog, &mut cut, &settings, wish)?;
+        // Those of a later backup would skip records.
+        let is_earlier = backup.time_ms <= self.time_ms;
+        if !wish.no_groups {
+            for (group, positions) in &backup.settings.groups {
+                let own = positions
+                    .iter()
+                    .filter(|one| is_earlier && one.topic == *name);
+                self.groups
+                    .entry(group.clone())
+                    .or_default()
+                    .extend(own.cloned());
+            }
+        }
+        self.topics.push(SourceTopic {
+            id: topic.id,
+            name: name.clone(),
+            settings,
+            settings_ms: backup.time_ms,
+            logs,
+            flaws: cut.flaws,
+            window,
+        });
+        Ok(())
+    }
+
+    /// Replaces the manifests' positions, if the archive has the commits themselves.
+    fn read_groups(&mut self, archived: &Archived, before: Option<&Manifest>) -> Outcome {
+        let mut lacks = before
+            .iter()
+            .flat_map(|one| one.lacks.iter().chain(&one.settings.lacks));
+        let lack =
+            lacks.find(|one| one.starts_with(OFFSETS_TOPIC) || one.starts_with("no positions"));
+        if lack.is_none()
+            && self.groups.is_empty()
+            && archived.topic_at(OFFSETS_TOPIC, self.time_ms).is_none()
+        {
+            return Ok(());
+        }
+        let why = match self.commits(archived) {
+            Ok(groups) => {
+                self.groups = groups;
+                return Ok(());
+            }
+            Err(error) => match Fault::from(error) {
+                fault if fault.exit == Exit::Unreachable => return Err(fault),
+                fault => fault.what,
+            },
+        };
+        self.notes.push(format!(
+            "groups get the positions of the last backup up to that time, if any, and may \
+             read records again: {why}"
+        ));
+        self.notes
+            .extend(lack.map(|lack| format!("groups may be missing: {lack}")));
+        Ok(())
+    }
+
+    fn commits(&self, archived: &Archived) -> Result<Groups, StateError> {
+        let ids = BTreeMap::from_iter(self.topics.iter().map(|topic| (&topic.name, topic.id)));
+        let moment = archived.moment(OFFSETS_TOPIC, &At::Time(self.time_ms))?;
+        let (brokers, mut groups) = (&mut archived.brokers(), Groups::new());
+        let mut entries = moment.state(brokers, &[])?.records().entries();
+        while let Some(entry) = entries.next(brokers)? {
+            let key = entry.record.key.unwrap_or_default();
+            let decoded = GroupRecord::decode(&key, entry.record.value.as_deref());
+            let decoded = decoded.map_err(|why| StateError::Garbled(why.to_string()))?;
+            if let Decoded::Record(GroupRecord::Offset {
+                group,
+                topic,
+                partition,
+                value: Some(value),
+            }) = decoded
+                && ids.get(&topic).is_some_and(|id| value.is_of(*id))
+            {
+                let (offset, metadata) = (value.offset.0, value.metadata);
+                groups.entry(group).or_default().push(Position {
+                    topic,
+                    partition,
+                    offset,
+                    metadata,
+                });
+            }
+        }
+        Ok(groups)
+    }
+
+    fn take_settings(&mut self, whole: Option<&Manifest>) {
+        let what = "cluster settings, users, ACLs and quotas";
+        let Some(backup) = whole else {
+            self.notes
+                .push(format!("no backup near that time has {what}"));
+            return;
+        };
+        self.notes
+            .push(format!("{what} are as of {}", time_text(backup.time_ms)));
+        let lacks = backup.lacks.iter().chain(&backup.settings.lacks);
+        self.notes
+            .extend(lacks.map(|lack| format!("that backup says: {lack}")));
+        self.settings = backup.settings.clone();
+    }
+}

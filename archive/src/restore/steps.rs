@@ -1,0 +1,176 @@
+//! A plan carried out. Each step can be repeated. No topic takes producers before all have their
+//! records and positions, and what could slow down or lock out the restore itself comes last.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
+
+use ottla_cluster_client::cluster::committed::OUTSIDER;
+use ottla_cluster_client::cluster::{ClientOptions, Cluster, accepted, str_bytes};
+use ottla_cluster_client::configuration::{self, Resource};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::mirror::{MIRROR_OF, may_pass};
+use ottla_cluster_client::{acls, quotas, topics, users};
+use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+
+use super::copy::Job;
+use super::plan::{Plan, Stage, TopicPlan};
+use super::target::JOURNAL;
+use super::{Wish, in_parallel};
+use crate::catalog::Catalog;
+use crate::settings::Settings;
+
+const TOPICS_AT_ONCE: usize = 50;
+
+pub enum Event {
+    /// So many more bytes of objects are in the cluster.
+    Copied(u64),
+    /// Something that the plan has does not come back; it may be told twice.
+    Missing(String),
+}
+
+/// The plan must have no obstacles.
+pub fn carry_out(
+    plan: &Plan,
+    catalog: &Catalog,
+    options: &ClientOptions,
+    wish: &Wish,
+    tell: &(dyn Fn(Event) + Sync),
+) -> Outcome {
+    assert!(plan.obstacles.is_empty());
+    let connect = || Cluster::connect(options.clone());
+    begin(&mut connect()?, plan)?;
+    let is_in_vain = &AtomicBool::new(false);
+    let unfilled = plan
+        .topics
+        .iter()
+        .filter(|topic| topic.stage != Stage::Filled);
+    let mut jobs = Vec::from_iter(unfilled.flat_map(|topic| {
+        (0..).zip(&topic.source.logs).map(|(partition, log)| Job {
+            catalog,
+            archived_name: &topic.source.name,
+            log,
+            at: (topic.name.clone(), partition),
+            allow_missing: wish.allow_missing,
+            tell,
+            is_in_vain,
+        })
+    }));
+    // The largest first, so that it is not copied alone at the end.
+    jobs.sort_by_cached_key(|job| std::cmp::Reverse(job.log.size_bytes()));
+    while !jobs.is_empty() {
+        in_parallel(&jobs, wish.parallel, connect, |cluster, job| {
+            job.run(cluster)
+        })?;
+        // A broker that has crashed since may have lost what it had acknowledged without a sync.
+        let (mut cluster, all) = (
+            connect()?,
+            BTreeSet::from_iter(jobs.iter().map(|job| job.at.clone())),
+        );
+        let leaders = cluster.leaders(&all.iter().map(|at| at.0.clone()).collect())?;
+        let ends = cluster.mirror_ends(&leaders, &all);
+        jobs.retain(
+            |job| !matches!(ends.get(&job.at), Some(Ok(end)) if *end == job.log.offsets.end),
+        );
+    }
+    finish(&mut connect()?, plan, tell)
+}
+
+/// The new ones among `all`; gives the refusals.
+pub(super) fn create(
+    cluster: &mut Cluster,
+    all: &[TopicPlan],
+    dry_run: bool,
+) -> Outcome<Vec<Fault>> {
+    let new = all
+        .iter()
+        .filter(|topic| topic.stage == Stage::New)
+        .map(|topic| {
+            let mut configs = Vec::from_iter(topic.configs.clone());
+            configs.push((MIRROR_OF.to_owned(), topic.mark.to_string()));
+            let partitions = topic.source.logs.len() as i32;
+            topics::new_topic(&topic.name, partitions, topic.replication_factor, &configs)
+        });
+    let mut refusals = Vec::new();
+    for some in Vec::from_iter(new).chunks(TOPICS_AT_ONCE) {
+        for told in topics::create_all(cluster, some.to_vec(), dry_run)?.topics {
+            let message = told.error_message.as_ref();
+            refusals
+                .extend(topics::accepted("creating", &told.name, told.error_code, message).err());
+        }
+    }
+    Ok(refusals)
+}
+
+fn begin(cluster: &mut Cluster, plan: &Plan) -> Outcome {
+    // Their records have aged since the first attempt.
+    for topic in plan
+        .topics
+        .iter()
+        .filter(|topic| topic.stage == Stage::Begun)
+    {
+        let limits = topic
+            .configs
+            .iter()
+            .filter(|(key, _)| key.starts_with("retention."));
+        let limits = BTreeMap::from_iter(limits.map(|(key, to)| (key.clone(), Some(to.clone()))));
+        if !limits.is_empty() {
+            configuration::change(&Resource::Topic(&topic.name), &limits, false, cluster)?;
+        }
+    }
+    create(cluster, &plan.topics, false)?
+        .pop()
+        .map_or(Ok(()), Err)
+}
+
+fn finish(cluster: &mut Cluster, plan: &Plan, tell: &dyn Fn(Event)) -> Outcome {
+    let journal = format!("{JOURNAL}{}", plan.time_ms);
+    let mark = |topic: &TopicPlan| ((topic.name.clone(), 0), (0, topic.mark.to_string()));
+    let marks = plan.topics.iter().map(mark).collect();
+    for (group, positions) in plan.groups.iter().chain([(&journal, &marks)]) {
+        // A coordinator refuses an outsider if the group has got members meanwhile.
+        let code = cluster.commit_with_metadata(group, OUTSIDER, positions)?;
+        accepted(&format!("committing for group \"{group}\""), code, None)?;
+    }
+    for topic in &plan.topics {
+        cluster.release(&topic.name)?;
+    }
+    apply(cluster, &plan.settings, tell)?;
+    let request =
+        DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(&journal))]);
+    let code = |told: &DeleteGroupsResponse| told.results.first().map_or(0, |one| one.error_code);
+    let deleted = cluster.on_coordinator(&journal, i16::MAX, |_| request.clone(), code);
+    // The restored ACLs may forbid it.
+    if !deleted.is_ok_and(|told| code(&told) == 0) {
+        cluster.say(&format!(
+            "group \"{journal}\" is left over, and may be deleted"
+        ));
+    }
+    Ok(())
+}
+
+fn apply(cluster: &mut Cluster, settings: &Settings, tell: &dyn Fn(Event)) -> Outcome {
+    for (key, value) in &settings.cluster {
+        let changed = [(key.clone(), Some(value.clone()))].into();
+        match configuration::change(&Resource::Cluster, &changed, false, cluster) {
+            // It may name a listener or a file that these brokers do not have.
+            Err(fault) if fault.exit == Exit::Usage && !may_pass(&fault) => {
+                tell(Event::Missing(format!(
+                    "{key}={value}: {}",
+                    fault.why.unwrap_or(fault.what)
+                )));
+            }
+            other => other?,
+        }
+    }
+    for user in &settings.users {
+        users::import(cluster, user)?;
+    }
+    for same in settings.quotas.chunk_by(|a, b| a.entity == b.entity) {
+        quotas::alter(cluster, &same[0].entity, same, false)?;
+    }
+    // In one request: the first ACL may take away the right to make the second.
+    if !settings.acls.is_empty() {
+        acls::create(cluster, &settings.acls)?;
+    }
+    Ok(())
+}

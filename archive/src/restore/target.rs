@@ -1,0 +1,116 @@
+//! What the cluster has already, the traces of an interrupted restore among it.
+//!
+//! A topic that is being filled has its [`Mark`] as `ottla.mirror.of`. That key goes when the topic
+//! is opened, so before that the mark is committed for it in a group, which is deleted at the very
+//! end. Both go with the topic, so a later one of its name is never mistaken for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use ottla_cluster_client::cluster::{Cluster, name_of};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::mirror::MIRROR_OF;
+use ottla_cluster_client::{acls, topics, users};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::types::TopicId;
+
+use crate::settings::{Configs, Settings};
+
+/// With the time, the name of that group.
+pub(super) const JOURNAL: &str = "ottla-restore-";
+
+/// What a topic is a restore of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mark {
+    pub topic_id: TopicId,
+    pub time_ms: i64,
+    pub all_records: bool,
+}
+
+impl Mark {
+    fn parse(text: &str) -> Option<Mark> {
+        let mut words = text.strip_prefix("restore:")?.split(':');
+        Some(Mark {
+            topic_id: TopicId(words.next()?.parse().ok()?),
+            time_ms: words.next()?.parse().ok()?,
+            all_records: words.next().is_some(),
+        })
+    }
+}
+
+impl fmt::Display for Mark {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = if self.all_records { ":all" } else { "" };
+        write!(out, "restore:{}:{}{all}", self.topic_id.0, self.time_ms)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Target {
+    pub brokers: i16,
+    pub topics: BTreeSet<String>,
+    pub marks: BTreeMap<String, Mark>,
+    /// Marked topics that have all their records and positions.
+    pub filled: BTreeSet<String>,
+    pub active_groups: BTreeSet<String>,
+    /// Of a new topic.
+    pub defaults: Configs,
+    pub has_authorizer: bool,
+    /// Those that belong to no topic.
+    pub settings: Settings,
+}
+
+impl Target {
+    pub(super) fn of(cluster: &mut Cluster, is_whole: bool) -> Outcome<Target> {
+        // Records need the same right as users' keys: its lack shows before a topic is made.
+        users::export(cluster).map_err(|fault| match fault.exit {
+            Exit::Auth => Fault {
+                what: "this user cannot restore".to_owned(),
+                ..fault
+            },
+            _ => fault,
+        })?;
+        let metadata = cluster.metadata(None, false)?;
+        let names = Vec::from_iter(metadata.topics.iter().map(|one| name_of(one).to_owned()));
+        let mirrors = cluster.topics_config(&names, MIRROR_OF).into_iter();
+        let mut target = Target {
+            brokers: metadata.brokers.len() as i16,
+            topics: names.into_iter().collect(),
+            marks: mirrors
+                .filter_map(|(name, of)| Some((name, Mark::parse(&of)?)))
+                .collect(),
+            defaults: defaults(cluster)?,
+            ..Target::default()
+        };
+        for listed in cluster.list_groups(&[], &[])? {
+            if listed.group.starts_with(JOURNAL) {
+                for ((topic, _), (_, text)) in cluster.committed_with_metadata(&listed.group)? {
+                    if let Some(mark) = Mark::parse(&text)
+                        && target.topics.contains(&topic)
+                        && *target.marks.entry(topic.clone()).or_insert(mark) == mark
+                    {
+                        target.filled.insert(topic);
+                    }
+                }
+            } else if !matches!(listed.state.as_deref(), Some("Empty" | "Dead")) {
+                target.active_groups.insert(listed.group);
+            }
+        }
+        if is_whole {
+            let refusal = acls::describe(cluster).err().and_then(|fault| fault.code);
+            target.has_authorizer = refusal != Some(ErrorCode::SECURITY_DISABLED);
+            target.settings = Settings::of_cluster(cluster)?;
+        }
+        Ok(target)
+    }
+}
+
+/// Empty if they are not told.
+fn defaults(cluster: &mut Cluster) -> Outcome<Configs> {
+    let imagined = topics::new_topic("ottla-restore-defaults", 1, 1, &[]);
+    let told = topics::create_all(cluster, vec![imagined], true)?.topics;
+    let configs = told.into_iter().filter_map(|topic| topic.configs).flatten();
+    Ok(configs
+        .filter_map(|one| Some((one.name.to_string(), one.value?.to_string())))
+        .collect())
+}

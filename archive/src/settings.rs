@@ -1,0 +1,181 @@
+//! What a cluster holds beside records, at one moment. It is part of every manifest, so its fields
+//! are stored: new ones need a default.
+//!
+//! What the cluster does not tell this user is named in `lacks`.
+
+use std::collections::BTreeMap;
+
+use ottla_cluster_client::cluster::{Cluster, name_of};
+use ottla_cluster_client::configuration::{self, Resource};
+use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::quotas::{self, Quota};
+use ottla_cluster_client::users::User;
+use ottla_cluster_client::{acls, users};
+use ottla_protocol::error::ErrorCode;
+use ottla_security::acl::Acl;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// The keys by which a cluster with other defaults would delete restored records.
+const DELETING: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
+pub(crate) const SECRET: &str = "it is a secret";
+
+pub type Configs = BTreeMap<String, String>;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    pub topics: BTreeMap<String, TopicSettings>,
+    /// Whether what belongs to no topic was asked for.
+    pub is_whole: bool,
+    /// What was set for all brokers while they ran.
+    pub cluster: Configs,
+    pub groups: BTreeMap<String, Vec<Position>>,
+    pub users: Vec<User>,
+    pub acls: Vec<Acl>,
+    pub quotas: Vec<Quota>,
+    /// In sentences.
+    pub lacks: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TopicSettings {
+    pub id: Uuid,
+    pub partitions: i32,
+    pub replication_factor: i16,
+    /// Its own.
+    pub configs: Configs,
+    /// Of the keys that delete records, those that it has from the brokers.
+    pub inherited: Configs,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub metadata: String,
+}
+
+impl TopicSettings {
+    pub(crate) fn get(&self, key: &str) -> Option<&String> {
+        self.configs.get(key).or_else(|| self.inherited.get(key))
+    }
+
+    /// A limit of retention, if it is in force.
+    pub(crate) fn limit(&self, key: &str) -> Option<i64> {
+        let limit = self.get(key)?.trim().parse().ok()?;
+        (limit >= 0 && self.get("cleanup.policy")?.contains("delete")).then_some(limit)
+    }
+}
+
+impl Settings {
+    /// Of these topics and their groups; if `whole`, also what belongs to no topic.
+    pub fn of(cluster: &mut Cluster, topics: &[String], whole: bool) -> Outcome<Settings> {
+        let mut settings = match whole {
+            true => Settings::of_cluster(cluster)?,
+            false => Settings::default(),
+        };
+        settings.read_topics(cluster, topics)?;
+        // A coordinator that is away must not cost the backup of the records.
+        if let Err(fault) = settings.read_groups(cluster) {
+            settings.lack("positions of some groups", &fault.what);
+        }
+        Ok(settings)
+    }
+
+    /// What belongs to no topic.
+    pub(crate) fn of_cluster(cluster: &mut Cluster) -> Outcome<Settings> {
+        let mut all = Settings {
+            is_whole: true,
+            ..Settings::default()
+        };
+        all.cluster = all.configs(cluster, &Resource::Cluster)?.0;
+        all.acls = all.told("ACLs", acls::describe(cluster))?;
+        all.quotas = all.told("quotas", quotas::all(cluster))?;
+        match users::export(cluster).transpose() {
+            Some(users) => all.users = all.told("users", users)?,
+            None => all.lack("users", "the cluster does not tell their keys"),
+        }
+        Ok(all)
+    }
+
+    fn read_topics(&mut self, cluster: &mut Cluster, names: &[String]) -> Outcome {
+        let topics = cluster.metadata(Some(names), false)?.topics;
+        for topic in topics.iter().filter(|topic| !topic.partitions.is_empty()) {
+            let (configs, inherited) = self.configs(cluster, &Resource::Topic(name_of(topic)))?;
+            // A partition that is moving has more replicas than it will keep.
+            let replicas = topic.partitions.iter().map(|one| one.replica_nodes.len());
+            let settings = TopicSettings {
+                id: topic.topic_id,
+                partitions: topic.partitions.len() as i32,
+                replication_factor: replicas.min().unwrap_or(1) as i16,
+                configs,
+                inherited,
+            };
+            self.topics.insert(name_of(topic).to_owned(), settings);
+        }
+        Ok(())
+    }
+
+    fn read_groups(&mut self, cluster: &mut Cluster) -> Outcome {
+        for listed in cluster.list_groups(&[], &[])? {
+            let what = format!("positions of group \"{}\"", listed.group);
+            let mut told = self.told(&what, cluster.committed_with_metadata(&listed.group))?;
+            told.retain(|(topic, _), _| self.topics.contains_key(topic));
+            let position = |((topic, partition), (offset, metadata))| Position {
+                topic,
+                partition,
+                offset,
+                metadata,
+            };
+            if !told.is_empty() {
+                self.groups
+                    .insert(listed.group, told.into_iter().map(position).collect());
+            }
+        }
+        Ok(())
+    }
+
+    /// Its own, and the inherited ones that delete records.
+    fn configs(&mut self, cluster: &mut Cluster, of: &Resource<'_>) -> Outcome<(Configs, Configs)> {
+        let what = format!("settings of {}", of.shown());
+        let told = self.told(&what, configuration::describe(of, cluster))?;
+        let (mut own, mut inherited) = (Configs::new(), Configs::new());
+        for config in told.into_iter().flat_map(|result| result.configs) {
+            let (key, is_own) = (
+                config.name.to_string(),
+                config.config_source == of.own_source(),
+            );
+            match config.value.map(|value| value.to_string()) {
+                Some(value) if is_own => own.extend([(key, value)]),
+                Some(value) if DELETING.contains(&&*key) => inherited.extend([(key, value)]),
+                None if is_own => self.lack(&key, SECRET),
+                _ => {}
+            }
+        }
+        Ok((own, inherited))
+    }
+
+    fn told<T: Default>(&mut self, what: &str, answer: Outcome<T>) -> Outcome<T> {
+        let Err(fault) = answer else { return answer };
+        match fault.code {
+            // There are no ACLs without an authorizer.
+            Some(ErrorCode::SECURITY_DISABLED) => {}
+            Some(
+                code @ (ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+                | ErrorCode::TOPIC_AUTHORIZATION_FAILED
+                | ErrorCode::GROUP_AUTHORIZATION_FAILED
+                | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            ) => self.lack(what, fault.why.as_deref().unwrap_or_else(|| code.name())),
+            _ => return Err(fault),
+        }
+        Ok(T::default())
+    }
+
+    fn lack(&mut self, what: &str, why: &str) {
+        self.lacks.push(format!("no {what}: {why}"));
+    }
+}

@@ -1,0 +1,252 @@
+//! Objects in an S3-compatible store, through object_store on a runtime of its own.
+//!
+//! Only the endpoint is reached, unless `instance_credentials` is set.
+
+use std::error::Error;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::path::Path;
+use object_store::{ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, RetryConfig};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use tokio::runtime::{Handle, Runtime};
+use tokio::sync::watch;
+
+use super::options::Options;
+use super::unusable;
+
+/// A listing of many pages may take so many times as long as one request.
+const TIMEOUTS_PER_CALL: u32 = 10;
+const WHY_CHARS_MAX: usize = 600;
+
+pub(super) struct Bucket {
+    s3: AmazonS3,
+    prefix: Path,
+    options: Options,
+    timeout: Duration,
+    cancelled: watch::Sender<bool>,
+    handle: Handle,
+    runtime: Option<Runtime>,
+}
+
+impl Drop for Bucket {
+    /// Dropping a runtime would wait for a name server, and panic inside another runtime.
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl Bucket {
+    pub(super) fn open(path: &str, query: &str, given: &[(String, String)]) -> Outcome<Bucket> {
+        let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
+        if !is_name(name) {
+            return Err(unusable(
+                "after s3:// comes the name of a bucket; host and credentials are options",
+            ));
+        }
+        let options = Options::gather(query, given)?;
+        let timeout = Duration::from_millis(options.parsed("timeout_ms", 60_000_u32)?.into());
+        let _was_there = ottla_security::tls::provider().install_default();
+        let s3 = builder(&options, timeout)?.with_bucket_name(name).build();
+        let s3 = s3.map_err(|error| unusable(causes(&error)))?;
+        let prefix = Path::parse(prefix).map_err(|error| unusable(error.to_string()))?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .thread_name("archive-store")
+            .enable_all()
+            .build()
+            .map_err(|error| unusable(error.to_string()))?;
+        Ok(Bucket {
+            s3,
+            prefix,
+            options,
+            timeout,
+            cancelled: watch::Sender::new(false),
+            handle: runtime.handle().clone(),
+            runtime: Some(runtime),
+        })
+    }
+
+    pub(super) fn cancel(&self) {
+        self.cancelled.send_replace(true);
+    }
+
+    pub(super) fn get(&self, path: &str, max_bytes: u64) -> Outcome<Option<Bytes>> {
+        let options = GetOptions::default().with_range(Some(0..max_bytes));
+        self.wait(async {
+            let found = match self.s3.get_opts(&self.path(path), options).await {
+                Err(error @ object_store::Error::NotFound { .. })
+                    if !causes(&error).contains("NoSuchBucket") =>
+                {
+                    return Ok(None);
+                }
+                // An empty object has no first byte.
+                Err(error) if causes(&error).contains("416 Range") => {
+                    return Ok(Some(Bytes::new()));
+                }
+                other => other?,
+            };
+            let size = found.meta.size.min(max_bytes) as usize;
+            let (mut bytes, mut body) = (Vec::with_capacity(size), found.into_stream());
+            while bytes.len() <= size
+                && let Some(chunk) = body.try_next().await?
+            {
+                bytes.extend_from_slice(&chunk);
+            }
+            bytes.truncate(size);
+            Ok(Some(bytes.into()))
+        })
+    }
+
+    pub(super) fn put(&self, path: &str, chunks: &[Bytes]) -> Outcome {
+        self.wait(
+            self.s3
+                .put(&self.path(path), chunks.iter().cloned().collect()),
+        )
+        .map(drop)
+    }
+
+    pub(super) fn delete(&self, path: &str) -> Outcome {
+        self.wait(self.s3.delete(&self.path(path)))
+    }
+
+    pub(super) fn list(&self, folder: &str, after: Option<&str>) -> Outcome<Vec<String>> {
+        let name = |path: Path| path.filename().unwrap_or_default().to_owned();
+        let prefix = self.path(folder);
+        if let Some(after) = after {
+            let after = self.path(&format!("{folder}/{after}"));
+            let objects = self.s3.list_with_offset(Some(&prefix), &after);
+            return self.wait(objects.map_ok(|object| name(object.location)).try_collect());
+        }
+        let found = self.wait(self.s3.list_with_delimiter(Some(&prefix)))?;
+        let objects = found.objects.into_iter().map(|object| object.location);
+        // Consoles make a folder by an empty object of its name.
+        let inside = objects
+            .chain(found.common_prefixes)
+            .filter(|path| *path != prefix);
+        Ok(inside.map(name).collect())
+    }
+
+    fn path(&self, path: &str) -> Path {
+        self.prefix
+            .parts()
+            .chain(Path::from(path).parts())
+            .collect()
+    }
+
+    fn wait<T>(&self, call: impl Future<Output = object_store::Result<T>>) -> Outcome<T> {
+        let mut cancelled = self.cancelled.subscribe();
+        self.handle.block_on(async {
+            tokio::select! {
+                biased;
+                _ = cancelled.wait_for(|is| *is) => Err(failed("the work was stopped")),
+                done = call => done.map_err(|error| self.explained(&error)),
+                () = tokio::time::sleep(self.timeout * TIMEOUTS_PER_CALL) => {
+                    Err(failed("the store's answer does not end"))
+                }
+            }
+        })
+    }
+
+    fn explained(&self, error: &object_store::Error) -> Fault {
+        // A store that refuses a signature quotes the request, with its token.
+        let hide = |text: String, secret| text.replace(secret, "[hidden]");
+        let text = self.options.secrets().fold(causes(error), hide);
+        let element = |name: &str| Some(text.split_once(name)?.1.split_once('<')?.0);
+        let why = match element("<Code>").zip(element("<Message>")) {
+            Some((code, message)) => format!("the store answers {code}: {message}"),
+            None => text.clone(),
+        };
+        let why: String = why
+            .chars()
+            .filter(|c| !c.is_control())
+            .take(WHY_CHARS_MAX)
+            .collect();
+        // Listings report every status as the same kind of error.
+        match text.contains("403 Forbidden") || text.contains("401 Unauthorized") {
+            true => Fault::new("E2042", Exit::Auth, "")
+                .why(format!("the credentials are refused; {why}")),
+            false => failed(&why),
+        }
+    }
+}
+
+fn failed(why: &str) -> Fault {
+    Fault::new("E2041", Exit::Unreachable, "").why(why)
+}
+
+fn causes(error: &(dyn Error + 'static)) -> String {
+    let all = std::iter::successors(error.source(), |&cause| cause.source());
+    all.map(ToString::to_string)
+        .fold(error.to_string(), |text, cause| {
+            if text.contains(&cause) {
+                text
+            } else {
+                format!("{text}: {cause}")
+            }
+        })
+}
+
+fn is_name(text: &str) -> bool {
+    !text.is_empty()
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
+}
+
+fn builder(options: &Options, timeout: Duration) -> Outcome<AmazonS3Builder> {
+    let has_key = options
+        .text("access_key_id")
+        .and_then(|_| options.text("secret_access_key"))
+        .is_some();
+    if !options.parsed("instance_credentials", false)? && !has_key {
+        return Err(Fault::new(
+            "E2042",
+            Exit::Auth,
+            "there are no credentials for the archive",
+        )
+        .hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
+    }
+    if !options.text("region").is_none_or(is_name) {
+        return Err(unusable("a region is a name such as eu-west-1"));
+    }
+    let mut client = ClientOptions::new().with_timeout(timeout);
+    let mut builder = AmazonS3Builder::new();
+    if let Some(endpoint) = options.text("endpoint") {
+        let url = reqwest::Url::parse(endpoint).ok().filter(|url| {
+            ["http", "https"].contains(&url.scheme())
+                && url.domain().is_none_or(is_name)
+                && !endpoint.contains(['@', '?', '#'])
+        });
+        let url = url.ok_or_else(|| unusable("an endpoint is https://HOST or http://HOST:PORT"))?;
+        // A machine without certificates can still reach a store without TLS.
+        let is_plain = url.scheme() == "http";
+        client = client
+            .with_allow_http(is_plain)
+            .with_no_system_certificates(is_plain);
+        builder = builder.with_endpoint(url.as_str().trim_end_matches('/'));
+    }
+    for (name, key) in [
+        ("region", Key::Region),
+        ("access_key_id", Key::AccessKeyId),
+        ("secret_access_key", Key::SecretAccessKey),
+        ("session_token", Key::Token),
+    ] {
+        if let Some(value) = options.text(name) {
+            builder = builder.with_config(key, value);
+        }
+    }
+    let retry = RetryConfig {
+        max_retries: options.parsed("retries", 6)?,
+        retry_timeout: timeout * 2,
+        ..RetryConfig::default()
+    };
+    Ok(builder
+        .with_virtual_hosted_style_request(options.parsed("virtual_hosted", false)?)
+        .with_client_options(client)
+        .with_retry(retry))
+}

@@ -1,0 +1,101 @@
+//! Objects as files that only their owner can read.
+//!
+//! object_store's own directories take their modes from the umask, and would make the root anew on
+//! the disk below a mount that was lost.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+/// Files lie here until they are whole and synced.
+const PARTIAL: &str = ".partial";
+const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
+
+pub(super) struct Directory {
+    root: PathBuf,
+}
+
+impl Directory {
+    pub(super) fn new(root: &str) -> Directory {
+        Directory { root: root.into() }
+    }
+
+    pub(super) fn prepare(&self) -> io::Result<()> {
+        let root = std::path::absolute(&self.root)?;
+        let missing = Vec::from_iter(root.ancestors().take_while(|folder| !folder.exists()));
+        missing.into_iter().rev().try_for_each(make_folder)?;
+        for name in self.list(PARTIAL)? {
+            let file = root.join(PARTIAL).join(name);
+            let written = file.metadata().and_then(|about| about.modified());
+            if written.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)) {
+                if_found(fs::remove_file(file))?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn get(&self, path: &str, max_bytes: u64) -> io::Result<Option<Bytes>> {
+        let path = self.root.join(path);
+        // Opening a pipe would wait for ever.
+        let Some(about) = if_found(path.metadata())?.filter(|about| about.is_file()) else {
+            return Ok(None);
+        };
+        let mut bytes = Vec::with_capacity(about.len().min(max_bytes) as usize);
+        File::open(path)?.take(max_bytes).read_to_end(&mut bytes)?;
+        Ok(Some(bytes.into()))
+    }
+
+    pub(super) fn put(&self, path: &str, chunks: &[Bytes]) -> io::Result<()> {
+        let partial = self.root.join(PARTIAL);
+        make_folder(&partial)?;
+        let mut folder = self.root.clone();
+        for name in Path::new(path).parent().into_iter().flatten() {
+            folder.push(name);
+            make_folder(&folder)?;
+        }
+        let mut file = tempfile::NamedTempFile::new_in(partial)?;
+        for chunk in chunks {
+            file.as_file_mut().write_all(chunk)?;
+        }
+        file.as_file().sync_all()?;
+        file.persist(self.root.join(path))?;
+        File::open(folder)?.sync_all()
+    }
+
+    pub(super) fn delete(&self, path: &str) -> io::Result<()> {
+        if_found(fs::remove_file(self.root.join(path))).map(drop)
+    }
+
+    pub(super) fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in if_found(fs::read_dir(self.root.join(folder)))?
+            .into_iter()
+            .flatten()
+        {
+            names.push(entry?.file_name().to_string_lossy().into_owned());
+        }
+        names.retain(|name| name != PARTIAL && name != "lost+found");
+        Ok(names)
+    }
+}
+
+fn make_folder(folder: &Path) -> io::Result<()> {
+    // No thread may count on a folder that another has made and not yet synced.
+    static MAKING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _alone = MAKING.lock();
+    match DirBuilder::new().mode(0o700).create(folder) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        made => made.and_then(|()| File::open(folder.join(".."))?.sync_all()),
+    }
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}

@@ -1,0 +1,79 @@
+//! The options of a bucket, from the three places where they may stand.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use ottla_cluster_client::fault::Outcome;
+
+use super::unusable;
+
+/// Each with the variables that stand in for it.
+const KNOWN: [(&str, &[&str]); 9] = [
+    ("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]),
+    ("region", &["AWS_REGION", "AWS_DEFAULT_REGION"]),
+    ("access_key_id", &["AWS_ACCESS_KEY_ID"]),
+    ("secret_access_key", &["AWS_SECRET_ACCESS_KEY"]),
+    ("session_token", &["AWS_SESSION_TOKEN"]),
+    ("instance_credentials", &[]),
+    ("virtual_hosted", &[]),
+    ("timeout_ms", &[]),
+    ("retries", &[]),
+];
+const SECRET: [&str; 2] = ["secret_access_key", "session_token"];
+
+pub(super) struct Options(BTreeMap<String, String>);
+
+impl Options {
+    pub(super) fn gather(query: &str, given: &[(String, String)]) -> Outcome<Options> {
+        let mut all = BTreeMap::new();
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
+            if SECRET.contains(&name) {
+                return Err(unusable(format!(
+                    "{name} must not stand in a URL, which is shown"
+                )));
+            }
+            let value = percent_encoding::percent_decode_str(value).decode_utf8_lossy();
+            all.insert(name.to_owned(), value.into_owned());
+        }
+        all.extend(given.iter().cloned());
+        let names = KNOWN.map(|(name, _)| name);
+        if let Some(name) = all.keys().find(|name| !names.contains(&name.as_str())) {
+            let names = names.join(", ");
+            return Err(unusable(format!(
+                "\"{name}\" is none of the options {names}"
+            )));
+        }
+        // A token in the environment belongs to the key in the environment.
+        if all.contains_key("secret_access_key") {
+            all.entry("session_token".to_owned()).or_default();
+        }
+        for (name, variables) in KNOWN {
+            let mut values = variables.iter().filter_map(|name| std::env::var(name).ok());
+            if let Some(value) = values.find(|value| !value.is_empty()) {
+                all.entry(name.to_owned()).or_insert(value);
+            }
+        }
+        // They go into headers, and the signer panics at what cannot.
+        let is_plain = |value: &str| value.trim().bytes().all(|byte| byte.is_ascii_graphic());
+        match all.iter().find(|(_, value)| !is_plain(value)) {
+            Some((name, _)) => Err(unusable(format!("{name} has a space or is not ASCII"))),
+            None => Ok(Options(all)),
+        }
+    }
+
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        Some(self.0.get(name)?.trim()).filter(|value| !value.is_empty())
+    }
+
+    pub(super) fn parsed<T: FromStr>(&self, name: &str, default: T) -> Outcome<T> {
+        self.text(name).map_or(Ok(default), |text| {
+            text.parse()
+                .map_err(|_| unusable(format!("{name} cannot be \"{text}\"")))
+        })
+    }
+
+    pub(super) fn secrets(&self) -> impl Iterator<Item = &str> {
+        SECRET.iter().filter_map(|name| self.text(name))
+    }
+}

@@ -1,0 +1,159 @@
+//! Reads a whole archive, without a cluster, and names what is not as it was written.
+//!
+//! Beside a damaged object it leaves a note, by which readers go around it and the next backup
+//! copies its offsets again. It deletes no object.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_protocol::types::TopicId;
+use parking_lot::Mutex;
+
+use crate::catalog::{Catalog, Cause, DAMAGED, Object, Part, arrange};
+use crate::format::{Kind, Name, batches};
+use crate::store::in_parallel;
+
+pub struct Finding {
+    /// Topic, partition and offsets; `None` for a manifest.
+    pub place: Option<(String, i32, Range<i64>)>,
+    pub cause: Cause,
+    pub detail: String,
+}
+
+#[derive(Default)]
+pub struct Report {
+    pub backups: usize,
+    pub objects: usize,
+    pub size_bytes: u64,
+    pub findings: Vec<Finding>,
+    /// Why a note could not be left or taken back.
+    pub unnoted: Option<Fault>,
+}
+
+/// By topic and partition: the furthest end that a backup names in each generation.
+type Promises = BTreeMap<(String, TopicId, i32), BTreeMap<u32, i64>>;
+
+/// `watcher` hears how many bytes are read, and of how many.
+pub fn verify(
+    catalog: &Catalog,
+    wanted: &dyn Fn(&str) -> bool,
+    watcher: &(dyn Fn(u64, u64) + Sync),
+) -> Outcome<Report> {
+    let mut report = Report::default();
+    let mut promises = Vec::from_iter(read_manifests(catalog, &mut report)?);
+    promises.retain(|((topic, ..), _)| wanted(topic));
+    let listings = in_parallel(&promises, |((_, id, at), _)| {
+        catalog.names((*id, *at), None)
+    })?;
+    let sizes = listings.iter().flatten().map(|name| match name.kind {
+        Kind::Records(seal) => seal.size_bytes,
+        _ => 0,
+    });
+    let (total, done) = (sizes.sum(), AtomicU64::new(0));
+    report.size_bytes = total;
+    let count = |bytes| watcher(done.fetch_add(bytes, Ordering::Relaxed) + bytes, total);
+    for (((topic, id, partition), ends), mut names) in promises.into_iter().zip(listings) {
+        let of = (id, partition);
+        let flaws = read_objects(catalog, of, &mut names, &count, &mut report)?;
+        for (generation, end) in ends {
+            // Damage that other objects make up for leaves no hole.
+            for part in arrange(of, &names, generation, 0..end) {
+                let Part::Hole(hole) = part else { continue };
+                if hole.offsets.start >= end && hole.cause == Cause::Missing {
+                    continue;
+                }
+                let flaw = flaws.iter().find(|(name, _)| {
+                    name.generation == generation && name.offsets.contains(&hole.offsets.start)
+                });
+                report.findings.push(Finding {
+                    detail: flaw.map_or_else(|| hole.to_string(), |(_, flaw)| flaw.clone()),
+                    place: Some((topic.clone(), partition, hole.offsets)),
+                    cause: hole.cause,
+                });
+            }
+        }
+    }
+    Ok(report)
+}
+
+fn read_manifests(catalog: &Catalog, report: &mut Report) -> Outcome<Promises> {
+    let times: Vec<i64> = catalog.times(0..=i64::MAX)?.collect::<Outcome<_>>()?;
+    if times.is_empty() {
+        return Err(catalog.no_backup());
+    }
+    let promises = Mutex::new(Promises::new());
+    let flaws = in_parallel(&times, |time_ms| {
+        let manifest = match catalog.manifest(*time_ms) {
+            Err(fault) if fault.id == DAMAGED => return Ok(Some(fault.what)),
+            other => other?,
+        };
+        let mut promises = promises.lock();
+        for topic in manifest.topics {
+            for (partition, marks) in (0..).zip(topic.partitions) {
+                let ends = promises
+                    .entry((topic.name.clone(), topic.id, partition))
+                    .or_default();
+                let end = ends.entry(marks.generation).or_default();
+                *end = marks.end.max(*end);
+            }
+        }
+        Ok(None)
+    })?;
+    report.backups = times.len();
+    let finding = |detail| Finding {
+        place: None,
+        cause: Cause::Damaged,
+        detail,
+    };
+    report
+        .findings
+        .extend(flaws.into_iter().flatten().map(finding));
+    Ok(promises.into_inner())
+}
+
+/// Brings the notes up to date, in the store and in `names`; tells what is wrong with which.
+fn read_objects(
+    catalog: &Catalog,
+    of: (TopicId, i32),
+    names: &mut Vec<Name>,
+    count: &(dyn Fn(u64) + Sync),
+    report: &mut Report,
+) -> Outcome<Vec<(Name, String)>> {
+    let objects = Vec::from_iter(names.iter().filter_map(|name| Object::named(of, name)));
+    let found = in_parallel(&objects, |object| {
+        flaw_of(catalog, object).inspect(|_| count(object.size_bytes))
+    })?;
+    report.objects += objects.len();
+    let notes = Vec::from_iter(names.extract_if(.., |name| matches!(name.kind, Kind::Damaged(_))));
+    let mut flaws = Vec::new();
+    for (object, flaw) in objects.into_iter().zip(found) {
+        let noted = match (&flaw, notes.contains(&object.note())) {
+            (Some(_), false) => catalog.store.put(&object.note_path(), Vec::new()),
+            (None, true) => catalog.store.delete(&object.note_path()),
+            _ => Ok(()),
+        };
+        if let Err(fault) = noted {
+            report.unnoted = Some(fault);
+        }
+        if let Some(flaw) = flaw {
+            names.push(object.note());
+            flaws.push((object.name, flaw));
+        }
+    }
+    Ok(flaws)
+}
+
+fn flaw_of(catalog: &Catalog, object: &Object) -> Outcome<Option<String>> {
+    let pieces = match catalog.read(object) {
+        Err(fault) if fault.id == DAMAGED => return Ok(Some(fault.what)),
+        other => other?,
+    };
+    // The producers' own checksums also cover the way from the broker into the object.
+    let mut all = pieces.iter().flat_map(|piece| batches(&piece.batches));
+    let bad = all
+        .find(|batch| !batch.crc_is_valid())
+        .map(|batch| batch.base_offset().0);
+    Ok(bad.map(|offset| format!("{} has a damaged batch at offset {offset}", object.path())))
+}

@@ -1,0 +1,110 @@
+//! A backup into a directory, its restore and a link, beside `cp` and `sync` of the same bytes on
+//! the same disk. Each begins with nothing in the page cache.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use tempfile::TempDir;
+
+use crate::cold::chill;
+use crate::http::printed;
+use crate::peer::{Kind, Peer, Places};
+use crate::replay;
+use crate::report::Report;
+
+const TOPIC: &str = "kept";
+const PARTITIONS: i32 = 8;
+const LINK_PATIENCE: Duration = Duration::from_secs(1_800);
+
+pub fn run(places: &Places, gigabytes: f64) -> Result<Report> {
+    let source = filled(places, gigabytes)?;
+    let (expected, logs) = (ends(&source)?, source.folder().join("data"));
+    let folder = TempDir::with_prefix_in("archive-", &places.data)?;
+    let (archive, url) = (folder.path(), &*folder.path().to_string_lossy());
+    let target = Peer::start(Kind::Ottla, places)?;
+    let link = seconds(&logs, || catch_up(places, &source, &target))?;
+    drop(target);
+    let backup = seconds(&logs, || ottla(places, &source, &["backup", "create", url]))?;
+    drop(source);
+    let copy = TempDir::with_prefix_in("copy-", &places.data)?;
+    let disk = seconds(archive, || {
+        printed(
+            Command::new("cp")
+                .args(["-r", "--reflink=never", url])
+                .arg(copy.path()),
+        )?;
+        printed(Command::new("sync").arg("-f").arg(copy.path()))
+    })?;
+    drop(copy);
+    let target = Peer::start(Kind::Ottla, places)?;
+    let restore = seconds(archive, || {
+        ottla(places, &target, &["backup", "restore", url])
+    })?;
+    ensure!(
+        ends(&target)? == expected,
+        "the restored topic ends elsewhere"
+    );
+    let mut report = Report::default();
+    report.add(Kind::Ottla, "cp and sync, MB/s", gigabytes * 1e3 / disk);
+    for (name, took) in [("backup", backup), ("restore", restore), ("link", link)] {
+        report.add(
+            Kind::Ottla,
+            &format!("{name}, times that rate"),
+            disk / took,
+        );
+    }
+    Ok(report)
+}
+
+fn ottla(places: &Places, peer: &Peer, words: &[&str]) -> Result<String> {
+    let mut command = Command::new(&places.ottla);
+    printed(command.args(["-b", &peer.bootstrap]).args(words))
+}
+
+fn catch_up(places: &Places, source: &Peer, target: &Peer) -> Result<()> {
+    let (from, expected, began) = (&source.bootstrap, ends(source)?, Instant::now());
+    ottla(
+        places,
+        target,
+        &["link", "create", "l", "--from", from, "--topics", TOPIC],
+    )?;
+    while !ends(target).is_ok_and(|ends| ends == expected) {
+        ensure!(
+            began.elapsed() < LINK_PATIENCE,
+            "the link does not catch up"
+        );
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    Ok(())
+}
+
+fn filled(places: &Places, gigabytes: f64) -> Result<Peer> {
+    let peer = Peer::start(Kind::Ottla, places)?;
+    peer.client()?.create_topic(TOPIC, PARTITIONS, &[])?;
+    replay::run(&replay::Load {
+        bootstrap: peer.bootstrap.clone(),
+        topic: TOPIC.to_owned(),
+        connections: PARTITIONS.try_into()?,
+        partitions: PARTITIONS,
+        record_bytes: 1_000,
+        batch_bytes: 65_536,
+        in_flight: 5,
+        total_bytes: (gigabytes * 1e9) as u64,
+        acks: 1,
+        ..replay::Load::default()
+    })?;
+    Ok(peer)
+}
+
+fn ends(peer: &Peer) -> Result<Vec<i64>> {
+    peer.client()?.wait_for_ends(TOPIC, PARTITIONS)
+}
+
+fn seconds<T>(input: &Path, work: impl FnOnce() -> Result<T>) -> Result<f64> {
+    chill(input)?;
+    let began = Instant::now();
+    work()?;
+    Ok(began.elapsed().as_secs_f64())
+}

@@ -1,0 +1,88 @@
+//! Links as a resource of the requests for configurations; see [`ottla_protocol::link`].
+
+use ottla_config::alter::Operation;
+use ottla_controller::MetadataImage;
+use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::link::{CLIENT_PREFIX, FROM, REPORT};
+use ottla_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as Row;
+use ottla_protocol::messages::incremental_alter_configs_request::AlterableConfig;
+use ottla_protocol::topic_name;
+
+use crate::broker::Configs;
+use crate::errors::Failure;
+use crate::handlers::wire::{owned, text};
+use crate::links;
+
+/// A link that does not exist has no rows.
+pub(super) fn rows(configs: &Configs<'_>, image: &MetadataImage, name: &str) -> Vec<Row> {
+    let row = |key: &str, value: &str| {
+        let row = Row::default().with_name(text(key));
+        row.with_value(Some(text(value)))
+    };
+    if name.is_empty() {
+        return links::names(image).map(|name| row(name, "")).collect();
+    }
+    let Some(keys) = links::keys(image, name) else {
+        return Vec::new();
+    };
+    let public = keys
+        .iter()
+        .filter(|(key, _)| !key.starts_with(CLIENT_PREFIX));
+    let report = configs.links.get().map(|runner| runner.report(name));
+    let report = report.iter().flatten().map(|line| row(REPORT, line));
+    public
+        .map(|(key, value)| row(key, value))
+        .chain(report)
+        .collect()
+}
+
+pub(super) fn create_or_delete(
+    image: &MetadataImage,
+    name: &str,
+    wanted: &[(&str, Option<&str>)],
+) -> Result<ConfigAlteration, Failure> {
+    if topic_name::validate(name).is_err() {
+        return refused("the name of a link consists of letters, digits, '.', '_' and '-'");
+    }
+    if !wanted.is_empty() && links::keys(image, name).is_some() {
+        return refused("there is a link of this name already");
+    }
+    let pairs = wanted
+        .iter()
+        .filter_map(|(key, value)| Some((owned(key), owned((*value)?))));
+    Ok(ConfigAlteration {
+        resource: links::resource(name),
+        change: ConfigChange::Replace(pairs.collect()),
+    })
+}
+
+pub(super) fn change(
+    image: &MetadataImage,
+    name: &str,
+    changes: &[AlterableConfig],
+) -> Result<ConfigAlteration, Failure> {
+    if links::keys(image, name).is_none() {
+        return refused("there is no link of this name");
+    }
+    let ops = changes.iter().map(|change| {
+        // With another address or without TLS, the stored password would go to somebody else.
+        if &*change.name == FROM || change.name.starts_with(CLIENT_PREFIX) {
+            return refused("the way to a source cannot be changed; create the link again");
+        }
+        let op = match (Operation::from_code(change.config_operation), &change.value) {
+            (Some(Operation::Set), Some(value)) => ConfigOp::Set(owned(value)),
+            (Some(Operation::Delete), _) => ConfigOp::Delete,
+            _ => return refused("a key of a link is set to a value, or deleted"),
+        };
+        Ok((owned(&change.name), op))
+    });
+    Ok(ConfigAlteration {
+        resource: links::resource(name),
+        change: ConfigChange::Incremental(ops.collect::<Result<_, _>>()?),
+    })
+}
+
+fn refused<T>(why: &str) -> Result<T, Failure> {
+    Err(Failure::new(ErrorCode::INVALID_REQUEST, why))
+}

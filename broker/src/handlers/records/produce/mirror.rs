@@ -1,0 +1,195 @@
+//! A Produce with [orders](Order) for mirrors. It may hold many megabytes, so one of the openers
+//! checks and appends it; then it waits for its commit like any other.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::{Buf, BytesMut};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::mirror::Order;
+use ottla_protocol::produce_view::ProduceView;
+use ottla_protocol::wire::Reader;
+use ottla_replica::log_dirs::LogDir;
+use ottla_replica::log_starts::Writing;
+use ottla_replica::partition::{Appended, Partition, PartitionError};
+use ottla_replica::purgatory::{LazyWait, ProduceWait, Waiter};
+use ottla_storage::log::Stretch;
+use parking_lot::Mutex;
+
+use super::opening::{ParkedProduce, Tell};
+use super::{ALL_IN_SYNC, Outcome, Produce, topic_key};
+use crate::authorize::{self, Asker};
+use crate::context::RequestContext;
+use crate::handlers::records::hosted;
+use crate::reply::{Answer, CloseReason, Parked, Reply};
+
+/// What is to be done for the partition at `place` of the request.
+struct Task {
+    place: usize,
+    partition: Arc<Partition>,
+    order: Order,
+    batches: BytesMut,
+}
+
+#[cold]
+pub(super) fn handle(
+    ctx: &RequestContext<'_>,
+    view: &ProduceView,
+    body: BytesMut,
+) -> Reply<Answer> {
+    let mut produce = Produce::new(ctx, view);
+    produce.acks = ALL_IN_SYNC;
+    let Some(tasks) = tasks(ctx, view, body, &mut produce) else {
+        return Reply::Close(CloseReason::BadRequest);
+    };
+    let mut wait = LazyWait::new(ctx.signal);
+    let (work, done) = (wait.add_one(), Arc::new(Mutex::new(None)));
+    let _ = wait.finish();
+    let (tell, result) = (Tell(Arc::clone(&work)), Arc::clone(&done));
+    ctx.broker.openers.push(0, move || {
+        let starts = produce.carry_out(tasks, tell.0.waiter());
+        *result.lock() = Some((produce, starts));
+        drop(tell);
+    });
+    let mut parked = ParkedOrders {
+        work,
+        done,
+        timeout_ms: view.timeout_ms,
+        committing: None,
+    };
+    match parked.resume(ctx.now) {
+        Some(answer) => Reply::Now(answer),
+        None => Reply::Parked(Box::new(parked)),
+    }
+}
+
+/// `None` when there is not one order for each partition.
+fn tasks(
+    ctx: &RequestContext<'_>,
+    view: &ProduceView,
+    mut body: BytesMut,
+    produce: &mut Produce,
+) -> Option<Vec<Task>> {
+    let (logs, asker) = (ctx.broker.logs(), Asker::of(ctx));
+    let (mut orders, mut tasks) = (Reader::new(body.get(view.orders.clone()?)?), Vec::new());
+    for topic in view.topics() {
+        let key = topic_key(ctx, topic.topic_id, topic.name(&body));
+        let refusal = asker
+            .as_ref()
+            .and_then(|asker| authorize::records::mirror(asker, &key));
+        let hosted = hosted::topic(&logs, &key);
+        for asked in view.partitions(topic) {
+            let order = Order::read(&mut orders)?;
+            let mut outcome = Outcome::failed(asked.index, ErrorCode::UNKNOWN_SERVER_ERROR);
+            match (
+                refusal,
+                hosted::partition(&logs, &key, hosted.as_deref(), asked.index),
+            ) {
+                (Some(error), _) | (None, Err((error, _))) => outcome.error = error,
+                (None, Ok(partition)) => tasks.push(Task {
+                    place: produce.partitions.len(),
+                    partition,
+                    order,
+                    batches: BytesMut::new(),
+                }),
+            }
+            produce.partitions.push(outcome);
+        }
+        produce.topics.push((key, topic.partition_count()));
+    }
+    if orders.remaining() > 0 {
+        return None;
+    }
+    let mut consumed = 0;
+    for task in &mut tasks {
+        if let Some(range) = view.all_partitions()[task.place].records() {
+            body.advance(range.start - consumed);
+            (task.batches, consumed) = (body.split_to(range.len()), range.end);
+        }
+    }
+    Some(tasks)
+}
+
+impl Produce {
+    /// Answers the writing of the log starts that rose.
+    fn carry_out(&mut self, tasks: Vec<Task>, waiter: &Arc<Waiter>) -> Arc<Writing> {
+        let (mut wait, mut dirs) = (LazyWait::on(waiter), Vec::<Arc<LogDir>>::new());
+        for task in tasks {
+            let (place, partition) = (task.place, Arc::clone(&task.partition));
+            let appended = self.obey(task).map(|(appended, has_risen)| {
+                if has_risen && !dirs.iter().any(|dir| partition.is_in(dir)) {
+                    dirs.push(partition.log_dir());
+                }
+                appended
+            });
+            self.partitions[place] =
+                self.appended(&partition, partition.index, appended, &mut wait);
+        }
+        let _ = wait.finish();
+        let replicas = &self.broker.replicas;
+        replicas
+            .log_starts
+            .write_soon(replicas, dirs, Arc::clone(waiter))
+    }
+
+    fn obey(&self, task: Task) -> Result<(Appended, bool), PartitionError> {
+        let (clock, flush) = (&self.broker.clock, &self.broker.replicas.flush);
+        let (partition, times) = (task.partition, (clock.now(), clock.wall_ms()));
+        match task.order {
+            Order::TellEnd => Ok((partition.promise_end(false)?, false)),
+            Order::TellEndIfReleased => {
+                partition.abort_foreign_transactions(flush, times);
+                Ok((partition.promise_end(true)?, false))
+            }
+            Order::Append(at) => {
+                partition.append_stretch(Stretch::check(at, task.batches, times.1)?, flush, times)
+            }
+        }
+    }
+}
+
+type Done = (Produce, Arc<Writing>);
+
+struct ParkedOrders {
+    work: Arc<ProduceWait>,
+    done: Arc<Mutex<Option<Done>>>,
+    timeout_ms: i32,
+    committing: Option<ParkedProduce>,
+}
+
+impl Parked<Answer> for ParkedOrders {
+    fn waiter(&self) -> &Arc<Waiter> {
+        self.work.waiter()
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        self.committing.as_ref()?.deadline()
+    }
+
+    fn resume(&mut self, now: Instant) -> Option<Answer> {
+        if self.committing.is_none() {
+            self.waiter().rearm();
+            let mut done = self.work.is_complete().then(|| self.done.lock())?;
+            // The work has ended by a defect.
+            let Some((_, starts)) = &*done else {
+                return Some(Answer::Close(CloseReason::BadRequest));
+            };
+            let are_saved = starts.outcome()?;
+            let (mut produce, _) = done.take()?;
+            for outcome in produce
+                .partitions
+                .iter_mut()
+                .filter(|one| !are_saved && one.error.is_ok())
+            {
+                outcome.not_committed(ErrorCode::KAFKA_STORAGE_ERROR, None);
+            }
+            let work = Arc::clone(&self.work);
+            self.committing = Some(ParkedProduce::opening(produce, work, self.timeout_ms));
+        }
+        self.committing.as_mut()?.resume(now)
+    }
+
+    fn holds_back(&self) -> bool {
+        self.committing.as_ref().is_none_or(Parked::holds_back)
+    }
+}

@@ -1,0 +1,116 @@
+//! `ottla backup`: its commands, and how each of them finds the archive.
+
+use clap::{Args, Subcommand};
+use ottla_archive::store::Store;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::values::key_value;
+
+use crate::arguments::ClientArgs;
+use crate::commands::whole_names;
+
+mod create;
+mod list;
+mod restore;
+mod verify;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Copy what the archive does not have yet, and end with a backup of one moment
+    Create(create::CreateArgs),
+    /// List the backups of an archive, or its topics
+    #[command(visible_alias = "ls")]
+    List(list::ListArgs),
+    /// Read all of an archive and name what is damaged or missing; needs no cluster
+    Verify(verify::VerifyArgs),
+    /// Bring a cluster, or some topics, back to a moment
+    Restore(restore::RestoreArgs),
+}
+
+#[derive(Debug, Args)]
+struct Location {
+    /// A directory or s3://BUCKET/PREFIX; without it, the cluster's ottla.archive.url
+    #[arg(env = "OTTLA_BACKUP", hide_env_values = true)]
+    archive: Option<String>,
+    /// An option of the bucket, such as endpoint=https://HOST or region=eu-west-1; can be repeated
+    #[arg(long = "archive-option", value_name = "NAME=VALUE")]
+    options: Vec<String>,
+}
+
+pub(crate) fn run(command: &BackupCommand, client: &ClientArgs) -> Outcome {
+    match command {
+        BackupCommand::Create(args) => create::run(args, client),
+        BackupCommand::List(args) => list::run(args, client),
+        BackupCommand::Verify(args) => verify::run(args, client),
+        BackupCommand::Restore(args) => restore::run(args, client),
+    }
+}
+
+impl Location {
+    fn store(&self, client: &ClientArgs) -> Outcome<Store> {
+        open_store(self.archive.as_deref(), &self.options, client)
+    }
+}
+
+/// The cluster is asked only without `url`.
+pub(crate) fn open_store(
+    url: Option<&str>,
+    options: &[String],
+    client: &ClientArgs,
+) -> Outcome<Store> {
+    let (url, mut all) = match url {
+        Some(url) => (url.to_owned(), Vec::new()),
+        None => of_cluster(client).map_err(|fault| {
+            fault.hint("name the archive: a directory or s3://BUCKET/PREFIX, or set OTTLA_BACKUP")
+        })?,
+    };
+    for option in options {
+        // What was typed is not repeated: it may be a secret.
+        all.push(key_value(option).map_err(|_| Fault::usage("--archive-option takes NAME=VALUE"))?);
+    }
+    Store::open(&url, &all)
+}
+
+fn of_cluster(client: &ClientArgs) -> Outcome<(String, Vec<(String, String)>)> {
+    let mut cluster = client.connect()?;
+    let broker = cluster.broker_ids()?.first().copied().unwrap_or_default();
+    let mut config = |key| {
+        cluster
+            .broker_config(broker, key)
+            .map(Option::unwrap_or_default)
+    };
+    let (url, options) = (
+        config("ottla.archive.url")?,
+        config("ottla.archive.options")?,
+    );
+    if url.is_empty() {
+        let what = "no archive is named, and the cluster tells no ottla.archive.url";
+        return Err(Fault::new("E2040", Exit::Usage, what));
+    }
+    // Whether this machine's own role is used is not for the cluster to say.
+    let options = options.split(',').chain(["instance_credentials=false"]);
+    Ok((url, options.filter_map(|one| key_value(one).ok()).collect()))
+}
+
+/// What `--topics` means among `names`. A mistyped one must not pass for a topic that is safe.
+fn chosen(expressions: &[String], names: &[&str]) -> Outcome<impl Fn(&str) -> bool + use<>> {
+    for expression in expressions {
+        let matches = whole_names(std::slice::from_ref(expression))?;
+        if !names.iter().any(|name| matches(name)) {
+            let what = format!("no topic matches \"{expression}\"");
+            return Err(Fault::new("E1204", Exit::NotFound, what)
+                .hint("--topics takes regular expressions for whole names, such as 'orders.*'"));
+        }
+    }
+    let (is_all, matches) = (expressions.is_empty(), whole_names(expressions)?);
+    Ok(move |name: &str| is_all || matches(name))
+}
+
+fn size_text(bytes: u64) -> String {
+    match bytes.max(1).ilog(1024).min(4) {
+        0 => format!("{bytes} B"),
+        power => {
+            let unit = ["KiB", "MiB", "GiB", "TiB"][power as usize - 1];
+            format!("{:.1} {unit}", bytes as f64 / 1024_u64.pow(power) as f64)
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! `ottla backup create`.
+
+use clap::Args;
+use ottla_archive::backup::{self, Created, Progress, is_archived};
+use ottla_archive::catalog::Catalog;
+use ottla_cluster_client::cluster::name_of;
+use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::values::size_bytes;
+use ottla_state::time_text;
+use serde_json::json;
+
+use super::{Location, chosen, size_text};
+use crate::arguments::ClientArgs;
+use crate::commands::first_of;
+use crate::commands::produce::counted;
+use crate::output::{OutputFormat, Table, put, say};
+use crate::progress::Meter;
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
+    #[command(flatten)]
+    location: Location,
+    /// Only these topics, as regular expressions for whole names; then no users, ACLs or quotas
+    #[arg(long, value_name = "REGEX", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// Read at most so many bytes a second, such as 50MiB
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    rate: Option<u64>,
+}
+
+fn rate(text: &str) -> Result<u64, &'static str> {
+    let size = text.strip_suffix("/s").unwrap_or(text);
+    let bytes = size.parse().ok().or_else(|| size_bytes(size));
+    bytes
+        .filter(|bytes| *bytes >= 1024)
+        .ok_or("write a whole size from 1KiB on, such as 50MiB")
+}
+
+pub(super) fn run(args: &CreateArgs, client: &ClientArgs) -> Outcome {
+    let store = args.location.store(client)?;
+    let mut cluster = client.connect()?;
+    let metadata = cluster.metadata(None, false)?;
+    let names = metadata
+        .topics
+        .iter()
+        .map(name_of)
+        .filter(|name| is_archived(name));
+    let wanted = chosen(&args.topics, &Vec::from_iter(names))?;
+    if args.location.archive.is_none() {
+        // The brokers' directory may not be mounted here, and must not be made on this machine.
+        Catalog::open(store.clone())?;
+    }
+    let catalog = Catalog::open_for(store, metadata.cluster_id.as_deref().unwrap_or_default())?;
+    let meter = Meter::new();
+    let mut watcher = |now: &Progress| {
+        meter.show(
+            &format!("{} copied", size_text(now.size_bytes)),
+            now.done,
+            now.total,
+        );
+        true
+    };
+    let scope = (&wanted as _, args.topics.is_empty());
+    let created = backup::create(&mut cluster, &catalog, scope, args.rate, &mut watcher)?;
+    drop(meter);
+    let topics = created.manifest.topics.len();
+    if topics > 0 || created.faults.is_empty() {
+        report(&created, catalog.url(), client.output);
+    }
+    let total = topics + created.faults.len();
+    first_of(created.faults, total)
+}
+
+fn report(created: &Created, url: &str, format: OutputFormat) {
+    let Created {
+        manifest,
+        objects,
+        size_bytes,
+        holes,
+        ..
+    } = created;
+    let holes = holes
+        .iter()
+        .map(|((topic, partition, _), hole)| format!("{topic}-{partition}: {hole}"));
+    let lacks = manifest
+        .lacks
+        .iter()
+        .chain(&manifest.settings.lacks)
+        .cloned();
+    let lacks = Vec::from_iter(holes.chain(lacks));
+    let (time, topics) = (time_text(manifest.time_ms), manifest.topics.len());
+    if format == OutputFormat::Table {
+        lacks.iter().for_each(|line| say(line));
+        put(&format!(
+            "backup {time} of {} is in {url}: {}, {}\n",
+            counted(topics as u64, "topic"),
+            counted(*objects, "new object"),
+            size_text(*size_bytes)
+        ));
+        return;
+    }
+    let mut table = Table::new(&["time", "topics", "new_objects", "new_bytes", "lacks"]);
+    table.row(vec![
+        json!(time),
+        json!(topics),
+        json!(objects),
+        json!(size_bytes),
+        json!(lacks),
+    ]);
+    table.print(format);
+}

@@ -1,0 +1,106 @@
+//! `ottla backup list`.
+
+use clap::Args;
+use ottla_archive::catalog::{Catalog, DAMAGED, Part};
+use ottla_archive::format::Manifest;
+use ottla_cluster_client::fault::Outcome;
+use ottla_state::time_text;
+use serde_json::json;
+
+use super::{Location, chosen};
+use crate::arguments::ClientArgs;
+use crate::commands::first_of;
+use crate::output::{Table, say};
+
+#[derive(Debug, Args)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    location: Location,
+    /// List these topics, deleted ones too, as regular expressions for whole names; '.*' is all
+    #[arg(long, value_name = "REGEX", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// So many of the newest backups
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 20,
+        conflicts_with = "topics"
+    )]
+    last: usize,
+}
+
+pub(super) fn run(args: &ListArgs, client: &ClientArgs) -> Outcome {
+    let catalog = Catalog::open(args.location.store(client)?)?;
+    if !args.topics.is_empty() {
+        return topics(&catalog, &args.topics).map(|table| table.print(client.output));
+    }
+    let mut all = catalog.times(0..=i64::MAX)?;
+    let times: Vec<i64> = all.by_ref().rev().take(args.last).collect::<Outcome<_>>()?;
+    let mut table = Table::new(&["time", "topics", "partitions", "groups", "lacks"]);
+    let mut damaged = Vec::new();
+    for time_ms in times.iter().rev() {
+        match catalog.manifest(*time_ms) {
+            Err(fault) if fault.id == DAMAGED => damaged.push(fault),
+            manifest => table.row(cells(&manifest?)),
+        }
+    }
+    table.print(client.output);
+    if let Some(oldest) = all.next() {
+        say(&format!(
+            "older backups go back to {}; --last shows more",
+            time_text(oldest?)
+        ));
+    }
+    first_of(damaged, times.len())
+}
+
+fn cells(manifest: &Manifest) -> Vec<serde_json::Value> {
+    let partitions: usize = manifest.current().map(|topic| topic.partitions.len()).sum();
+    let lacks = manifest.lacks.iter().chain(&manifest.settings.lacks);
+    vec![
+        json!(time_text(manifest.time_ms)),
+        json!(manifest.current().count()),
+        json!(partitions),
+        json!(manifest.settings.groups.len()),
+        lacks
+            .map(|line| line.replace(char::is_control, " "))
+            .collect(),
+    ]
+}
+
+fn topics(catalog: &Catalog, expressions: &[String]) -> Outcome<Table> {
+    let all = catalog.newest()?.topics;
+    let wanted = chosen(
+        expressions,
+        &Vec::from_iter(all.iter().map(|topic| &*topic.name)),
+    )?;
+    let mut table = Table::new(&[
+        "topic",
+        "id",
+        "first_backup",
+        "last_backup",
+        "bytes",
+        "holes",
+    ]);
+    for topic in all.iter().filter(|topic| wanted(&topic.name)) {
+        let (mut size_bytes, mut holes) = (0, Vec::new());
+        for partition in 0..topic.partitions.len() as i32 {
+            for part in catalog.parts(topic, partition)? {
+                let (first, last) = (part.offsets().start, part.offsets().end - 1);
+                match part {
+                    Part::Object(object) => size_bytes += object.size_bytes,
+                    Part::Hole(_) => holes.push(format!("{partition}:{first}-{last}")),
+                }
+            }
+        }
+        table.row(vec![
+            json!(topic.name),
+            json!(topic.id.to_string()),
+            json!(time_text(topic.since_ms)),
+            json!(time_text(topic.until_ms)),
+            json!(size_bytes),
+            json!(holes),
+        ]);
+    }
+    Ok(table)
+}

@@ -1,0 +1,245 @@
+//! `ottla backup restore`: the wish from the arguments, the plan as a table, and progress.
+
+use std::collections::BTreeSet;
+use std::sync::mpsc;
+use std::time::{Instant, SystemTime};
+
+use clap::Args;
+use ottla_archive::catalog::Catalog;
+use ottla_archive::restore::plan::{Plan, Stage};
+use ottla_archive::restore::source::Log;
+use ottla_archive::restore::{self, Event, Matcher, Wish};
+use ottla_cluster_client::cut;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::values::{epoch_ms, key_value};
+use ottla_state::{At, time_text};
+use serde_json::json;
+
+use super::{Location, size_text};
+use crate::arguments::ClientArgs;
+use crate::commands::produce::counted;
+use crate::commands::{first_of, whole_names};
+use crate::output::{OutputFormat, Table, say};
+use crate::progress::{Meter, clear_progress};
+
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    #[command(flatten)]
+    location: Location,
+    /// A time (2026-12-18T03:00:00Z) or an age (2h); latest is the last backup of the topics
+    #[arg(
+        long,
+        value_name = "TIME",
+        default_value = "latest",
+        allow_hyphen_values = true
+    )]
+    at: String,
+    /// Only these topics, as regular expressions for whole names; then no users, ACLs or quotas
+    #[arg(long, value_name = "REGEX", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// Not these topics
+    #[arg(long, value_name = "REGEX", value_delimiter = ',')]
+    exclude: Vec<String>,
+    /// Restore this topic under another name; others only if --topics names them
+    #[arg(long, value_name = "OLD=NEW", value_delimiter = ',')]
+    rename: Vec<String>,
+    /// Add this to the name of each topic; then no users, ACLs or quotas
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = suffix)]
+    suffix: Option<String>,
+    /// Add this to the name of each group
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = suffix)]
+    group_suffix: Option<String>,
+    /// Leave out the positions of groups
+    #[arg(long, conflicts_with = "group_suffix")]
+    no_groups: bool,
+    /// Replicas of each partition [default: as it was, or as many as there are brokers]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// Also the archived records that had been deleted by that time
+    #[arg(long)]
+    all_records: bool,
+    /// Keep the limits of retention also where they delete restored records at once
+    #[arg(long)]
+    keep_retention: bool,
+    /// Go around what the archive lacks, name it, and end with exit code 7
+    #[arg(long)]
+    allow_missing: bool,
+    /// Partitions at once; each takes about 150 MiB of memory
+    #[arg(long, value_name = "N", default_value_t = 4,
+          value_parser = clap::value_parser!(u8).range(1..=64))]
+    parallel: u8,
+    /// Show the plan with all that is missing or in the way, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// A forgotten value must not swallow --dry-run, nor an empty one mean the whole cluster.
+fn suffix(text: &str) -> Result<String, &'static str> {
+    match text.is_empty() || text.starts_with("--") {
+        true => Err("write an ending, such as -restored"),
+        false => Ok(text.to_owned()),
+    }
+}
+
+impl RestoreArgs {
+    fn wish(&self, now_ms: i64) -> Outcome<Wish> {
+        let matcher = |all: &[String]| whole_names(all).map(|one| Box::new(one) as Matcher);
+        let named = |text: &String| Ok((text.clone(), matcher(std::slice::from_ref(text))?));
+        Ok(Wish {
+            time_ms: match cut::parse(&self.at)? {
+                At::Latest => None,
+                At::Time(time_ms) => Some(time_ms),
+                At::Age(age_ms) => Some(now_ms.saturating_sub(age_ms)),
+                At::Offsets(_) => return Err(Fault::usage("--at takes a time here, not offsets")),
+            },
+            topics: self.topics.iter().map(named).collect::<Outcome<_>>()?,
+            exclude: Some(matcher(&self.exclude)?),
+            renames: self
+                .rename
+                .iter()
+                .map(|pair| key_value(pair))
+                .collect::<Outcome<_>>()?,
+            suffix: self.suffix.clone().unwrap_or_default(),
+            group_suffix: self.group_suffix.clone().unwrap_or_default(),
+            no_groups: self.no_groups,
+            replication_factor: self.replication_factor,
+            all_records: self.all_records,
+            keep_retention: self.keep_retention,
+            allow_missing: self.allow_missing,
+            parallel: self.parallel.into(),
+        })
+    }
+}
+
+pub(super) fn run(args: &RestoreArgs, client: &ClientArgs) -> Outcome {
+    let (began, now_ms) = (Instant::now(), epoch_ms(SystemTime::now()));
+    let wish = args.wish(now_ms)?;
+    let catalog = Catalog::open(args.location.store(client)?)?;
+    let plan = restore::prepare(&catalog, &mut client.connect()?, &wish, now_ms)?;
+    show(&plan, client.output);
+    first_of(plan.obstacles.clone(), 0)?;
+    if args.dry_run {
+        say(&format!("would restore {}", summary(&plan)));
+        return Ok(());
+    }
+    let (options, (sender, events)) = (client.options()?, mpsc::channel());
+    let mut missing = BTreeSet::from_iter(plan.missing.iter().cloned());
+    let outcome = std::thread::scope(|scope| {
+        scope.spawn(|| follow(&plan, events, &mut missing));
+        let tell = move |event| drop(sender.send(event));
+        restore::carry_out(&plan, &catalog, &options, &wish, &tell)
+    });
+    let time = time_text(plan.time_ms);
+    outcome.inspect_err(|_| {
+        say(&format!(
+            "not finished: the same command with --at {time} goes on"
+        ))
+    })?;
+    say(&format!(
+        "restored {} in {:.1} s",
+        summary(&plan),
+        began.elapsed().as_secs_f64()
+    ));
+    match missing.is_empty() {
+        true => Ok(()),
+        false => Err(Fault::new(
+            "E2070",
+            Exit::Partial,
+            "what is named as missing is not restored",
+        )),
+    }
+}
+
+fn follow(plan: &Plan, events: mpsc::Receiver<Event>, missing: &mut BTreeSet<String>) {
+    let total = plan
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.source.logs)
+        .map(Log::size_bytes)
+        .sum();
+    let (meter, mut done) = (Meter::new(), 0);
+    for event in events {
+        match event {
+            Event::Copied(size_bytes) => done += size_bytes,
+            Event::Missing(what) if missing.insert(what.clone()) => {
+                clear_progress();
+                say(&format!("missing: {what}"));
+            }
+            Event::Missing(_) => {}
+        }
+        meter.show(
+            &format!("{} of {}", size_text(done), size_text(total)),
+            done,
+            total,
+        );
+    }
+}
+
+fn show(plan: &Plan, output: OutputFormat) {
+    let mut table = Table::new(&[
+        "topic",
+        "from",
+        "partitions",
+        "replicas",
+        "offsets",
+        "bytes",
+        "settings_of",
+        "action",
+    ]);
+    for topic in &plan.topics {
+        let logs = &topic.source.logs;
+        table.row(vec![
+            json!(topic.name),
+            json!(topic.source.name),
+            json!(logs.len()),
+            json!(topic.replication_factor),
+            json!(
+                logs.iter()
+                    .map(|log| log.offsets.end - log.offsets.start)
+                    .fold(0, i64::saturating_add)
+            ),
+            json!(logs.iter().map(Log::size_bytes).sum::<u64>()),
+            json!(time_text(topic.source.settings_ms)),
+            json!(match topic.stage {
+                Stage::New => "create",
+                Stage::Begun | Stage::Filled => "resume",
+                Stage::InTheWay => "refuse",
+            }),
+        ]);
+    }
+    table.print(output);
+    for (group, positions) in &plan.groups {
+        say(&format!(
+            "group \"{group}\" gets {}",
+            counted(positions.len() as u64, "position")
+        ));
+    }
+    plan.notes.iter().for_each(|note| say(note));
+    plan.missing
+        .iter()
+        .for_each(|what| say(&format!("missing: {what}")));
+}
+
+fn summary(plan: &Plan) -> String {
+    let settings = &plan.settings;
+    let counts = [
+        (plan.topics.len(), "topic"),
+        (plan.groups.len(), "group"),
+        (settings.cluster.len(), "cluster setting"),
+        (
+            settings.users.chunk_by(|a, b| a.name == b.name).count(),
+            "user",
+        ),
+        (settings.quotas.len(), "quota"),
+        (settings.acls.len(), "ACL"),
+    ];
+    let some = counts
+        .iter()
+        .filter(|one| one.0 > 0)
+        .map(|one| counted(one.0 as u64, one.1));
+    format!(
+        "{} as of {}",
+        Vec::from_iter(some).join(", "),
+        time_text(plan.time_ms)
+    )
+}

@@ -1,0 +1,200 @@
+//! `ottla backup create`, `list` and `verify` on a directory, in a shell, against real brokers.
+
+#![allow(clippy::unwrap_used)]
+
+use std::path::Path;
+use std::process::Command;
+
+use tempfile::{TempDir, tempdir};
+
+#[path = "running/mod.rs"]
+mod running;
+
+use running::{Broker, OTTLA};
+
+/// `says CODE TEXT COMMAND...`; `is TEXT` at the end of a pipe; `back` restores `t` and compares.
+/// `verify` gets an address that is no broker.
+const VERBS: &str = r#"set -exo pipefail
+trap 'kill $(jobs -p) 2>/dev/null || :' EXIT
+unset "${!AWS_@}" OTTLA_BACKUP
+says() { c=0; "${@:3}" >said 2>&1 || c=$?; cat said >&2; [ $c = $1 ] && grep -q -- "$2" said; }
+is() { [ "$(paste -sd' ')" = "$1" ]; }
+await() { for _ in {1..600}; do eval "$1" >/dev/null 2>&1 && return; sleep 0.05; done; false; }
+put() { ottla produce t -K = -Z "$@"; }
+create() { ottla backup create a "$@"; }
+verify() { OTTLA_BOOTSTRAP=$HTTP ottla backup verify a "$@"; }
+found() { (verify -o ndjson || :) | jq -r '"\(.topic):\(.first)-\(.last):\(.problem)"'; }
+state() { ottla state digest -o ndjson "$@" | jq -r .digest; }
+back() { ottla backup restore a --topics t --rename t=$1 && state $1 | is "$(state t)"; }
+"#;
+
+/// Starts a broker on `data` in the folder, and kills it after the script.
+#[track_caller]
+fn run(folder: &TempDir, script: &str) {
+    let broker = Broker::start_set(&folder.path().join("data"), &["log.cleaner.backoff.ms=50"]);
+    let programs = Path::new(OTTLA).with_file_name("");
+    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
+    let output = Command::new("timeout")
+        .args(["120", "bash", "-c", &[VERBS, script].concat()])
+        .envs([
+            ("PATH", &path),
+            ("OTTLA_BOOTSTRAP", &broker.address),
+            ("HTTP", &broker.http),
+        ])
+        .env(
+            "SAMPLES",
+            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/archives"),
+        )
+        .current_dir(folder)
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
+#[test]
+fn a_backup_that_was_killed_is_none_and_the_next_ones_copy_only_the_rest() {
+    let script = r#"ottla topic create t -p 1
+        ottla bench produce t --size 10KiB --records 3600
+        ottla backup create a --rate 8MiB &
+        await 'ls a/topics/*/0/*.records'; kill -9 $!
+        says 3 'no finished backup' verify
+        create -o ndjson | jq -e '.new_bytes > 0 and .new_bytes < 21e6'
+        says 0 '0 new objects' create
+        put k=v; create -o ndjson | jq -e '.new_objects == 1 and .new_bytes < 300'
+        says 0 'sound: 3 backups' verify
+        OTTLA_BACKUP=a says 0 'older backups go back' ottla backup list --last 2
+        find a -perm /077 | is ''
+        back r; cmp <(ottla consume t -e) <(ottla consume r -e)"#;
+    run(&tempdir().unwrap(), script);
+}
+
+#[test]
+fn damage_is_named_and_mended_as_far_as_the_cluster_has_the_records() {
+    let script = r#"ottla topic create t -p 1
+        for n in {0..5}; do put k$n=v; create; done
+        o=(a/topics/*/0/*)
+        sed -i s/k0/kX/ ${o[0]}; rm ${o[1]} ${o[5]}; cp ${o[2]} ${o[3]}; truncate -s -1 ${o[4]}
+        says 8 "${o[3]#a/} is swapped" verify
+        found | is 't:0-0:damaged t:1-1:missing t:3-3:damaged t:4-4:damaged t:5-5:missing'
+        create; back mended; verify
+
+        rm ${o[1]}; put a=6; put b=7; put c=8; ottla topic trim t --before 8 --yes
+        says 0 't-0: offsets 6 to 7 were removed before' create
+        found | is 't:1-1:missing t:6-7:removed'
+        back trimmed
+
+        last=$(ls a/manifests/*/* | tail -1); sed -i 's/"end":9/"end":8/' $last
+        says 8 "${last#a/} has a wrong checksum" verify
+        says 7 'remove that file' ottla backup list a
+        create; ottla backup list a --topics t -o ndjson | jq -r '.holes[]' | is '0:1-1 0:6-7'"#;
+    run(&tempdir().unwrap(), script);
+}
+
+#[test]
+fn objects_of_two_writers_overlap_and_a_topic_made_anew_is_another() {
+    let script = r#"ottla topic create t -p 1; put a=1; create; put b=2; ottla backup create b
+        cp -r b/topics a; put c=3; create; verify
+        back r; ottla consume r -e | is '1 2 3'
+        ottla topic delete t --yes; ottla topic create t -p 1; put d=4; create --topics t
+        ottla backup list a --topics t -o json | jq length | is 2
+        back s"#;
+    run(&tempdir().unwrap(), script);
+}
+
+#[test]
+fn a_key_whose_tombstone_came_and_went_between_two_backups_stays_deleted() {
+    let script = r#"ottla topic create t -p 1 -c cleanup.policy=compact -c delete.retention.ms=0 \
+            -c segment.ms=1 -c min.cleanable.dirty.ratio=0
+        put gone=1 kept=1; first=$(create -o ndjson | jq -r .time); put gone=
+        await 'put more=1; ottla consume t -e -f "%k\n" >keys; ! grep gone keys'
+        create; verify; found | is ''; back r
+        ottla backup restore a --topics t --rename t=old --at $first
+        ottla consume old -e -f '%k\n' | is 'gone kept'"#;
+    run(&tempdir().unwrap(), script);
+}
+
+#[test]
+fn a_log_that_was_cut_under_the_archive_is_refused_and_other_topics_go_on() {
+    let folder = tempdir().unwrap();
+    run(
+        &folder,
+        "ottla topic create t -p 1; ottla topic create u; put a=0",
+    );
+    let mut copy = Command::new("cp");
+    assert!(
+        copy.args(["-a", "data", "old"])
+            .current_dir(&folder)
+            .status()
+            .unwrap()
+            .success()
+    );
+    run(&folder, "put a=1; put a=2; create");
+    for (from, to) in [("data", "lost"), ("old", "data")] {
+        std::fs::rename(folder.path().join(from), folder.path().join(to)).unwrap();
+    }
+    let script = r#"refused() { says 7 't-0 is not the log that was archived' create; }
+        refused; put b=1; put b=2; refused; put b=3; refused
+        says 0 't is left out' ottla backup list a
+        ottla backup restore a --topics t --rename t=r; ottla consume r -e -f %k%v | is a0a1a2"#;
+    run(&folder, script);
+}
+
+#[test]
+fn a_wrong_place_is_refused_with_its_cause_and_left_as_it_is() {
+    let script = r#"says 3 'no archive is at a' verify
+        says 3 'no topic matches "odrers"' create --topics odrers
+        says 2 'no ottla.archive.url' ottla backup create
+        mkdir a; touch a/photo.jpg; says 4 'holds "photo.jpg"' create
+        ls -A a | is photo.jpg
+        echo '{"format": 1, "cluster_id": "other"}' >a/ottla-archive.json
+        says 4 'another cluster' create
+        echo '{"format": 2}' >a/ottla-archive.json; says 1 'has format 2' verify
+        says 2 'neither a directory' ottla backup create gs://bucket
+        export AWS_ENDPOINT_URL=http://$HTTP
+        for url in s3://key:hush@bucket 's3://bucket?secret_access_key=hush'; do
+            says 2 E2040 ottla backup list "$url"; sed -n /hush/p said | is ''
+        done
+        says 2 '"regoin" is none of' ottla backup list s3://bucket --archive-option regoin=x"#;
+    run(&tempdir().unwrap(), script);
+}
+
+#[test]
+fn a_copy_that_retention_or_compaction_overtakes_ends_with_a_later_moment() {
+    let begin = r#"ottla topic create t -p 1 -c cleanup.policy=compact,delete -c segment.ms=1 \
+            -c min.cleanable.dirty.ratio=0
+        put a=$(printf %08000d 0); put b=old; put c=1
+        ottla backup create a --rate 8KiB &
+        await 'curl -s $HTTP/metrics | grep "bytesout_total{topic=.t.} [1-9]"'
+        kill -STOP $! || :"#;
+    // On a machine that is too busy to stop it in time, the backup is exact for an earlier moment.
+    let end = r#"kill -CONT $! || :; wait $!
+        ottla backup restore a --rename t=r
+        [ $(state r) = $(state t) ] || ottla consume r -e | grep old"#;
+    for overtake in [
+        "ottla topic trim t --before 2 --yes",
+        "await 'put b=new; ottla consume t -e >values; ! grep old values'",
+    ] {
+        run(&tempdir().unwrap(), &[begin, overtake, end].join("\n"));
+    }
+}
+
+/// The sample is never made anew. Digests and records are what its cluster answered.
+#[test]
+fn an_archive_of_format_1_is_verified_and_restored() {
+    let script = r#"cp -r "$SAMPLES/format-1" a; says 0 'sound: 2 backups, 7 objects' verify
+        ottla backup restore a
+        state orders | is 32d2e2889c6897e34697b75f9d3261d54119ba0c9df97adf9d022963ccea1eb5
+        ottla consume orders -p 0 -e --read-committed -f '%o:%k\n' | is '1:a 2:b 3:c 7:b 9:c'
+        ottla consume prices -e -f '%o:%k=%v\n' | grep -v rice | is '2:tea=2 4:salt=1'
+        says 0 'cleanup.policy *compact' ottla topic config prices
+        ottla group lag billing -o ndjson | jq .committed | is 3
+        await 'ottla schema get notes-value --registry http://$HTTP/schema-registry | grep string'
+        says 0 billing ottla user list; says 0 producer_byte_rate ottla quota list
+        ottla backup restore a --rename orders=then --at 2026-12-25T07:05:14.114Z
+        state then | is 6d02cab4378f1662b32270ff6ab25cfe0f2aba69fe2516648ab39bc15eb16000"#;
+    run(&tempdir().unwrap(), script);
+}

@@ -1,0 +1,740 @@
+//! `ottla backup restore` between real brokers.
+
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use ottla_archive::catalog::{Catalog, Part};
+use ottla_archive::past::Archived;
+use ottla_archive::restore::Wish;
+use ottla_archive::restore::plan::Plan;
+use ottla_archive::restore::source::{Source, SourceTopic};
+use ottla_archive::restore::target::Target;
+use ottla_archive::settings::Configs;
+use ottla_archive::store::Store;
+use ottla_cluster_client::cluster::committed::OUTSIDER;
+use ottla_cluster_client::cluster::transactions::Transactions;
+use ottla_cluster_client::cluster::{Access, ClientOptions, Cluster, topic_name};
+use ottla_cluster_client::mirror::Limits;
+use ottla_cluster_client::producer::Producer;
+use ottla_cluster_client::record::Record;
+use ottla_cluster_client::users;
+use ottla_cluster_client::values::key_value;
+use ottla_protocol::batch::BatchBuilder;
+use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
+use ottla_protocol::messages::{ProduceRequest, WriteTxnMarkersRequest};
+use ottla_security::Secret;
+use ottla_security::sasl::{Login, Mechanism};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use serde_json::Value;
+
+#[path = "running/mod.rs"]
+mod running;
+
+use running::{Broker, OTTLA, free_port};
+
+const PARTITIONS: [(&str, i32); 4] = [("a", 0), ("a", 1), ("b", 0), ("b", 1)];
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// A broker, and the folder in which commands run; the archive there is `archive`.
+struct Site {
+    broker: Broker,
+    folder: PathBuf,
+}
+
+impl Site {
+    fn start(folder: &tempfile::TempDir, name: &str, more: &[&str]) -> Site {
+        let few = [
+            "offsets.topic.num.partitions=2",
+            "transaction.state.log.num.partitions=1",
+        ];
+        let broker = Broker::start_set(&folder.path().join(name), &[&few, more].concat());
+        Site {
+            broker,
+            folder: folder.path().to_owned(),
+        }
+    }
+
+    fn spawn(&self, line: &str) -> Child {
+        Command::new(OTTLA)
+            .args(line.split_whitespace())
+            .env("OTTLA_BOOTSTRAP", &self.broker.address)
+            .env("OTTLA_BACKUP", "archive")
+            .current_dir(&self.folder)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap()
+    }
+
+    /// Checks the exit code and what is said; gives standard output.
+    #[track_caller]
+    fn says(&self, line: &str, code: i32, wanted: &[&str]) -> String {
+        let output = self.spawn(line).wait_with_output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{line}\n{said}");
+        assert!(
+            wanted.iter().all(|text| said.contains(text)),
+            "{line}\n{said}"
+        );
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        self.says(line, 0, &[])
+    }
+
+    #[track_caller]
+    fn digest(&self, of: &str) -> Value {
+        let told = self.run(&format!("state digest {of} -o json"));
+        serde_json::from_str::<Value>(&told).unwrap()[0]["digest"].take()
+    }
+
+    /// Committed records as `offset=value`.
+    fn read(&self, what: &str) -> Vec<String> {
+        let text = self.run(&format!(
+            "consume {what} -e --isolation read_committed -f %o=%v\\n"
+        ));
+        text.lines().map(str::to_owned).collect()
+    }
+
+    fn cluster(&self) -> Cluster {
+        connect(&self.broker.address, Access::default())
+    }
+
+    fn catalog(&self) -> Catalog {
+        Catalog::open(Store::open(self.folder.join("archive").to_str().unwrap(), &[]).unwrap())
+            .unwrap()
+    }
+
+    /// The file that holds an offset of partition 0.
+    fn object(&self, topic: &str, offset: i64) -> PathBuf {
+        let topics = self.catalog().newest().unwrap().topics;
+        let parts = self
+            .catalog()
+            .parts(topics.iter().find(|one| one.name == topic).unwrap(), 0);
+        match parts
+            .unwrap()
+            .iter()
+            .find(|part| part.offsets().contains(&offset))
+        {
+            Some(Part::Object(object)) => self.folder.join("archive").join(object.path()),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+fn connect(address: &str, access: Access) -> Cluster {
+    let (bootstrap, client_id) = (vec![address.to_owned()], "test".to_owned());
+    Cluster::connect(ClientOptions {
+        bootstrap,
+        client_id,
+        timeout: PATIENCE,
+        access,
+        say: |_| {},
+    })
+    .unwrap()
+}
+
+fn now_ms() -> i64 {
+    UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
+}
+
+#[track_caller]
+fn until(mut is_so: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_so() {
+        assert!(began.elapsed() < PATIENCE, "it did not come to be");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+struct Writer(Cluster, Transactions);
+
+impl Writer {
+    fn new(site: &Site, id: &str) -> Writer {
+        let mut cluster = site.cluster();
+        let transactions = Transactions::start(&mut cluster, id, 600_000).unwrap();
+        Writer(cluster, transactions)
+    }
+
+    /// The text is key and value.
+    fn put(&mut self, topic: &str, partition: i32, sequence: i32, text: &str) {
+        let Writer(cluster, own) = self;
+        own.add(cluster, &(topic.to_owned(), partition)).unwrap();
+        let mut batch = BatchBuilder::new()
+            .producer(own.producer_id, own.epoch, sequence)
+            .transactional(true);
+        batch.append(now_ms(), Some(text.as_bytes()), Some(text.as_bytes()), &[]);
+        let data = PartitionProduceData::default()
+            .with_index(partition)
+            .with_records(Some(batch.build().unwrap().freeze()));
+        let data = TopicProduceData::default()
+            .with_name(topic_name(topic))
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_acks(-1)
+            .with_timeout_ms(60_000)
+            .with_transactional_id(Some(own.wire_id()))
+            .with_topic_data(vec![data]);
+        let told = cluster.on_broker(1, 9, |_| request).unwrap();
+        assert_eq!(told.responses[0].partition_responses[0].error_code, 0);
+    }
+
+    fn end(&mut self, commit: bool) {
+        self.1.end(&mut self.0, commit).unwrap();
+    }
+}
+
+/// Transaction n writes to all partitions of `a` and `b`, and moves its group to n + 1.
+fn load(site: &Site, id: &str, stop: &AtomicBool) {
+    let (mut writer, began) = (Writer::new(site, id), Instant::now());
+    for n in (0..).take_while(|_| !stop.load(Ordering::Relaxed) && began.elapsed() < PATIENCE) {
+        for (topic, partition) in PARTITIONS {
+            writer.put(topic, partition, n, &format!("{id}:{n}"));
+        }
+        let next = [(("a".to_owned(), 0), i64::from(n) + 1)].into();
+        writer.1.commit_offsets(&mut writer.0, id, &next).unwrap();
+        writer.end(n % 5 != 4);
+    }
+}
+
+/// Commits as a slow coordinator would; gives a time at which `a` had the marker and `b` had not.
+fn commit_slowly(site: &Site) -> i64 {
+    const STAMP_TAG: i32 = 10_002;
+    let mut writer = Writer::new(site, "z");
+    for (topic, partition) in PARTITIONS {
+        writer.put(topic, partition, 0, "z");
+    }
+    let marker = WritableTxnMarker::default()
+        .with_producer_id(writer.1.producer_id.0.into())
+        .with_producer_epoch(writer.1.epoch)
+        .with_transaction_result(true)
+        .with_unknown_tagged_field(STAMP_TAG, now_ms().to_be_bytes().to_vec().into());
+    ["a", "b"].map(|topic| {
+        let to = WritableTxnMarkerTopic::default()
+            .with_name(topic_name(topic))
+            .with_partition_indexes(vec![0, 1]);
+        let markers = vec![marker.clone().with_topics(vec![to])];
+        writer
+            .0
+            .any(|_| WriteTxnMarkersRequest::default().with_markers(markers))
+            .unwrap();
+        let time_ms = now_ms();
+        until(|| now_ms() > time_ms);
+        time_ms
+    })[0]
+}
+
+/// Backs up twice under load; gives random times, one that tears a commit, and the last.
+fn times_under_load(source: &Site) -> BTreeSet<i64> {
+    let (stop, first_ms) = (&AtomicBool::new(false), now_ms());
+    let torn_ms = std::thread::scope(|scope| {
+        for id in ["x", "y"] {
+            scope.spawn(move || load(source, id, stop));
+        }
+        until(|| source.read("a").len() > 40);
+        source.run("backup create");
+        let torn_ms = commit_slowly(source);
+        source.run("backup create");
+        stop.store(true, Ordering::Relaxed);
+        torn_ms
+    });
+    let archived = Archived::open(source.catalog()).unwrap();
+    let topic = archived.topic_at("a", torn_ms).unwrap();
+    assert!(
+        !archived.cut(topic.id, torn_ms).unwrap().bases[0]
+            .torn
+            .is_empty()
+    );
+    let mut chance = StdRng::seed_from_u64(7);
+    let random = (0..3).map(|_| chance.random_range(first_ms..topic.until_ms));
+    random.chain([torn_ms, topic.until_ms]).collect()
+}
+
+#[test]
+fn any_time_of_a_backup_under_load_has_whole_transactions_and_the_state_of_the_source() {
+    let folder = tempfile::tempdir().unwrap();
+    let [source, target] = ["source", "target"].map(|name| Site::start(&folder, name, &[]));
+    source.run("topic create a b -p 2");
+    let times = times_under_load(&source);
+    for at in &times {
+        target.run(&format!(
+            "backup restore --at {at} --suffix -{at} --group-suffix -{at}"
+        ));
+        let values = |(topic, partition)| {
+            let records = target.read(&format!("{topic}-{at} -p {partition}"));
+            BTreeSet::from_iter(
+                records
+                    .iter()
+                    .map(|one| one.split_once('=').unwrap().1.to_owned()),
+            )
+        };
+        let all = PARTITIONS.map(values);
+        assert!(all.iter().all(|one| *one == all[0]), "{all:?}");
+        for topic in ["a", "b"] {
+            assert_eq!(
+                target.digest(&format!("{topic}-{at}")),
+                source.digest(&format!("{topic} --at {at}"))
+            );
+        }
+        for id in ["x", "y"] {
+            let own = all[0]
+                .iter()
+                .filter_map(|one| one.strip_prefix(id)?[1..].parse().ok());
+            let position = target.cluster().committed(&format!("{id}-{at}")).unwrap();
+            assert_eq!(
+                position.into_values().next(),
+                own.max().map(|last: i64| last + 1)
+            );
+        }
+    }
+    // Append times came along, so the copy has the past of its source.
+    let (last, earlier) = (times.last().unwrap(), times.iter().nth(1).unwrap());
+    let copy = format!("a-{last}");
+    let cut = |site: &Site, topic: &str| {
+        let told = site.run(&format!("state digest {topic} --at {earlier} -o json"));
+        serde_json::from_str::<Value>(&told).unwrap()[0]["cut"].take()
+    };
+    assert_eq!(cut(&target, &copy), cut(&source, "a"));
+    // These get the producer ids that the restored batches have.
+    let before = target.read(&copy).len();
+    for id in ["x", "y"] {
+        let mut writer = Writer::new(&target, id);
+        writer.put(&copy, 0, 0, "new");
+        writer.end(true);
+    }
+    until(|| target.read(&copy).len() == before + 2);
+}
+
+/// Who comes without a login is a super user; gives the address for the others, too.
+fn secured(folder: &tempfile::TempDir, name: &str) -> (Site, String) {
+    let [open, users, http] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let config = format!(
+        "listeners=PLAINTEXT://{open},SASL_PLAINTEXT://{users}
+        sasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512
+        authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+        super.users=User:ANONYMOUS
+        offsets.topic.num.partitions=1
+        ottla.http.listeners=http://{http}
+        ottla.log.level=error
+        log.dirs={name}"
+    );
+    let file = folder.path().join(format!("{name}.properties"));
+    std::fs::write(&file, config).unwrap();
+    let process = Command::new(OTTLA)
+        .arg("server")
+        .arg(file)
+        .current_dir(folder)
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    let site = Site {
+        broker: Broker {
+            process,
+            address: open,
+            http,
+        },
+        folder: folder.path().to_owned(),
+    };
+    until(|| site.spawn("topic list").wait().unwrap().success());
+    (site, users)
+}
+
+fn login(address: &str, user: &str, password: &str) -> String {
+    format!(
+        "-b {address} -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-512 \
+         -X sasl.username={user} -X sasl.password={password}"
+    )
+}
+
+fn billing_cannot_import_keys(source: &Site, address: &str, password: &str) {
+    let user = users::export(&mut source.cluster())
+        .unwrap()
+        .unwrap()
+        .remove(0);
+    let (name, secret) = ("billing", Secret::new(password.trim()));
+    let as_billing = Login::new(Mechanism::Scram(user.mechanism), name, secret);
+    let access = Access {
+        login: Some(as_billing),
+        ..Access::default()
+    };
+    let refusal = users::import(&mut connect(address, access), &user).unwrap_err();
+    assert!(refusal.to_string().contains("CLUSTER_ACTION"), "{refusal}");
+}
+
+#[test]
+fn users_rights_and_settings_come_back_and_only_cluster_action_moves_keys() {
+    let folder = tempfile::tempdir().unwrap();
+    let [(source, old), (target, new)] = ["source", "target"].map(|name| secured(&folder, name));
+    let password = source.run("user create billing");
+    source.run("user create both");
+    let kept = target.run("user create both");
+    source.run("topic create orders -c max.message.bytes=5000");
+    source.run("produce orders one");
+    source.run("acl create billing all --topic orders");
+    source.run("acl create billing alter,describe-configs --cluster");
+    source.run("quota set --user billing producer_byte_rate=1000000");
+    source.run("cluster config --set log.retention.ms=14d");
+    source.run("backup create");
+    let billing = |address| login(address, "billing", &password);
+    source.says(
+        &format!("backup create lesser {}", billing(&old)),
+        0,
+        &["no users", "CLUSTER_ACTION"],
+    );
+    source.says(
+        &format!("backup restore --suffix .2 {}", billing(&old)),
+        5,
+        &["CLUSTER_ACTION"],
+    );
+    billing_cannot_import_keys(&source, &old, &password);
+
+    // This user can do all but the last step, so the restore ends with its topic open already.
+    target.run("acl create both all --topic *");
+    target.run("acl create both all --group *");
+    target.run("acl create both cluster-action,describe,alter-configs --cluster");
+    let both = login(&new, "both", &kept);
+    target.says(&format!("backup restore {both}"), 5, &["not finished"]);
+    target.run("produce orders two");
+    target.says(
+        "backup restore",
+        0,
+        &["\"both\" exists", "quotas are as of"],
+    );
+    assert_eq!(
+        target.read(&format!("orders {}", billing(&new))),
+        ["0=one", "1=two"]
+    );
+    target.run(&format!("topic list {both}"));
+    for line in ["quota list", "user list", "cluster config", "group list"] {
+        assert_eq!(target.run(line), source.run(line));
+    }
+    assert_eq!(
+        target
+            .cluster()
+            .topic_config("orders", "max.message.bytes")
+            .unwrap(),
+        "5000"
+    );
+    target.says("backup restore", 4, &["\"orders\" exists"]);
+}
+
+fn refusals_and_dry_runs_change_nothing(source: &Site, target: &Site) {
+    target.run("topic create other");
+    let mut member = target.spawn("consume other -g g");
+    until(|| target.run("group list").contains("Stable"));
+    let refused = target.spawn("backup restore").wait_with_output().unwrap();
+    Command::new("kill")
+        .arg(member.id().to_string())
+        .status()
+        .unwrap();
+    member.wait().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("\"g\" has members"));
+    source.says(
+        "backup restore --dry-run",
+        4,
+        &["\"t\" exists", "\"_schemas\" exists"],
+    );
+    for at in ["2001-01-01", "2999-01-01"] {
+        target.says(
+            &format!("backup restore --at {at}"),
+            3,
+            &["it has \"t\" from 20"],
+        );
+    }
+    target.says("backup restore --topics t,typo", 3, &["no topic \"typo\""]);
+    target.says("backup restore --rename t=a/b --dry-run", 2, &["a/b"]);
+    target.says(
+        "backup restore --dry-run",
+        0,
+        &["would restore 2 topics, 2 groups"],
+    );
+    target.says("topic describe t", 3, &[]);
+}
+
+#[test]
+fn a_group_goes_on_a_schema_keeps_its_id_and_nothing_is_overwritten() {
+    let folder = tempfile::tempdir().unwrap();
+    let [source, target] = ["source", "target"].map(|name| Site::start(&folder, name, &[]));
+    let schema = |site: &Site, line: &str| {
+        site.run(&format!(
+            "schema {line} --registry http://{}/schema-registry",
+            site.broker.http
+        ))
+    };
+    for kind in ["int", "long", "string"] {
+        std::fs::write(
+            folder.path().join(format!("{kind}.avsc")),
+            format!("\"{kind}\""),
+        )
+        .unwrap();
+    }
+    schema(&source, "create b int.avsc");
+    schema(&source, "create a long.avsc");
+    source.run("topic create t -p 1");
+    source.run("produce t a b c");
+    let position = |offset| [(("t".to_owned(), 0), (offset, "note".to_owned()))].into();
+    for (group, offset) in [("g", 2), ("ahead", 99)] {
+        source
+            .cluster()
+            .commit_with_metadata(group, OUTSIDER, &position(offset))
+            .unwrap();
+    }
+    source.run("backup create");
+    source.run("backup create only --topics t");
+    refusals_and_dry_runs_change_nothing(&source, &target);
+
+    target.run("backup restore");
+    assert_eq!(
+        target.cluster().committed_with_metadata("ahead").unwrap(),
+        position(3)
+    );
+    assert_eq!(target.read("t -g g"), ["2=c"]);
+    let [old, new] =
+        [&source, &target].map(|site| schema(site, "create c string.avsc") + &schema(site, "list"));
+    assert_eq!(old, new);
+    // The last backup is not of all topics, which must not pass for the whole cluster.
+    source.run("backup create --topics t");
+    target.says(
+        "backup restore",
+        3,
+        &["\"_schemas\" is archived only up to"],
+    );
+    source.run("topic delete t --yes");
+    source.run("backup create");
+    target.says("backup restore", 4, &["\"t\" is left out"]);
+    source.says("backup restore only", 0, &["positions of the last backup"]);
+    assert_eq!(source.read("t -g g"), ["2=c"]);
+}
+
+#[test]
+fn a_log_begins_where_it_began_then_and_retention_takes_nothing_unawares() {
+    let folder = tempfile::tempdir().unwrap();
+    let source = Site::start(&folder, "source", &["log.initial.task.delay.ms=3600000"]);
+    let eager = [
+        "log.initial.task.delay.ms=0",
+        "log.retention.check.interval.ms=50",
+        "log.retention.ms=1",
+    ];
+    let target = Site::start(&folder, "target", &eager);
+    source.run("topic create old young -p 1");
+    let record = Record {
+        timestamp_ms: 1_000,
+        value: Some(b"v".to_vec()),
+        ..Record::default()
+    };
+    Producer::new(source.cluster())
+        .send("old", &vec![record; 3])
+        .unwrap();
+    source.run("produce young v");
+    source.run("backup create");
+    let before_ms = source.catalog().newest().unwrap().time_ms;
+    source.run("topic trim old --before 2 --yes");
+    source.run("backup create");
+    target.says("backup restore", 0, &["\"old\" gets retention.ms=-1"]);
+    target.run(&format!(
+        "backup restore --rename old=before --at {before_ms}"
+    ));
+    target.run("backup restore --rename old=all --all-records");
+    target.run("backup restore --rename old=expiring --keep-retention");
+    until(|| {
+        target
+            .spawn("consume expiring -e")
+            .wait_with_output()
+            .unwrap()
+            .stdout
+            .is_empty()
+    });
+    assert_eq!(target.read("old"), ["2=v"]);
+    assert_eq!(
+        ["before", "all", "young"].map(|topic| target.read(topic).len()),
+        [3, 3, 1]
+    );
+    assert_eq!(
+        target
+            .cluster()
+            .topic_config("young", "retention.ms")
+            .unwrap(),
+        "604800000"
+    );
+}
+
+#[test]
+fn a_lost_object_refuses_or_is_named_and_its_abort_marker_still_counts() {
+    let folder = tempfile::tempdir().unwrap();
+    let site = Site::start(&folder, "data", &[]);
+    site.run("topic create t -p 1");
+    let [mut first, mut second] = ["first", "second"].map(|id| Writer::new(&site, id));
+    first.put("t", 0, 0, "open");
+    second.put("t", 0, 0, "aborted");
+    site.run("backup create");
+    second.end(false);
+    // This waits for the marker, which is then alone in an object.
+    second.1.add(&mut second.0, &("t".to_owned(), 0)).unwrap();
+    site.run("backup create");
+    site.run("produce t a b");
+    second.put("t", 0, 1, "committed");
+    second.end(true);
+    first.end(false);
+    until(|| site.read("t").len() == 3);
+    site.run("backup create");
+    let object = site.object("t", 2);
+    let mut bytes = std::fs::read(&object).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    std::fs::write(&object, bytes).unwrap();
+    site.says(
+        "backup restore --rename t=damaged",
+        8,
+        &["offsets 2 to 2 are damaged"],
+    );
+    site.says(
+        "backup restore --rename t=damaged --allow-missing",
+        7,
+        &["offsets 2 to 2"],
+    );
+    std::fs::remove_file(object).unwrap();
+    site.says(
+        "backup restore --rename t=lost --dry-run",
+        8,
+        &["2 to 2 are missing", "exact time"],
+    );
+    site.says(
+        "backup restore --rename t=lost --allow-missing",
+        7,
+        &["2 to 2", "3 to 3 gave way"],
+    );
+    for topic in ["damaged", "lost"] {
+        assert_eq!(site.read(topic), ["4=b", "5=committed"]);
+    }
+}
+
+#[test]
+fn a_compacted_topic_keeps_its_gaps_and_a_time_that_compaction_took_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let site = Site::start(&folder, "data", &[]);
+    site.run("topic create t -p 1 -c cleanup.policy=compact -c ottla.state.window.ms=0");
+    site.run("produce t -K: a:1 b:1");
+    let early_ms = now_ms();
+    until(|| now_ms() > early_ms);
+    site.run("produce t -K: a:2");
+    site.run("produce t -K: a:3");
+    until(|| {
+        site.run(&format!("topic compact t --http {}", site.broker.http));
+        site.read("t").len() == 2
+    });
+    site.run("backup create");
+    let early = format!("backup restore --suffix 2 --at {early_ms}");
+    site.says(&early, 8, &["were compacted", "oldest exact time"]);
+    site.run("backup restore --suffix 2");
+    assert_eq!(site.read("t2"), ["1=1", "3=3"]);
+    assert_eq!(site.digest("t2"), site.digest("t"));
+}
+
+/// Partition, offset and checksum of each batch of `t`.
+fn batches(site: &Site) -> Vec<(i32, i64, u32)> {
+    let mut cluster = site.cluster();
+    let leaders = cluster.leaders(&["t".to_owned()].into()).unwrap();
+    let from = leaders.keys().map(|at| (at.clone(), 0)).collect();
+    let mut all = Vec::new();
+    for (at, stretch) in cluster.fetch_stretches(&leaders, &from, Limits::default()) {
+        all.extend(
+            stretch
+                .unwrap_or_default()
+                .headers()
+                .map(|one| (at.1, one.base_offset.0, one.crc)),
+        );
+    }
+    all
+}
+
+#[test]
+fn it_goes_on_after_it_or_the_broker_was_killed_and_takes_no_producer_meanwhile() {
+    let folder = tempfile::tempdir().unwrap();
+    let (source, port) = (Site::start(&folder, "source", &[]), free_port().to_string());
+    let start = || Site {
+        broker: Broker::start_on(&folder.path().join("target"), &port, 0),
+        folder: source.folder.clone(),
+    };
+    source.run("topic create t -p 12");
+    let record = |partition| Record {
+        partition,
+        timestamp_ms: -1,
+        value: Some(vec![7; 5_000]),
+        ..Record::default()
+    };
+    let grow = || {
+        Producer::new(source.cluster())
+            .send("t", &Vec::from_iter((0..12).map(record)))
+            .unwrap();
+        source.run("backup create");
+    };
+    (0..8).for_each(|_| grow());
+    let (wanted, target) = (batches(&source), start());
+    // So slow that it is caught halfway.
+    target.run("quota set --client-id slow producer_byte_rate=10000");
+    let restore = "backup restore --parallel 2 -X client.id=slow --timeout 2m";
+    let mut killed = target.spawn(restore);
+    until(|| !batches(&target).is_empty());
+    killed.kill().unwrap();
+    killed.wait().unwrap();
+    target.says("produce t early", 1, &["restore"]);
+    target.says("backup restore --all-records", 4, &["go on with --at"]);
+    // A newer backup does not move the time of a restore that has begun.
+    grow();
+    let (reached, second) = (batches(&target).len(), target.spawn(restore));
+    until(|| batches(&target).len() > reached + 4);
+    assert!(batches(&target).len() < wanted.len());
+    drop(target);
+    let target = start();
+    target.run("quota delete --client-id slow");
+    let output = second.wait_with_output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(batches(&target), wanted);
+    target.run("produce t late");
+}
+
+#[test]
+fn a_plan_for_a_smaller_cluster_that_is_in_use_leaves_both_working() {
+    let configs =
+        |text: &str| Configs::from_iter(text.split_whitespace().map(|one| key_value(one).unwrap()));
+    let mut topic = SourceTopic::default();
+    topic.settings.replication_factor = 3;
+    topic.settings.inherited = configs("cleanup.policy=compact retention.ms=5");
+    topic.settings.configs = configs(
+        "min.insync.replicas=2 ottla.mirror.of=link:a leader.replication.throttled.replicas=*",
+    );
+    let mut source = Source {
+        topics: vec![topic],
+        ..Source::default()
+    };
+    source.settings.cluster = configs(
+        "min.insync.replicas=2 log.retention.ms=1 ottla.archive.id=a max.connections=5 \
+         message.max.bytes=9",
+    );
+    let mut target = Target {
+        brokers: 1,
+        topics: ["other".to_owned()].into(),
+        defaults: configs("cleanup.policy=delete retention.ms=5"),
+        ..Target::default()
+    };
+    target.settings.cluster = configs("max.connections=7");
+    let plan = Plan::new(source, &target, &Wish::default(), 0);
+    assert_eq!(plan.topics[0].replication_factor, 1);
+    assert_eq!(
+        plan.topics[0].configs,
+        configs("cleanup.policy=compact min.insync.replicas=1")
+    );
+    assert_eq!(plan.settings.cluster, configs("message.max.bytes=9"));
+    assert_eq!(plan.notes.len(), 6, "{:?}", plan.notes);
+}

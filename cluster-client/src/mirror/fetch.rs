@@ -1,0 +1,233 @@
+//! Stretches out of a cluster. What a broker sends is checked before anybody keeps it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_protocol::batch::{BatchError, RecordBatchView};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::fetch_writer::HERITAGE_TAG;
+use ottla_protocol::messages::FetchRequest;
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::mirror::VERBATIM_TAG;
+
+use super::{Limits, Stretch, VERSION_MAX, by_broker, named, no_leader};
+use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
+use crate::cluster::{Cluster, topic_name};
+use crate::fault::{Exit, Fault, Outcome};
+
+type Fetched = BTreeMap<At, Outcome<Stretch>>;
+
+impl Cluster {
+    /// What is committed from these offsets on. `brokers`: leaders, or other replicas. Where a log
+    /// begins later, its stretch [is lost](Stretch::is_lost) and ends at the log start.
+    pub fn fetch_stretches(
+        &mut self,
+        brokers: &Leaders,
+        from: &BTreeMap<At, i64>,
+        limits: Limits,
+    ) -> Fetched {
+        let mut fetched = self.fetch_from_each(brokers, from, limits);
+        let outside = out_of_range(&fetched);
+        if !outside.is_empty() {
+            let from = outside.iter().map(|at| (at.clone(), from[at])).collect();
+            match self.fetch_from_leaders(&from, limits) {
+                Ok(again) => fetched.extend(again),
+                Err(fault) => fetched.extend(from.into_keys().map(|at| (at, Err(fault.clone())))),
+            }
+        }
+        fetched
+    }
+
+    /// Only a leader can say that an offset is not in the log, and on which side.
+    fn fetch_from_leaders(&mut self, from: &BTreeMap<At, i64>, limits: Limits) -> Outcome<Fetched> {
+        let leaders = self.leaders(&from.keys().map(|at| at.0.clone()).collect())?;
+        let wait = Duration::ZERO;
+        let mut fetched = self.fetch_from_each(&leaders, from, Limits { wait, ..limits });
+        let outside = out_of_range(&fetched);
+        let starts = self.list_offsets_at(&leaders, &outside, EARLIEST)?;
+        let ends = self.list_offsets_at(&leaders, &outside, LATEST)?;
+        for at in outside {
+            let from = from[&at];
+            let outcome = match starts.get(&at).zip(ends.get(&at)) {
+                Some((&start, &end)) if start > from => Ok(Stretch {
+                    log_start_offset: start,
+                    high_watermark: end,
+                    last_stable_offset: start,
+                    ..Stretch::lost(from, start)
+                }),
+                Some((_, &end)) if end < from => {
+                    let what = format!("{} ends at {end}, and its copy at {from}", named(&at));
+                    Err(Fault::new("E2003", Exit::Conflict, what)
+                        .why("the source has lost records, or the topic was created anew")
+                        .hint("keep this copy as it is, and begin a new one"))
+                }
+                _ => Err(no_leader(&at)),
+            };
+            fetched.insert(at, outcome);
+        }
+        Ok(fetched)
+    }
+
+    fn fetch_from_each(
+        &mut self,
+        brokers: &Leaders,
+        from: &BTreeMap<At, i64>,
+        mut limits: Limits,
+    ) -> Fetched {
+        let brokers = by_broker(brokers, from.iter().map(|(at, from)| (at, *from)));
+        limits.wait = limits.wait.min(self.timeout() / 2) / brokers.len().max(1) as u32;
+        let mut fetched = Fetched::new();
+        for (broker, mut asked) in brokers {
+            take_turns(&mut asked);
+            let mut answers = self.fetch_from(broker, &asked, limits);
+            for (at, from) in asked {
+                let answers = answers.as_mut().map_err(|fault| fault.clone());
+                let data = answers.and_then(|all| all.remove(at).ok_or_else(|| no_leader(at)));
+                let stretch = data.and_then(|data| Stretch::of_answer(at, from, data));
+                if stretch.as_ref().is_ok_and(|stretch| !stretch.is_empty()) {
+                    limits.wait = Duration::ZERO;
+                }
+                fetched.insert(at.clone(), stretch);
+            }
+        }
+        fetched
+    }
+
+    fn fetch_from(
+        &mut self,
+        broker: i32,
+        asked: &[(&At, i64)],
+        limits: Limits,
+    ) -> Outcome<BTreeMap<At, PartitionData>> {
+        let mut answers = BTreeMap::new();
+        if broker < 0 {
+            return Ok(answers);
+        }
+        let build = |version| request(version, asked, limits);
+        let response = self.on_broker(broker, VERSION_MAX, build)?;
+        if response.error_code != 0 {
+            return Err(Fault::broker("fetching", response.error_code, None));
+        }
+        for topic in response.responses {
+            for data in topic.partitions {
+                answers.insert((topic.topic.0.to_string(), data.partition_index), data);
+            }
+        }
+        Ok(answers)
+    }
+}
+
+/// Only the first partition with records is sure to get a batch, so any progress changes the order.
+fn take_turns(asked: &mut [(&At, i64)]) {
+    const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
+    let offsets = asked.iter().map(|(_, from)| from.cast_unsigned());
+    let turn = offsets.fold(0, u64::wrapping_add).wrapping_mul(SCATTER) >> 32;
+    asked.rotate_left(turn as usize % asked.len());
+}
+
+fn out_of_range(fetched: &Fetched) -> BTreeSet<At> {
+    let is_outside = |fault: &Fault| fault.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE);
+    let outside = fetched
+        .iter()
+        .filter(|(_, one)| one.as_ref().is_err_and(is_outside));
+    outside.map(|(at, _)| at.clone()).collect()
+}
+
+fn request(version: i16, asked: &[(&At, i64)], limits: Limits) -> FetchRequest {
+    let bounded = |number: usize| i32::try_from(number).unwrap_or(i32::MAX);
+    let partition = |(at, from): &(&At, i64)| {
+        FetchPartition::default()
+            .with_partition(at.1)
+            .with_fetch_offset(*from)
+            .with_partition_max_bytes(bounded(limits.partition_bytes))
+    };
+    let topics = asked.chunk_by(|a, b| a.0.0 == b.0.0).map(|same| {
+        FetchTopic::default()
+            .with_topic(topic_name(&same[0].0.0))
+            .with_partitions(same.iter().map(partition).collect())
+    });
+    let request = FetchRequest::default()
+        .with_max_wait_ms(bounded(limits.wait.as_millis() as usize))
+        .with_min_bytes(1)
+        .with_max_bytes(bounded(limits.total_bytes))
+        .with_topics(topics.collect());
+    match version {
+        VERSION_MAX => request.with_unknown_tagged_field(VERBATIM_TAG as i32, Bytes::new()),
+        _ => request,
+    }
+}
+
+impl Stretch {
+    /// The sound batches that an answer to a fetch begins with; a fault only if there is none.
+    pub fn of_answer(at: &At, from: i64, mut data: PartitionData) -> Outcome<Stretch> {
+        match ErrorCode(data.error_code) {
+            ErrorCode::NONE => {}
+            ErrorCode::CORRUPT_MESSAGE => return Err(damaged(at, from, "its broker says so")),
+            error => {
+                return Err(Fault::broker(
+                    &format!("fetching {}", named(at)),
+                    error.0,
+                    None,
+                ));
+            }
+        }
+        let records = data.records.unwrap_or_default();
+        let (mut kept, mut end) = (0..0, from);
+        let fault = loop {
+            let batch = match RecordBatchView::parse(&records[kept.end..]) {
+                Ok(batch) => batch,
+                // Apache Kafka cuts its answer off at the limit.
+                Err(BatchError::Truncated { .. }) => break None,
+                Err(BatchError::Magic { magic: old @ 0..=1 }) => break Some(too_old(at, end, old)),
+                Err(error) => break Some(damaged(at, end, &error.to_string())),
+            };
+            let (base, last) = (batch.base_offset().0, batch.last_offset().0);
+            if !batch.crc_is_valid() {
+                break Some(damaged(at, end, "the checksum does not match"));
+            }
+            if base < 0 || last < base || (base < end && !kept.is_empty()) {
+                break Some(damaged(at, end, "the offsets go back"));
+            }
+            if last >= data.high_watermark {
+                break None;
+            }
+            kept.end += batch.size_bytes();
+            match last < from {
+                true => kept.start = kept.end,
+                false => end = last + 1,
+            }
+        };
+        if let Some(fault) = fault.filter(|_| kept.is_empty()) {
+            return Err(fault);
+        }
+        Ok(Stretch {
+            from,
+            end,
+            batches: records.slice(kept),
+            heritage: data.unknown_tagged_fields.remove(&HERITAGE_TAG),
+            log_start_offset: data.log_start_offset.max(0),
+            high_watermark: data.high_watermark,
+            last_stable_offset: data.last_stable_offset,
+            is_lost: false,
+        })
+    }
+}
+
+fn damaged(at: &At, offset: i64, why: &str) -> Fault {
+    let what = format!("the batch at offset {offset} of {} is damaged", named(at));
+    Fault::new("E2001", Exit::Failed, what)
+        .why(why)
+        .hint("let another replica lead at the source, or repair its log")
+}
+
+fn too_old(at: &At, offset: i64, magic: i8) -> Fault {
+    let what = format!(
+        "offset {offset} of {} is in message format v{magic}",
+        named(at)
+    );
+    Fault::new("E2002", Exit::Failed, what)
+        .why("Ottla stores only format v2, which Kafka writes since 0.11")
+        .hint("delete the old records at the source, or copy the topic with MirrorMaker 2")
+}

@@ -1,0 +1,213 @@
+//! Stretches into mirrors, and the step from a mirror to an ordinary topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::ProduceRequest;
+use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::messages::produce_response::PartitionProduceResponse as Answer;
+use ottla_protocol::mirror::{MIRROR_ACKS, ORDERS_TAG, Order, Placement};
+use ottla_protocol::types::Offset;
+
+use super::{
+    ENDS_ELSEWHERE, MIRROR_OF, Stretch, VERSION_MAX, by_broker, may_pass, named, no_leader,
+};
+use crate::cluster::offsets::{At, Leaders};
+use crate::cluster::{Cluster, said, topic_name};
+use crate::configuration::{self, Resource};
+use crate::fault::{Exit, Fault, Outcome};
+
+/// A request is larger only for a single stretch.
+const REQUEST_BYTES: usize = 16 << 20;
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// An order for a partition, with its batches.
+type Ordered<'a> = (&'a At, (Order, Bytes));
+
+impl Cluster {
+    /// Appends each stretch, if its mirror ends where it begins; done when it is committed.
+    pub fn write_stretches(
+        &mut self,
+        leaders: &Leaders,
+        stretches: &BTreeMap<At, Stretch>,
+    ) -> BTreeMap<At, Outcome> {
+        let mut answers = self.order(leaders, stretches.iter().map(|(at, one)| (at, append(one))));
+        // A log start rises only over what is committed, so it may need a second request.
+        let starts = stretches.iter().filter_map(|(at, one)| {
+            let start = answers.get(at)?.as_ref().ok()?.log_start_offset;
+            let rest = Stretch {
+                from: one.end,
+                batches: Bytes::new(),
+                ..one.clone()
+            };
+            (start < one.log_start_offset.min(one.end)).then(|| (at, append(&rest)))
+        });
+        let again = self.order(leaders, starts);
+        answers.extend(again);
+        answers
+            .into_iter()
+            .map(|(at, one)| (at, one.map(drop)))
+            .collect()
+    }
+
+    /// Where the next stretch of each has to begin.
+    pub fn mirror_ends(
+        &mut self,
+        leaders: &Leaders,
+        partitions: &BTreeSet<At>,
+    ) -> BTreeMap<At, Outcome<i64>> {
+        let orders = partitions
+            .iter()
+            .map(|at| (at, (Order::TellEnd, Bytes::new())));
+        let answers = self.order(leaders, orders).into_iter();
+        answers
+            .map(|(at, one)| (at, one.map(|one| one.base_offset)))
+            .collect()
+    }
+
+    /// Makes a mirror an ordinary topic, and waits until its leaders have aborted the transactions
+    /// that were open. To an ordinary topic it does nothing.
+    pub fn release(&mut self, topic: &str) -> Outcome {
+        let give_up_at = Instant::now() + self.timeout();
+        loop {
+            match self.try_release(topic) {
+                Err(fault) if may_pass(&fault) && Instant::now() < give_up_at => {
+                    std::thread::sleep(RETRY_BACKOFF);
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn try_release(&mut self, topic: &str) -> Outcome {
+        let leaders = self.leaders(&[topic.to_owned()].into())?;
+        let without = [(MIRROR_OF.to_owned(), None)].into();
+        configuration::change(&Resource::Topic(topic), &without, false, self)?;
+        let orders = leaders
+            .keys()
+            .map(|at| (at, (Order::TellEndIfReleased, Bytes::new())));
+        let mut faults = self
+            .order(&leaders, orders)
+            .into_values()
+            .filter_map(Result::err);
+        // The leaders do their part also for somebody who may not ask them about it.
+        faults
+            .find(|fault| fault.exit != Exit::Auth)
+            .map_or(Ok(()), Err)
+    }
+
+    fn order<'a>(
+        &mut self,
+        leaders: &Leaders,
+        orders: impl Iterator<Item = Ordered<'a>>,
+    ) -> BTreeMap<At, Outcome<Answer>> {
+        let mut outcomes = BTreeMap::new();
+        for (leader, orders) in by_broker(leaders, orders) {
+            let mut rest = &orders[..];
+            while !rest.is_empty() {
+                let mut size_bytes = 0;
+                let fitting = rest.iter().take_while(|(_, (_, batches))| {
+                    size_bytes += batches.len();
+                    size_bytes <= REQUEST_BYTES
+                });
+                let (some, later) = rest.split_at(fitting.count().max(1));
+                match self.order_of(leader, some) {
+                    Ok(mut answers) => {
+                        for &(at, _) in some {
+                            outcomes.insert(at.clone(), verdict(at, answers.remove(at)));
+                        }
+                    }
+                    Err(fault) => {
+                        outcomes.extend(rest.iter().map(|one| (one.0.clone(), Err(fault.clone()))));
+                        break;
+                    }
+                }
+                rest = later;
+            }
+        }
+        outcomes
+    }
+
+    fn order_of(&mut self, leader: i32, orders: &[Ordered<'_>]) -> Outcome<BTreeMap<At, Answer>> {
+        let mut answers = BTreeMap::new();
+        if leader < 0 {
+            return Ok(answers);
+        }
+        let request = request(orders).with_timeout_ms(self.timeout_ms() / 2);
+        for topic in self
+            .on_broker(leader, VERSION_MAX, |_version| request)?
+            .responses
+        {
+            for answer in topic.partition_responses {
+                answers.insert((topic.name.0.to_string(), answer.index), answer);
+            }
+        }
+        Ok(answers)
+    }
+}
+
+fn append(stretch: &Stretch) -> (Order, Bytes) {
+    let placement = Placement {
+        from: Offset(stretch.from),
+        end: Offset(stretch.end),
+        log_start_offset: Offset(stretch.log_start_offset),
+        high_watermark: Offset(stretch.high_watermark),
+        is_lost: stretch.is_lost,
+        heritage: stretch.heritage.clone(),
+    };
+    (Order::Append(placement), stretch.batches.clone())
+}
+
+fn request(orders: &[Ordered<'_>]) -> ProduceRequest {
+    let mut tagged = BytesMut::new();
+    orders
+        .iter()
+        .for_each(|(_, (order, _))| order.put(&mut tagged));
+    let partition = |(at, (_, batches)): &Ordered<'_>| {
+        PartitionProduceData::default()
+            .with_index(at.1)
+            .with_records(Some(batches.clone()))
+    };
+    let topics = orders.chunk_by(|a, b| a.0.0 == b.0.0).map(|same| {
+        TopicProduceData::default()
+            .with_name(topic_name(&same[0].0.0))
+            .with_partition_data(same.iter().map(partition).collect())
+    });
+    ProduceRequest::default()
+        .with_acks(MIRROR_ACKS)
+        .with_topic_data(topics.collect())
+        .with_unknown_tagged_field(ORDERS_TAG as i32, tagged.freeze())
+}
+
+fn verdict(at: &At, answer: Option<Answer>) -> Outcome<Answer> {
+    let answer = answer.ok_or_else(|| no_leader(at))?;
+    if answer.error_code == 0 {
+        return Ok(answer);
+    }
+    let doing = format!("copying to {}", named(at));
+    let fault = Fault::broker(
+        &doing,
+        answer.error_code,
+        said(answer.error_message.as_ref()),
+    );
+    let refused = |fault| Fault {
+        id: "E2005",
+        ..fault
+    };
+    Err(match ErrorCode(answer.error_code) {
+        ErrorCode::OFFSET_OUT_OF_RANGE => Fault {
+            id: ENDS_ELSEWHERE,
+            exit: Exit::Conflict,
+            ..fault
+        },
+        ErrorCode::INVALID_RECORD | ErrorCode::POLICY_VIOLATION => refused(fault),
+        ErrorCode::INVALID_REQUIRED_ACKS => refused(fault)
+            .why("its broker knows no mirrors: it is Apache Kafka, or an earlier Ottla"),
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
+            fault.why("this needs WRITE on the topic and CLUSTER_ACTION on the cluster")
+        }
+        _ => fault,
+    })
+}

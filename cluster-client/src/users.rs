@@ -1,0 +1,84 @@
+//! Users of SCRAM to and from the wire; with Ottla also the keys that are stored for them.
+
+use bytes::Bytes;
+use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use ottla_protocol::messages::describe_user_scram_credentials_response::CredentialInfo;
+use ottla_protocol::messages::{
+    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
+};
+use ottla_security::credential::{KEYS_TAG, ScramCredential, ScramMechanism};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{Cluster, accepted, str_bytes};
+use crate::fault::Outcome;
+
+/// What is stored for one mechanism of a user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    pub name: String,
+    pub mechanism: ScramMechanism,
+    pub credential: ScramCredential,
+}
+
+pub fn credentials(cluster: &mut Cluster) -> Outcome<Vec<(String, CredentialInfo)>> {
+    describe(cluster, DescribeUserScramCredentialsRequest::default())
+}
+
+fn describe(
+    cluster: &mut Cluster,
+    request: DescribeUserScramCredentialsRequest,
+) -> Outcome<Vec<(String, CredentialInfo)>> {
+    let told = cluster.on_controller(|_| request.with_users(None))?;
+    accepted("cannot list users", told.error_code, told.error_message)?;
+    let mut all = Vec::new();
+    for user in told.results {
+        all.extend(
+            user.credential_infos
+                .into_iter()
+                .map(|one| (user.user.to_string(), one)),
+        );
+    }
+    all.sort_by_key(|(name, one)| (name.clone(), one.mechanism));
+    Ok(all)
+}
+
+/// The protocol takes one mechanism of a user at a time.
+pub fn alter(cluster: &mut Cluster, request: AlterUserScramCredentialsRequest) -> Outcome {
+    for one in cluster.on_controller(|_| request)?.results {
+        let doing = format!("cannot change user \"{}\"", &*one.user);
+        accepted(&doing, one.error_code, one.error_message)?;
+    }
+    Ok(())
+}
+
+/// `None`: the cluster has users and does not tell their keys, as Apache Kafka.
+pub fn export(cluster: &mut Cluster) -> Outcome<Option<Vec<User>>> {
+    let request = DescribeUserScramCredentialsRequest::default()
+        .with_unknown_tagged_field(KEYS_TAG, Bytes::new());
+    let users = describe(cluster, request)?.into_iter().map(|(name, told)| {
+        let mechanism = ScramMechanism::from_code(told.mechanism)?;
+        let keys = told.unknown_tagged_fields.get(&KEYS_TAG)?;
+        let credential =
+            ScramCredential::from_keys(mechanism, keys, told.iterations.cast_unsigned())?;
+        Some(User {
+            name,
+            mechanism,
+            credential,
+        })
+    });
+    Ok(users.collect())
+}
+
+pub fn import(cluster: &mut Cluster, user: &User) -> Outcome {
+    // The iterations are negated: a broker that does not know the tag refuses them, where it might
+    // otherwise store the empty salted password, with which anybody logs in.
+    let given = ScramCredentialUpsertion::default()
+        .with_name(str_bytes(&user.name))
+        .with_mechanism(user.mechanism as i8)
+        .with_iterations(user.credential.iterations.cast_signed().wrapping_neg())
+        .with_unknown_tagged_field(KEYS_TAG, user.credential.keys().into());
+    alter(
+        cluster,
+        AlterUserScramCredentialsRequest::default().with_upsertions(vec![given]),
+    )
+}

@@ -1,0 +1,120 @@
+//! A proxy in front of an S3 server that spoils requests, one request to a connection.
+
+use std::collections::VecDeque;
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+#[derive(Clone, Copy, Debug)]
+pub enum Mishap {
+    /// The server gets all of the request but its last byte.
+    CutRequest,
+    /// The client gets all of the answer but its last byte.
+    CutAnswer,
+    LoseAnswer,
+    /// Nothing happens until the client gives up.
+    Stall,
+    Slow,
+    Status(u16),
+    /// The server gets it twice, and the client the second answer.
+    Double,
+    /// The server gets it again a second later, after newer requests.
+    Replay,
+}
+
+#[derive(Default)]
+pub struct Plan {
+    /// What happens to every request.
+    pub always: Option<Mishap>,
+    /// Each happens once, to the next request whose first line has both words.
+    pub once: VecDeque<([&'static str; 2], Mishap)>,
+}
+
+impl Plan {
+    fn next(&mut self, line: &str) -> Option<Mishap> {
+        let fits = |(words, _): &([&str; 2], _)| words.iter().all(|word| line.contains(word));
+        let at = self.once.iter().position(fits);
+        self.always.or_else(|| Some(self.once.remove(at?)?.1))
+    }
+}
+
+#[derive(Clone)]
+pub struct Proxy {
+    pub port: u16,
+    server_port: u16,
+    plan: Arc<Mutex<Plan>>,
+}
+
+impl Proxy {
+    /// It listens until the process ends.
+    pub fn start(server_port: u16) -> io::Result<Proxy> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let proxy = Proxy {
+            port: listener.local_addr()?.port(),
+            server_port,
+            plan: Arc::default(),
+        };
+        let serving = proxy.clone();
+        std::thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let serving = serving.clone();
+                std::thread::spawn(move || serving.serve(client));
+            }
+        });
+        Ok(proxy)
+    }
+
+    pub fn plan(&self) -> MutexGuard<'_, Plan> {
+        self.plan.lock().expect("nobody panics with the plan")
+    }
+
+    fn serve(&self, mut client: TcpStream) -> io::Result<()> {
+        let (line, request) = read_request(&client)?;
+        let connect = || TcpStream::connect(("127.0.0.1", self.server_port));
+        let ask = || {
+            let (mut server, mut answer) = (connect()?, Vec::new());
+            server.write_all(&request)?;
+            server.read_to_end(&mut answer).map(|_| answer)
+        };
+        let cut = |bytes: &[u8]| bytes[..bytes.len().saturating_sub(1)].to_vec();
+        let mishap = self.plan().next(&line);
+        match mishap {
+            None => client.write_all(&ask()?),
+            Some(Mishap::CutRequest) => connect()?.write_all(&cut(&request)),
+            Some(Mishap::CutAnswer) => client.write_all(&cut(&ask()?)),
+            Some(Mishap::LoseAnswer) => ask().map(drop),
+            Some(Mishap::Stall) => io::copy(&mut client, &mut io::sink()).map(drop),
+            Some(Mishap::Slow) => {
+                std::thread::sleep(Duration::from_millis(300));
+                client.write_all(&ask()?)
+            }
+            Some(Mishap::Status(status)) => write!(
+                client,
+                "HTTP/1.1 {status} No\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
+            ),
+            Some(Mishap::Double) => client.write_all(&ask().and_then(|_| ask())?),
+            Some(Mishap::Replay) => {
+                client.write_all(&ask()?)?;
+                std::thread::sleep(Duration::from_secs(1));
+                ask().map(drop)
+            }
+        }
+    }
+}
+
+/// Its first line, and all of it with a header that has the server close after its answer.
+fn read_request(client: &TcpStream) -> io::Result<(String, Vec<u8>)> {
+    let (mut reader, mut head) = (BufReader::new(client), String::new());
+    while !head.ends_with("\r\n\r\n") {
+        if reader.read_line(&mut head)? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    let length = |line: &str| line.strip_prefix("content-length: ")?.parse().ok();
+    let mut body = vec![0; head.to_lowercase().lines().find_map(length).unwrap_or(0)];
+    reader.read_exact(&mut body)?;
+    let line = head.lines().next().unwrap_or_default().to_owned();
+    head.insert_str(head.len() - 2, "connection: close\r\n");
+    Ok((line, [head.into_bytes(), body].concat()))
+}

@@ -1,0 +1,558 @@
+//! Links between real clusters: from Apache Kafka and from Ottla, through crashes, and back.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_compat_tests::broker::{Broker, Settings, free_port, ottla_binary};
+use ottla_compat_tests::cluster::Cluster;
+use ottla_compat_tests::process::{self, Output};
+use ottla_compat_tests::rust_client as client;
+use ottla_compat_tests::tools::Tools;
+use ottla_compat_tests::wire::{Raw, header};
+use rdkafka::Message as _;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+use serde_json::Value;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+fn attempt(at: &str, line: &str) -> Result<Output> {
+    let mut command = Command::new(ottla_binary()?);
+    command.args(["-b", at, "--timeout", "60s"]);
+    process::run(command.args(line.split_whitespace()), b"")
+}
+
+/// Runs commands that are separated by `;`. What the last one has printed.
+fn ottla(at: &str, lines: &str) -> Result<String> {
+    lines.split(';').try_fold(String::new(), |_, line| {
+        let output = attempt(at, line)?;
+        ensure!(output.status.success(), "{line}: {}", output.all());
+        Ok(output.stdout)
+    })
+}
+
+fn json(at: &str, line: &str) -> Result<Value> {
+    Ok(serde_json::from_str(&ottla(
+        at,
+        &format!("{line} -o json"),
+    )?)?)
+}
+
+fn refused(at: &str, line: &str, words: &str) -> Result<()> {
+    let output = attempt(at, line)?;
+    ensure!(
+        !output.status.success() && output.stderr.contains(words),
+        "{line}: {}",
+        output.all()
+    );
+    Ok(())
+}
+
+fn soon<T>(mut holds: impl FnMut() -> Result<T>) -> Result<T> {
+    let began = Instant::now();
+    loop {
+        match holds() {
+            Err(_) if began.elapsed() < PATIENCE => std::thread::sleep(Duration::from_millis(100)),
+            outcome => return outcome,
+        }
+    }
+}
+
+fn soon_says(at: &str, line: &str, words: &str) -> Result<()> {
+    soon(|| {
+        let said = attempt(at, line)?.all();
+        ensure!(said.contains(words), "{line}: no {words:?} in {said}");
+        Ok(())
+    })
+}
+
+type Batches = Vec<Vec<u8>>;
+
+/// The marks of partition 0 and its batches with records, without their leader epochs.
+fn log(at: &str, topic: &str) -> Result<((i64, i64), Batches)> {
+    let (start, end) = client::watermarks(at, topic, 0)?;
+    let (mut raw, mut batches, mut next) = (Raw::connect(at)?, Vec::new(), start);
+    while next < end {
+        // Fetch of version 10, the first that may have zstd.
+        let fetch = header(1, 10, 7)
+            .i32(-1)
+            .i32(0)
+            .i32(0)
+            .i32(1 << 24)
+            .i8(0)
+            .i32(0)
+            .i32(-1);
+        let fetch = fetch
+            .i32(1)
+            .string(topic)
+            .i32(1)
+            .i32(0)
+            .i32(-1)
+            .i64(next)
+            .i64(-1);
+        let answer = raw.call(&fetch.i32(1 << 24).i32(0).framed())?;
+        let mut rest = &answer[62 + topic.len()..];
+        ensure!(!rest.is_empty(), "{topic} has nothing at {next}");
+        while !rest.is_empty() {
+            let number = |at: usize| rest[at..at + 4].try_into().map(i32::from_be_bytes);
+            let size = 12 + number(8)? as usize;
+            next = i64::from(number(4)? + number(23)? + 1);
+            if number(57)? > 0 {
+                batches.push([&rest[..12], &rest[16..size]].concat());
+            }
+            rest = &rest[size..];
+        }
+    }
+    Ok(((start, end), batches))
+}
+
+fn soon_equal(source: &str, copy: &str, topic: &str) -> Result<()> {
+    let theirs = log(source, topic)?;
+    soon_says(copy, "topic list", topic)?;
+    soon(|| {
+        let ours = log(copy, topic)?;
+        ensure!(
+            ours == theirs,
+            "{topic}: {:?} {:?}\n{}",
+            ours.0,
+            theirs.0,
+            ottla(copy, "link list")?
+        );
+        Ok(())
+    })
+}
+
+/// The committed ones of partition 0.
+fn values(at: &str, topic: &str) -> Result<String> {
+    let records = client::read_to_end(at, topic, 0, &[("fetch.wait.max.ms", "10")])?;
+    let values = Vec::from_iter(records.into_iter().filter_map(|record| record.value));
+    Ok(String::from_utf8(values.join(&b' '))?)
+}
+
+/// A member of `group` that has read and committed one record, and the offset of that.
+fn read_one(at: &str, group: &str, topic: &str) -> Result<(BaseConsumer, i64)> {
+    let member = client::consumer(
+        at,
+        &[("group.id", group), ("auto.offset.reset", "earliest")],
+    )?;
+    member.subscribe(&[topic])?;
+    let offset = soon(|| {
+        let message = member
+            .poll(Duration::from_millis(200))
+            .context("no record")??;
+        member.commit_message(&message, CommitMode::Sync)?;
+        Ok(message.offset())
+    })?;
+    Ok((member, offset))
+}
+
+fn soon_at(at: &str, group: &str, topic: &str, offset: i64) -> Result<()> {
+    soon(|| {
+        let positions = client::committed(at, group, topic)?;
+        ensure!(
+            positions.get(&0).is_some_and(|one| one.0 == offset),
+            "{group}: {positions:?}"
+        );
+        Ok(())
+    })
+}
+
+fn register(at: &str, subject: &str) -> Result<()> {
+    let file = tempfile::NamedTempFile::with_suffix(".avsc")?;
+    std::fs::write(
+        &file,
+        r#"{"type": "record", "name": "Order", "fields": []}"#,
+    )?;
+    ottla(
+        at,
+        &format!("schema create {subject} {}", file.path().display()),
+    )
+    .map(drop)
+}
+
+fn quick(settings: Settings) -> Settings {
+    settings
+        .with("group.initial.rebalance.delay.ms", 0)
+        .with("offsets.topic.num.partitions", 1)
+}
+
+/// Its last transaction stays open.
+fn transactions(at: &str, topic: &str) -> Result<BaseProducer> {
+    let settings = [
+        ("transactional.id", "t"),
+        ("transaction.timeout.ms", "600000"),
+    ];
+    let producer: BaseProducer = client::config(at, &settings).create()?;
+    producer.init_transactions(PATIENCE)?;
+    for value in ["committed", "aborted", "open"] {
+        producer.begin_transaction()?;
+        let record = BaseRecord::<(), _>::to(topic).payload(value);
+        producer.send(record).map_err(|(error, _)| error)?;
+        producer.flush(PATIENCE)?;
+        match value {
+            "committed" => producer.commit_transaction(PATIENCE)?,
+            "aborted" => producer.abort_transaction(PATIENCE)?,
+            _ => {}
+        }
+    }
+    Ok(producer)
+}
+
+#[test]
+fn topics_of_apache_kafka_arrive_byte_for_byte_and_their_clients_go_on() -> Result<()> {
+    if !Tools::are_installed("a link from Apache Kafka")? {
+        return Ok(());
+    }
+    let properties = [
+        ("log.retention.ms", "987654321000"),
+        ("log.cleaner.backoff.ms", "100"),
+        ("offsets.topic.num.partitions", "1"),
+        ("transaction.state.log.num.partitions", "1"),
+    ];
+    let kafka = Broker::start_apache_kafka(&properties.map(|(k, v)| (k.into(), v.into())))?;
+    let ours = Broker::start_ours(|it| quick(it).with("log.cleaner.enable", false))?;
+    let (a, b) = (kafka.bootstrap(), ours.bootstrap());
+    let compacted = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "1"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    client::create_topic(a, "compacted", 1, &compacted)?;
+    for changes in ["a=1 b=1", "a=2", "a=3", "c=1"] {
+        client::change(a, "compacted", 0, changes)?;
+    }
+    ottla(
+        a,
+        "topic create codecs trimmed deals -p 1; produce trimmed a b c d",
+    )?;
+    ottla(a, "topic trim trimmed --before 2 --yes")?;
+    let records = vec![client::value_record(&[b'x'; 500]); 3];
+    for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
+        let settings = [("compression.type", codec), ("enable.idempotence", "true")];
+        client::produce(a, "codecs", 0, &records, &settings)?;
+    }
+    let _open = transactions(a, "deals")?;
+    soon(|| {
+        (values(a, "compacted")? == "1 3 1")
+            .then_some(())
+            .context("not compacted")
+    })?;
+    refused(a, &format!("link create l --from {b} --topics .*"), "E2010")?;
+    ottla(b, &format!("link create l --from {a} --topics .*"))?;
+    for topic in ["codecs", "compacted", "trimmed", "deals"] {
+        soon_equal(a, b, topic)?;
+    }
+    soon_says(b, "topic config codecs -o json", "987654321000")?;
+    read_one(a, "billing", "codecs")?;
+    ottla(a, "produce trimmed last")?;
+    assert_eq!(json(b, "link promote l")?, serde_json::json!([]));
+    assert_eq!(values(b, "trimmed")?, "c d last");
+    assert_eq!(read_one(b, "billing", "codecs")?.1, 1);
+    // Both clusters count producer ids from 0: these batches look like those that were copied.
+    for _ in 0..3 {
+        client::produce(b, "codecs", 0, &records, &[("enable.idempotence", "true")])?;
+    }
+    assert_eq!(client::read_all(b, "codecs", 0)?.len(), 24);
+    ottla(b, "produce deals after")?;
+    assert_eq!(values(b, "deals")?, "committed after");
+    Ok(())
+}
+
+#[test]
+fn topics_settings_starts_positions_and_schemas_are_followed() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    let create = |name, from| format!("link create {name} --from {from} --topics o.*|_schemas");
+    ottla(
+        a,
+        "topic create orders unmatched -p 1; produce orders a b c d",
+    )?;
+    refused(b, &create("l", b), "is this cluster")?;
+    refused(b, &create("a:b", a), "letters, digits")?;
+    ottla(b, &create("l", a))?;
+    refused(b, &create("l", a), "exists already")?;
+    refused(b, &create("second", a), "belongs to link")?;
+    refused(a, &create("circle", b), "promote it there first")?;
+    refused(b, "produce orders x", "link")?;
+    let _active = read_one(b, "active", "orders")?;
+    register(a, "orders-value")?;
+    ottla(
+        a,
+        "consume orders --group active -n 3; consume orders --group idle -n 3",
+    )?;
+    ottla(
+        a,
+        "topic trim orders --before 1 --yes; topic alter orders --partitions 2",
+    )?;
+    ottla(
+        a,
+        "topic config orders --set segment.ms=7654321; produce orders -p 1 second",
+    )?;
+    soon_at(b, "idle", "orders", 3)?;
+    soon_says(b, "link status l", "has members here")?;
+    soon_at(b, "active", "orders", 1)?;
+    soon_says(b, "topic config orders -o json", "7654321")?;
+    soon_says(b, "consume orders -e", "second")?;
+    soon_says(b, "schema list", "orders-value")?;
+    soon_equal(a, b, "orders")?;
+    assert!(!ottla(b, "topic list")?.contains("unmatched"));
+    ottla(b, "link pause l")?;
+    refused(b, "link promote l", "it is paused")?;
+    ottla(
+        a,
+        "produce orders -p 0 e f g; topic trim orders:0 --before 6 --yes",
+    )?;
+    soon_says(b, "link list -o ndjson", r#""lag":3"#)?;
+    let metric = r#"ottla_link_lag_records{link="l",topic="orders"} 3"#;
+    assert!(copy.http_get("/metrics")?.1.contains(metric));
+    assert_eq!(values(b, "orders")?, "b c d");
+    ottla(b, "link resume l")?;
+    soon_says(b, "link status l", "removed offsets 4 to 5")?;
+    ottla(b, &format!("link delete l; {}", create("again", a)))?;
+    ottla(a, "produce orders -p 0 h")?;
+    soon_equal(a, b, "orders")?;
+    ottla(
+        b,
+        "link delete again; link promote again --now; produce orders x",
+    )?;
+    register(b, "more-value")
+}
+
+#[test]
+fn after_a_failover_the_old_source_follows_and_sets_aside_what_only_it_has() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let old = Broker::start(quick(Settings::new(folder.path())?))?;
+    let new = Broker::start_ours(quick)?;
+    let (a, b) = (&old.bootstrap().to_owned(), new.bootstrap());
+    register(a, "shared")?;
+    ottla(
+        a,
+        "topic create whole torn -p 1; produce whole a b; produce torn a b",
+    )?;
+    ottla(
+        b,
+        &format!("link create out --from {a} --topics whole|torn|_schemas"),
+    )?;
+    soon_equal(a, b, "whole")?;
+    soon_equal(a, b, "torn")?;
+    soon_says(b, "schema list", "shared")?;
+    ottla(b, "link pause out")?;
+    ottla(a, "produce torn only here")?;
+    soon_says(b, "link list -o ndjson", r#""lag":2"#)?;
+    let settings = old.kill()?;
+    refused(
+        b,
+        &format!("link create dead --from {a} --topics x"),
+        "cannot connect",
+    )?;
+    let lacking = json(b, "link resume out; link promote out")?;
+    assert!(
+        lacking[1]["from_offset"] == 2 && lacking[1]["not_copied"] == 2,
+        "{lacking}"
+    );
+    ottla(b, "produce whole c; produce torn c d e")?;
+    assert_eq!(json(b, "link promote out")?, lacking);
+    refused(b, "link resume out", "is promoted")?;
+    let _old = Broker::start(settings)?;
+    register(a, "stranded")?;
+    register(b, "newer")?;
+    let back = format!("link create back --from {b} --topics whole|torn|_schemas");
+    refused(a, &back, "torn-0: offsets 2 to 3 are only here")?;
+    assert_eq!(json(a, "link list")?, serde_json::json!([]));
+    ottla(a, &format!("{back} --set-aside"))?;
+    soon_equal(b, a, "whole")?;
+    soon_equal(b, a, "torn")?;
+    soon_says(a, "schema list", "newer")?;
+    assert!(!ottla(a, "schema list")?.contains("stranded"));
+    assert_eq!(values(a, "set-aside-1.torn")?, "only here");
+    assert!(!ottla(a, "topic list")?.contains(".whole"));
+    ottla(a, "link promote back; produce whole d")?;
+    ottla(
+        b,
+        &format!("link delete out; link create out --from {a} --topics whole|torn|_schemas"),
+    )?;
+    soon_equal(a, b, "whole")
+}
+
+#[test]
+fn a_source_that_is_not_what_it_was_stops_its_topics_and_deletes_nothing() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let source = Broker::start(quick(Settings::new(folder.path())?))?;
+    let copy = Broker::start_ours(quick)?;
+    let (a, b) = (&source.bootstrap().to_owned(), copy.bootstrap());
+    let topics = ["anew", "deleted", "regrown", "shorter"];
+    ottla(a, &format!("topic create sound {} -p 1", topics.join(" ")))?;
+    let (settings, earlier) = (source.stop()?, folder.path().join("earlier"));
+    process::run_ok(
+        Command::new("cp")
+            .arg("-r")
+            .arg(settings.data())
+            .arg(&earlier),
+        b"",
+    )?;
+    let source = Broker::start(settings)?;
+    ottla(b, &format!("link create l --from {a} --topics .*"))?;
+    for topic in topics {
+        ottla(a, &format!("produce {topic} a b"))?;
+        soon_equal(a, b, topic)?;
+    }
+    // The source loses its last records, and takes others where the link does not see it.
+    let settings = source.kill()?;
+    std::fs::remove_dir_all(settings.data())?;
+    std::fs::rename(earlier, settings.data())?;
+    let mut elsewhere = settings.clone();
+    elsewhere.port = free_port()?;
+    let hidden = Broker::start(elsewhere)?;
+    ottla(
+        hidden.bootstrap(),
+        "produce regrown x y; produce regrown z; produce sound s; topic delete anew deleted --yes;
+        topic create anew -p 1; produce anew x y z; topic trim anew --before 3 --yes",
+    )?;
+    hidden.stop()?;
+    let source = Broker::start(settings)?;
+    for cause in [
+        "made anew",
+        "was deleted",
+        "has other records below",
+        "ends below offset 2",
+    ] {
+        soon_says(b, "link status l", cause)?;
+    }
+    soon_equal(a, b, "sound")?;
+    let settings = source.kill()?;
+    std::fs::remove_dir_all(settings.data())?;
+    let _stranger = Broker::start(settings)?;
+    ottla(a, "produce sound x y z")?;
+    soon_says(b, "link status l", "another cluster answers")?;
+    ottla(b, "link promote l")?;
+    assert_eq!(values(b, "sound")?, "s");
+    for topic in topics {
+        assert_eq!(values(b, topic)?, "a b");
+    }
+    Ok(())
+}
+
+#[test]
+fn three_brokers_follow_three_while_one_of_each_is_killed() -> Result<()> {
+    let folders = [tempfile::tempdir()?, tempfile::tempdir()?];
+    let mut source = Cluster::start(folders[0].path(), 3)?;
+    let mut copy = Cluster::start(folders[1].path(), 3)?;
+    let (a, b) = (&source.bootstrap.clone(), &copy.bootstrap.clone());
+    client::create_topic(a, "orders", 3, &[])?;
+    ottla(b, &format!("link create l --from {a} --topics .*"))?;
+    let producer = client::Producer::patient(a)?;
+    for number in 0..900 {
+        producer.send_value("orders", number % 3, number.to_string().as_bytes())?;
+        std::thread::sleep(Duration::from_millis(1));
+        match number {
+            300 => drop(source.take(1)?.kill()?),
+            600 => drop(copy.take(1)?.kill()?),
+            _ => {}
+        }
+    }
+    producer.flush(PATIENCE)?;
+    // Broker 1 was the one that makes topics.
+    source.begin(1)?;
+    source.wait_until_whole("orders")?;
+    client::create_topic(a, "later", 1, &[])?;
+    soon_says(b, "link status l", "later")?;
+    copy.begin(1)?;
+    copy.wait_until_whole("orders")?;
+    assert_eq!(json(b, "link promote l")?, serde_json::json!([]));
+    for partition in 0..3 {
+        let records = client::read_all(b, "orders", partition)?;
+        assert_eq!(records.len(), 300);
+        assert_eq!(records, client::read_all(a, "orders", partition)?);
+    }
+    soon(|| copy.check_replicas("orders", 3))
+}
+
+#[test]
+fn hundreds_of_idle_partitions_share_one_conversation() -> Result<()> {
+    let light = |settings| quick(settings).with("ottla.durability", "interval");
+    let (source, copy) = (Broker::start_ours(light)?, Broker::start_ours(light)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    let records = String::from_iter((0..2000).map(|key| format!(" {key}:v")));
+    ottla(
+        a,
+        &format!("topic create many -p 300; produce many -K : {records}"),
+    )?;
+    ottla(b, &format!("link create l --from {a} --topics many"))?;
+    assert_eq!(json(b, "link promote l")?, serde_json::json!([]));
+    assert_eq!(ottla(b, "consume many -e")?.lines().count(), 2000);
+    Ok(())
+}
+
+/// Who comes without a login is a super user; `reader` has a listener of its own.
+fn secured(settings: Settings, users: &str) -> Settings {
+    let listeners = format!(
+        "PLAINTEXT://127.0.0.1:{},SASL_PLAINTEXT://{users}",
+        settings.port
+    );
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    quick(settings)
+        .with("listeners", listeners)
+        .with("sasl.enabled.mechanisms", "PLAIN")
+        .with(
+            "listener.name.sasl_plaintext.plain.sasl.jaas.config",
+            format!("{module} user_reader=\"s3cret\";"),
+        )
+        .with(
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        )
+        .with("super.users", "User:ANONYMOUS")
+}
+
+#[test]
+fn a_link_needs_alter_and_keeps_its_password_through_a_crash_without_telling_it() -> Result<()> {
+    let [a_users, b_users] = &[free_port()?, free_port()?].map(|port| format!("127.0.0.1:{port}"));
+    let folder = tempfile::tempdir()?;
+    let source = Broker::start_ours(|settings| secured(settings, a_users))?;
+    let copy = Broker::start(secured(Settings::new(folder.path())?, b_users))?;
+    let (a, b) = (source.bootstrap(), &copy.bootstrap().to_owned());
+    let login = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN \
+        -X sasl.username=reader -X sasl.password=s3cret";
+    let properties = login.replace("-X", "--source-property");
+    let create = format!("link create l --from {a_users} --topics orders {properties}");
+    ottla(
+        a,
+        "produce orders -p 0 a; acl create reader read,describe-configs --topic orders",
+    )?;
+    refused(b, &create.replace("s3cret", "wrong"), "cannot log in")?;
+    ottla(b, "acl create reader alter-configs --cluster")?;
+    refused(
+        b_users,
+        &format!("{create} {login}"),
+        "CLUSTER_AUTHORIZATION_FAILED",
+    )?;
+    ottla(b, &create)?;
+    refused(
+        b_users,
+        &format!("link pause l {login}"),
+        "CLUSTER_AUTHORIZATION_FAILED",
+    )?;
+    let copy = Broker::start(copy.kill()?)?;
+    ottla(a, "produce orders -p 0 b")?;
+    soon_equal(a, b, "orders")?;
+    let describe = header(32, 1, 7).i32(1).i8(64).string("l").i32(-1).i8(1);
+    let told = String::from_utf8_lossy(&Raw::connect(b)?.call(&describe.framed())?).into_owned();
+    assert!(told.contains(a_users));
+    for text in [
+        told,
+        ottla(b, "state cluster -o json")?,
+        copy.settings().log_text(),
+    ] {
+        assert!(!text.contains("s3cret"), "{text}");
+    }
+    ottla(b, "acl create reader alter --cluster")?;
+    refused(
+        b_users,
+        &format!("link promote l {login}"),
+        "TOPIC_AUTHORIZATION_FAILED",
+    )?;
+    ottla(b, "acl create reader describe,alter-configs --topic orders")?;
+    ottla(b_users, &format!("link promote l {login}"))?;
+    ottla(b, "produce orders c").map(drop)
+}

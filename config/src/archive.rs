@@ -1,0 +1,63 @@
+//! Continuous archiving, as its rows set it: where to, how often, and which topics.
+
+use std::time::Duration;
+
+use ottla_coordinator::OFFSETS_TOPIC;
+use ottla_coordinator::transactions::TRANSACTIONS_TOPIC;
+use ottla_protocol::schema_id::SCHEMAS_TOPIC;
+use ottla_security::Secret;
+use regex::Regex;
+
+use crate::key::{GrammarError, split_list};
+
+#[derive(Clone, Debug, Default)]
+pub struct ArchiveConfig {
+    /// `None`: nothing is archived.
+    pub url: Option<String>,
+    pub id: Option<String>,
+    pub interval: Duration,
+    pub max_bytes_per_second: Option<u64>,
+    pub(crate) options: Option<Secret>,
+    pub(crate) access_key_id: Option<Secret>,
+    pub(crate) secret_access_key: Option<Secret>,
+    pub(crate) topics: Option<Regex>,
+    pub(crate) excluded: Option<Regex>,
+}
+
+impl ArchiveConfig {
+    /// Records are of little use without their schemas and their readers' positions, so those
+    /// are archived unless they are excluded.
+    pub fn includes(&self, topic: &str) -> bool {
+        let matches = |pattern: &Regex| pattern.is_match(topic);
+        self.url.is_some()
+            && topic != TRANSACTIONS_TOPIC
+            && !self.excluded.as_ref().is_some_and(matches)
+            && (self.topics.as_ref().is_none_or(matches)
+                || [OFFSETS_TOPIC, SCHEMAS_TOPIC].contains(&topic))
+    }
+
+    /// Names and values for the store, credentials included; `None` if an option has no `=`.
+    pub fn store_options(&self) -> Option<Vec<(String, String)>> {
+        let text = |secret: &Secret| String::from_utf8_lossy(secret.expose()).into_owned();
+        let mut options = Vec::new();
+        for option in self.options.iter().flat_map(|all| split_list(&text(all))) {
+            let (name, value) = option.split_once('=')?;
+            options.push((name.trim().to_owned(), value.trim().to_owned()));
+        }
+        for (name, value) in [
+            ("access_key_id", &self.access_key_id),
+            ("secret_access_key", &self.secret_access_key),
+        ] {
+            options.extend(value.iter().map(|value| (name.to_owned(), text(value))));
+        }
+        Some(options)
+    }
+}
+
+/// What matches whole names by any pattern of a list; `None` for an empty list.
+pub(crate) fn patterns(list: &[String]) -> Result<Option<Regex>, GrammarError> {
+    let whole: Vec<_> = list.iter().map(|one| format!("^(?:{one})$")).collect();
+    let any = (!whole.is_empty()).then(|| Regex::new(&whole.join("|")));
+    any.transpose()
+        .map_err(|_| GrammarError("regular expressions with commas between, as orders.*,payments"))
+}

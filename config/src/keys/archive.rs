@@ -1,0 +1,93 @@
+//! The keys of continuous archiving. Where records go is read-only: the right to alter
+//! configurations must not be enough to send every topic elsewhere.
+
+use std::time::Duration;
+
+use ottla_security::Secret;
+
+use crate::archive::patterns;
+use crate::key::{GrammarError, Key, Value, list, long, password, split_list, text};
+
+fn filled(value: &Value) -> Option<String> {
+    value.text_or_none().filter(|text| !text.is_empty())
+}
+
+fn check_patterns(text: &str) -> Result<(), GrammarError> {
+    patterns(&split_list(text)).map(drop)
+}
+
+fn check_id(text: &str) -> Result<(), GrammarError> {
+    let is_plain = text.len() <= 64 && text.chars().all(|c| c.is_ascii_digit() || c == '-');
+    is_plain
+        .then_some(())
+        .ok_or(GrammarError("an id that the brokers have set before"))
+}
+
+pub(super) const KEYS: &[Key] = &[
+    password(
+        "ottla.archive.access.key.id",
+        "Access key of the archive's S3 store; without it, AWS_ACCESS_KEY_ID.",
+    )
+    .sets(|c, v| c.archive.access_key_id = filled(v).map(Secret::new)),
+    text(
+        "ottla.archive.id",
+        "",
+        "Set by the brokers when they begin to archive: the name of a mark that each of them must \
+         find in the archive. Delete it to begin in another place.",
+    )
+    .grammar(check_id)
+    .cluster_wide()
+    .sets(|c, v| c.archive.id = filled(v)),
+    long(
+        "ottla.archive.interval.ms",
+        "300000",
+        "How often new records are copied to the archive and a backup is written.",
+    )
+    .between(100, 604_800_000)
+    .cluster_wide()
+    .sets(|c, v| c.archive.interval = Duration::from_millis(v.integer().unsigned_abs())),
+    long(
+        "ottla.archive.max.bytes.per.second",
+        "0",
+        "The fastest that one broker copies to the archive; 0 for no limit.",
+    )
+    .at_least(0)
+    .cluster_wide()
+    .sets(|c, v| {
+        c.archive.max_bytes_per_second = Some(v.integer().unsigned_abs()).filter(|rate| *rate > 0);
+    }),
+    password(
+        "ottla.archive.options",
+        "Options of the archive's store, as endpoint=https://s3.example.com,region=eu-west-1.",
+    )
+    .sets(|c, v| c.archive.options = filled(v).map(Secret::new)),
+    password(
+        "ottla.archive.secret.access.key",
+        "Secret of that access key; without it, AWS_SECRET_ACCESS_KEY.",
+    )
+    .sets(|c, v| c.archive.secret_access_key = filled(v).map(Secret::new)),
+    list(
+        "ottla.archive.topics",
+        "",
+        "Regular expressions for the whole names of the topics that are archived, besides \
+         __consumer_offsets and _schemas. Empty for all.",
+    )
+    .grammar(check_patterns)
+    .cluster_wide()
+    .sets(|c, v| c.archive.topics = patterns(v.list()).unwrap_or_default()),
+    list(
+        "ottla.archive.topics.exclude",
+        "",
+        "Regular expressions for the whole names of topics that are not archived.",
+    )
+    .grammar(check_patterns)
+    .cluster_wide()
+    .sets(|c, v| c.archive.excluded = patterns(v.list()).unwrap_or_default()),
+    text(
+        "ottla.archive.url",
+        "",
+        "Where topics are archived: s3://BUCKET/PREFIX, or a directory that all brokers share. \
+         Retention and compaction wait for the archive. Empty for none.",
+    )
+    .sets(|c, v| c.archive.url = filled(v)),
+];

@@ -1,0 +1,51 @@
+//! What an operator does to links. Each step leaves a state from which its command can be repeated.
+
+mod create;
+mod promote;
+mod status;
+pub(crate) mod stored;
+mod way_back;
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+
+pub use create::create;
+pub use promote::promote;
+pub use status::{Status, status};
+pub use stored::names;
+
+use crate::definition::{Keys, Link, STATE, STOPPED_PREFIX, State};
+
+/// Returns when nothing is written any more.
+pub fn pause(here: &mut Cluster, name: &str) -> Outcome {
+    not_promoted(here, name)?;
+    status::halt(here, name, State::Paused).map(drop)
+}
+
+/// Topics that were stopped are checked again.
+pub fn resume(here: &mut Cluster, name: &str) -> Outcome {
+    let stopped = not_promoted(here, name)?.stopped.into_keys();
+    let forgotten = stopped.map(|id| (format!("{STOPPED_PREFIX}{id}"), None));
+    stored::change(here, name, forgotten.chain([state(State::Following)]))
+}
+
+/// The topics that it leaves read-only.
+pub fn delete(here: &mut Cluster, name: &str) -> Outcome<Vec<String>> {
+    stored::existing(here, name)?;
+    stored::replace(here, name, &Keys::new(), false)?;
+    Ok(stored::copies(here, name)?.topics.into_keys().collect())
+}
+
+fn state(state: State) -> (String, Option<String>) {
+    (STATE.to_owned(), Some(state.name().to_owned()))
+}
+
+fn not_promoted(here: &mut Cluster, name: &str) -> Outcome<Link> {
+    let link = stored::existing(here, name)?;
+    if link.state.has_ended() {
+        let what = format!("link \"{name}\" is {}", link.state.name());
+        return Err(Fault::new("E2016", Exit::Conflict, what)
+            .hint("to follow the source again, delete the link and create it anew"));
+    }
+    Ok(link)
+}

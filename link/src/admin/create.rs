@@ -1,0 +1,112 @@
+//! A new link. No topic that exists is touched before all are checked and a broker has reached the
+//! source.
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+
+use super::status::{Status, fresh_round, status};
+use super::stored;
+use super::way_back::{Existing, Sides};
+use crate::definition::{Keys, Link, link_of, mark};
+use crate::layout::Layout;
+
+/// With `set_aside`, a topic that is no prefix of the source's is copied anew.
+pub fn create(
+    here: &mut Cluster,
+    source: &mut Cluster,
+    mut link: Link,
+    set_aside: bool,
+) -> Outcome<Status> {
+    let name = &link.name.clone();
+    if stored::names(here)?.contains(name) {
+        let what = format!("link \"{name}\" exists already");
+        return Err(Fault::new("E2012", Exit::Conflict, what));
+    }
+    let ours = Layout::from(here.metadata(None, false)?);
+    let theirs = Layout::from(source.metadata(None, false)?);
+    if ours.cluster_id == theirs.cluster_id {
+        let what = format!("{} is this cluster", link.from);
+        let why = format!("both have the cluster id {}", ours.cluster_id);
+        return Err(Fault::new("E2013", Exit::Usage, what).why(why));
+    }
+    link.source_cluster_id.clone_from(&theirs.cluster_id);
+    stored::replace(here, name, &link.first_keys(), true)?;
+    let mut sides = Sides {
+        here,
+        source,
+        ours,
+        theirs,
+    };
+    let existing = examine(&mut sides, &link, set_aside)?;
+    let objections = Vec::from_iter(existing.iter().flat_map(|one| one.objections.clone()));
+    if !objections.is_empty() && !set_aside {
+        let what = "topics of this cluster have the names of the source's, and other records";
+        return Err(Fault::new("E2015", Exit::Conflict, what).why(objections.join("\n")));
+    }
+    stored::replace(sides.here, name, &link.first_keys(), false)?;
+    if let Err(fault) = begin(&mut sides, &link, &existing) {
+        stored::replace(sides.here, name, &Keys::new(), false)?;
+        return Err(fault);
+    }
+    status(here, name)
+}
+
+/// The topics that both sides have.
+fn examine(sides: &mut Sides<'_>, link: &Link, set_aside: bool) -> Outcome<Vec<Existing>> {
+    let matches = link.matcher()?;
+    let mut names = Vec::from_iter(sides.theirs.topics.keys().filter(|it| matches(it)).cloned());
+    let marks_there = stored::marks(sides.source, &names)?;
+    names.retain(|name| sides.ours.topics.contains_key(name));
+    let (marks, links) = (
+        stored::marks(sides.here, &names)?,
+        stored::names(sides.here)?,
+    );
+    let is_orphan = |mark| link_of(mark).is_some_and(|of| links.iter().all(|link| link != of));
+    let mut existing = Vec::new();
+    for name in names {
+        let id = sides.theirs.topics[&name].id;
+        let why = match marks.get(&name) {
+            Some(mark) if !is_orphan(mark) => match link_of(mark) {
+                Some(other) => format!("it belongs to link \"{other}\""),
+                None => format!("it is being written by {mark}"),
+            },
+            // A copy of this very topic goes on as after a restart, without being read.
+            Some(old) if !set_aside && link_of(old).is_some_and(|of| mark(of, id) == *old) => {
+                existing.push(Existing {
+                    name,
+                    ..Existing::default()
+                });
+                continue;
+            }
+            None if marks_there.contains_key(&name) => {
+                "the source's is a read-only copy itself: promote it there first".to_owned()
+            }
+            _ => {
+                existing.push(sides.compare(&name, !marks.contains_key(&name))?);
+                continue;
+            }
+        };
+        let what = format!("the name of topic \"{name}\" is taken");
+        return Err(Fault::new("E2014", Exit::Conflict, what).why(why));
+    }
+    Ok(existing)
+}
+
+fn begin(sides: &mut Sides<'_>, link: &Link, existing: &[Existing]) -> Outcome {
+    let round = fresh_round(sides.here, &link.name)?;
+    if let Some(cause) = round.trouble.filter(|_| !round.has_reached_source) {
+        let what = format!(
+            "the brokers cannot reach {}, though this command can",
+            link.from
+        );
+        return Err(Fault::new("E2019", Exit::Unreachable, what).why(cause));
+    }
+    for topic in existing {
+        let id = sides.theirs.topics[&topic.name].id;
+        match topic.objections.is_empty() {
+            true => sides.go_on(topic, mark(&link.name, id))?,
+            false => sides.set_aside(topic, &link.name)?,
+        }
+    }
+    fresh_round(sides.here, &link.name).map(drop)
+}

@@ -1,0 +1,152 @@
+//! The reports of all brokers put together, and waiting for what they say.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::cluster::offsets::{LATEST, Leaders};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+
+use super::stored;
+use crate::definition::{Link, ROUND, State};
+use crate::report::{Health, Line, Progress, Round};
+
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// A broker needs some of its own timeouts to find that a silent source is gone.
+const PATIENCE_MIN: Duration = Duration::from_secs(60);
+
+pub struct Status {
+    pub link: Link,
+    /// Of a promoted link: those that lacked something, or may have.
+    pub partitions: Vec<Progress>,
+    pub round: Option<Round>,
+    pub notes: Vec<String>,
+    /// The brokers that answer all know the link's state, and none is writing.
+    is_settled: bool,
+}
+
+impl Status {
+    pub fn topics(&self) -> Vec<&str> {
+        let mut topics = Vec::from_iter(self.partitions.iter().map(|one| one.at.0.as_str()));
+        topics.dedup();
+        topics
+    }
+
+    pub fn trouble(&self) -> Option<&str> {
+        let of_link = self
+            .round
+            .as_ref()
+            .and_then(|round| round.trouble.as_deref());
+        let mut ill = self
+            .partitions
+            .iter()
+            .filter(|one| one.health != Health::Well);
+        of_link.or_else(|| ill.find_map(|one| Some(one.trouble.as_ref()?.1.as_str())))
+    }
+}
+
+pub fn status(here: &mut Cluster, name: &str) -> Outcome<Status> {
+    let link = stored::existing(here, name)?;
+    let lists = link
+        .lacks
+        .values()
+        .flat_map(|list| serde_json::from_str::<Vec<Progress>>(list));
+    let partitions = lists.flatten().collect();
+    let mut status = Status {
+        link,
+        partitions,
+        round: None,
+        notes: Vec::new(),
+        is_settled: true,
+    };
+    if status.link.lacks.is_empty() {
+        gather(here, &mut status)?;
+    }
+    Ok(status)
+}
+
+fn gather(here: &mut Cluster, status: &mut Status) -> Outcome {
+    let name = &status.link.name;
+    let mut reports = BTreeMap::new();
+    for broker in here.broker_ids()? {
+        match stored::read(here, Some(broker), name) {
+            Ok(report) => drop(reports.insert(broker, report)),
+            Err(fault) => status
+                .notes
+                .push(format!("broker {broker}: {}", fault.what)),
+        }
+    }
+    // After the reports, so that the topics which a reported round has made are among them.
+    let copies = stored::copies(here, name)?;
+    let leaders: Leaders = copies
+        .topics
+        .keys()
+        .flat_map(|topic| copies.leaders(topic))
+        .collect();
+    let mut all = BTreeMap::from_iter(
+        leaders
+            .keys()
+            .map(|at| (at.clone(), Progress::unknown(at.clone()))),
+    );
+    for (broker, (keys, lines)) in reports {
+        status.is_settled &= Link::from_keys(name, &keys).state == status.link.state;
+        for line in lines {
+            match line {
+                Line::Partition(one) if leaders.get(&one.at).is_none_or(|id| *id == broker) => {
+                    all.insert(one.at.clone(), one);
+                }
+                Line::Partition(_) => {}
+                Line::Round(round) => drop(status.round.get_or_insert(round)),
+                Line::Note(note) => status.notes.push(note),
+                Line::Writing => status.is_settled = false,
+            }
+        }
+        // Only a copier that is at work knows where its partition ends.
+        let idle = all.values().filter(|one| one.health != Health::Well);
+        let idle = idle
+            .map(|one| one.at.clone())
+            .filter(|at| leaders.get(at) == Some(&broker));
+        for (at, end) in here.list_offsets_at(&leaders, &idle.collect(), LATEST)? {
+            all.entry(at).and_modify(|one| one.end = Some(end));
+        }
+    }
+    status.partitions = all.into_values().collect();
+    Ok(())
+}
+
+fn wait(here: &mut Cluster, name: &str, until: impl Fn(&Status) -> bool) -> Outcome<Status> {
+    let give_up_at = Instant::now() + here.timeout().max(PATIENCE_MIN);
+    loop {
+        let status = status(here, name)?;
+        if until(&status) {
+            return Ok(status);
+        }
+        if Instant::now() >= give_up_at {
+            let what = format!("the brokers do not report on link \"{name}\" in time");
+            return Err(Fault::new("E2018", Exit::Unreachable, what));
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+}
+
+/// Has the brokers look at the source now, and waits for the steward.
+pub(super) fn fresh_round(here: &mut Cluster, name: &str) -> Outcome<Round> {
+    let mut attempts = 0;
+    loop {
+        let number = stored::existing(here, name)?.round.saturating_add(1);
+        stored::change(here, name, [(ROUND.to_owned(), Some(number.to_string()))])?;
+        let is_done = |status: &Status| status.round.iter().any(|one| one.number >= number);
+        let round = wait(here, name, is_done)?.round.unwrap_or_default();
+        attempts += 1;
+        // The trouble may be a connection that has grown stale, or a topic that is just being made.
+        if round.trouble.is_none() || round.is_source_gone || attempts == 3 {
+            return Ok(round);
+        }
+    }
+}
+
+/// Goes into a state in which nothing is written, and waits for the last writes.
+pub(super) fn halt(here: &mut Cluster, name: &str, state: State) -> Outcome<Status> {
+    stored::change(here, name, [super::state(state)])?;
+    wait(here, name, |status| status.is_settled)
+}

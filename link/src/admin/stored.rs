@@ -1,0 +1,162 @@
+//! The requests that read and change links ([`ottla_protocol::link`]) and find their topics.
+
+use ottla_cluster_client::cluster::{Cluster, accepted, str_bytes};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::mirror::MIRROR_OF;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::link::{REPORT, RESOURCE_TYPE};
+use ottla_protocol::messages as api;
+use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
+
+use crate::definition::{Keys, Link, link_of};
+use crate::layout::Layout;
+use crate::report::Line;
+
+const RESOURCE_TOPIC: i8 = 2;
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const TOPICS_PER_REQUEST: usize = 200;
+
+fn resource(kind: i8, name: &str, key: Option<&str>) -> DescribeConfigsResource {
+    DescribeConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(str_bytes(name))
+        .with_configuration_keys(key.map(|key| vec![str_bytes(key)]))
+}
+
+/// The keys of a link and the report of `broker`, or of the one that takes our changes.
+pub(super) fn read(
+    here: &mut Cluster,
+    broker: Option<i32>,
+    name: &str,
+) -> Outcome<(Keys, Vec<Line>)> {
+    let resources = vec![resource(RESOURCE_TYPE, name, None)];
+    let request = |_| api::DescribeConfigsRequest::default().with_resources(resources);
+    let response = match broker {
+        Some(id) => here.on_broker(id, i16::MAX, request)?,
+        None => here.any(request)?,
+    };
+    let (mut keys, mut lines) = (Keys::new(), Vec::new());
+    for result in response.results {
+        if result.error_code == ErrorCode::INVALID_REQUEST.0 {
+            return Err(
+                Fault::new("E2010", Exit::Failed, "this cluster cannot have links")
+                    .why("it is an older Ottla, or another kind of broker"),
+            );
+        }
+        accepted("asking for links", result.error_code, result.error_message)?;
+        for row in result.configs {
+            match (row.name.as_str(), row.value.as_deref().unwrap_or("")) {
+                // A later version may have more kinds of lines.
+                (REPORT, line) if !name.is_empty() => {
+                    lines.extend(serde_json::from_str::<Line>(line))
+                }
+                (key, value) => drop(keys.insert(key.to_owned(), value.to_owned())),
+            }
+        }
+    }
+    Ok((keys, lines))
+}
+
+pub fn names(here: &mut Cluster) -> Outcome<Vec<String>> {
+    Ok(read(here, None, "")?.0.into_keys().collect())
+}
+
+pub(super) fn existing(here: &mut Cluster, name: &str) -> Outcome<Link> {
+    let (keys, _) = read(here, None, name)?;
+    if keys.is_empty() || name.is_empty() {
+        let what = format!("link \"{name}\" does not exist");
+        return Err(Fault::new("E2011", Exit::NotFound, what));
+    }
+    Ok(Link::from_keys(name, &keys))
+}
+
+pub(super) fn replace(here: &mut Cluster, name: &str, keys: &Keys, validate_only: bool) -> Outcome {
+    use api::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    let configs = keys.iter().map(|(key, value)| {
+        AlterableConfig::default()
+            .with_name(str_bytes(key))
+            .with_value(Some(str_bytes(value)))
+    });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(RESOURCE_TYPE)
+        .with_resource_name(str_bytes(name))
+        .with_configs(configs.collect());
+    let request = api::AlterConfigsRequest::default()
+        .with_resources(vec![resource])
+        .with_validate_only(validate_only);
+    let doing = format!("link \"{name}\"");
+    let mut results = here.any(|_| request)?.responses.into_iter();
+    results.try_for_each(|one| accepted(&doing, one.error_code, one.error_message))
+}
+
+/// A key without a value is deleted.
+pub(crate) fn change(
+    here: &mut Cluster,
+    name: &str,
+    changes: impl IntoIterator<Item = (String, Option<String>)>,
+) -> Outcome {
+    use api::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    let configs = changes.into_iter().map(|(key, value)| {
+        AlterableConfig::default()
+            .with_name(str_bytes(&key))
+            .with_config_operation(if value.is_some() { SET } else { DELETE })
+            .with_value(value.as_deref().map(str_bytes))
+    });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(RESOURCE_TYPE)
+        .with_resource_name(str_bytes(name))
+        .with_configs(configs.collect());
+    let request = api::IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let doing = format!("link \"{name}\"");
+    let mut results = here.any(|_| request)?.responses.into_iter();
+    results.try_for_each(|one| accepted(&doing, one.error_code, one.error_message))
+}
+
+/// One key or all, with an error of its own for each topic.
+pub(crate) fn describe_topics(
+    cluster: &mut Cluster,
+    names: &[String],
+    key: Option<&str>,
+) -> Outcome<Vec<DescribeConfigsResult>> {
+    let mut results = Vec::new();
+    for some in names.chunks(TOPICS_PER_REQUEST) {
+        let resources = some.iter().map(|name| resource(RESOURCE_TOPIC, name, key));
+        let request = api::DescribeConfigsRequest::default().with_resources(resources.collect());
+        results.extend(cluster.any(|_| request)?.results);
+    }
+    Ok(results)
+}
+
+/// `ottla.mirror.of` of those that have it.
+pub(super) fn marks(cluster: &mut Cluster, names: &[String]) -> Outcome<Keys> {
+    let mut marks = Keys::new();
+    for result in describe_topics(cluster, names, Some(MIRROR_OF))? {
+        let name = result.resource_name.to_string();
+        let doing = format!("reading the settings of topic \"{name}\"");
+        accepted(&doing, result.error_code, result.error_message)?;
+        let set = result
+            .configs
+            .into_iter()
+            .find(|one| &*one.name == MIRROR_OF);
+        let mark = set
+            .and_then(|one| one.value)
+            .filter(|mark| !mark.is_empty());
+        marks.extend(mark.map(|mark| (name, mark.to_string())));
+    }
+    Ok(marks)
+}
+
+/// This cluster with only the topics that carry the link's mark.
+pub(super) fn copies(here: &mut Cluster, link: &str) -> Outcome<Layout> {
+    let mut layout = Layout::from(here.metadata(None, false)?);
+    let names = Vec::from_iter(layout.topics.keys().cloned());
+    for result in describe_topics(here, &names, Some(MIRROR_OF))? {
+        let mut marks = result.configs.iter().filter_map(|one| one.value.as_deref());
+        if !marks.any(|mark| link_of(mark) == Some(link)) {
+            layout.topics.remove(result.resource_name.as_str());
+        }
+    }
+    Ok(layout)
+}

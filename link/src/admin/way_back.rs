@@ -1,0 +1,236 @@
+//! A topic that is here before its link, as on the old source after a failover: it goes on if it
+//! is a prefix of the source's, or else its own records move to another topic.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Instant;
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::cluster::offsets::{At, Leaders};
+use ottla_cluster_client::configuration::{self, Resource};
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_cluster_client::mirror::{Limits, MIRROR_OF, Stretch, may_pass};
+use ottla_cluster_client::topics;
+
+use super::status::LOOK_EVERY;
+use crate::compare::{Batch, batches, parting};
+use crate::layout::{Layout, Topic};
+
+const NO_MIRROR: &str = "E2005";
+
+pub(super) struct Sides<'a> {
+    pub(super) here: &'a mut Cluster,
+    pub(super) source: &'a mut Cluster,
+    pub(super) ours: Layout,
+    pub(super) theirs: Layout,
+}
+
+#[derive(Default)]
+pub(super) struct Existing {
+    pub(super) name: String,
+    /// Why it cannot go on.
+    pub(super) objections: Vec<String>,
+    /// For each partition, the offset from which its records are its own.
+    pub(super) own_from: Vec<i64>,
+}
+
+impl Sides<'_> {
+    /// Reads all of the topic here, and as much of the source's.
+    pub(super) fn compare(&mut self, name: &str, is_writable: bool) -> Outcome<Existing> {
+        self.here
+            .say(&format!("comparing topic \"{name}\" with the source's"));
+        let count = |layout: &Layout| layout.topics.get(name).map_or(0, Topic::count);
+        let (mut objections, mut own_from) = (Vec::new(), Vec::new());
+        for index in 0..count(&self.ours) {
+            let at = (name.to_owned(), index);
+            let ours = fetch(self.here, &at, 0)?;
+            let (start, end) = (ours.log_start_offset, ours.high_watermark);
+            if is_writable && ours.last_stable_offset < end {
+                let what = format!("{name}-{index} has an open transaction");
+                return Err(Fault::new("E2014", Exit::Conflict, what)
+                    .hint("stop its producer and let it time out; see `ottla transaction list`"));
+            }
+            let objection = match index < count(&self.theirs) {
+                true => self.objection(&at, start..end)?,
+                false => Some((start, "the source has no such partition".to_owned())),
+            };
+            own_from.push(objection.as_ref().map_or(end, |(from, _)| *from));
+            objections.extend(objection.map(|(_, why)| format!("{name}-{index}: {why}")));
+        }
+        Ok(Existing {
+            name: name.to_owned(),
+            objections,
+            own_from,
+        })
+    }
+
+    fn objection(&mut self, at: &At, ours: Range<i64>) -> Outcome<Option<(i64, String)>> {
+        let (theirs, end) = (fetch(self.source, at, 0)?, ours.end);
+        let shared = ours.start..theirs.high_watermark.min(end);
+        let parted = parting(
+            read(self.here, at, ours.clone()),
+            read(self.source, at, shared),
+        )?;
+        Ok(match parted {
+            Some(from) => {
+                let from = from.max(ours.start);
+                Some((from, format!("offsets {from} to {} are only here", end - 1)))
+            }
+            None if end > theirs.high_watermark
+                || ours.is_empty() && end > theirs.log_start_offset =>
+            {
+                Some((
+                    end,
+                    format!("it ends at offset {end}, with no record there to compare"),
+                ))
+            }
+            None => None,
+        })
+    }
+
+    /// What a producer has added since the comparison is found by the copier, which then stops.
+    pub(super) fn go_on(&mut self, topic: &Existing, mark: String) -> Outcome {
+        self.mark(&topic.name, mark)?;
+        self.here.say(&format!(
+            "topic \"{}\" goes on where it ends, read-only",
+            topic.name
+        ));
+        Ok(())
+    }
+
+    fn mark(&mut self, topic: &str, mark: String) -> Outcome {
+        let marked = [(MIRROR_OF.to_owned(), Some(mark))].into();
+        configuration::change(&Resource::Topic(topic), &marked, false, self.here)
+    }
+
+    /// The topic is deleted last, and the link makes it again.
+    pub(super) fn set_aside(&mut self, topic: &Existing, link: &str) -> Outcome {
+        let name = &topic.name;
+        let mut names = (1..).map(|number| format!("set-aside-{number}.{name}"));
+        let aside = names
+            .find(|one| !self.ours.topics.contains_key(one))
+            .unwrap_or_default();
+        let settings = [
+            (MIRROR_OF, "restore:set-aside"),
+            ("cleanup.policy", "delete"),
+            ("retention.bytes", "-1"),
+            ("retention.ms", "-1"),
+        ];
+        let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let count = self.ours.topics[name].count();
+        topics::create(
+            self.here,
+            topics::new_topic(&aside, count, -1, &settings),
+            false,
+        )?;
+        // A user who may not write copies fails here, while the topic is as it was.
+        end_of(self.here, &(aside.clone(), 0))?;
+        // Without the id of a source's topic it keeps out the link as well as producers.
+        self.mark(name, format!("link:{link}:"))?;
+        for (index, from) in (0..).zip(&topic.own_from) {
+            copy(
+                self.here,
+                &(name.clone(), index),
+                *from,
+                &(aside.clone(), index),
+            )?;
+        }
+        self.here.release(&aside)?;
+        for (_, deleted) in topics::delete_all(self.here, std::slice::from_ref(name))? {
+            deleted?;
+        }
+        self.here.say(&format!(
+            "topic \"{name}\" is copied anew; see topic \"{aside}\" for:"
+        ));
+        topic
+            .objections
+            .iter()
+            .for_each(|one| self.here.say(&format!("  {one}")));
+        Ok(())
+    }
+}
+
+/// Asks the leader of a partition, again while it changes or has not heard of a mark yet.
+fn ask<T>(
+    cluster: &mut Cluster,
+    at: &At,
+    request: impl Fn(&mut Cluster, &Leaders) -> BTreeMap<At, Outcome<T>>,
+) -> Outcome<T> {
+    let give_up_at = Instant::now() + cluster.timeout();
+    loop {
+        let leaders = cluster.leaders(&[at.0.clone()].into())?;
+        let answer = request(cluster, &leaders).remove(at);
+        match answer.unwrap_or_else(|| Err(cluster.unknown_topic(&at.0))) {
+            Err(fault)
+                if (may_pass(&fault) || fault.id == NO_MIRROR) && Instant::now() < give_up_at =>
+            {
+                std::thread::sleep(LOOK_EVERY);
+            }
+            answer => return answer,
+        }
+    }
+}
+
+fn fetch(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<Stretch> {
+    let from = [(at.clone(), from)].into();
+    ask(cluster, at, |cluster, leaders| {
+        cluster.fetch_stretches(leaders, &from, Limits::default())
+    })
+}
+
+/// Below the end of a log, where an empty answer must not be taken for that end.
+fn fetch_some(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<Stretch> {
+    let stretch = fetch(cluster, at, from)?;
+    if stretch.is_empty() {
+        let what = format!("{}-{} gives no records at offset {from} now", at.0, at.1);
+        return Err(Fault::new("E2018", Exit::Unreachable, what));
+    }
+    Ok(stretch)
+}
+
+fn read(
+    cluster: &mut Cluster,
+    at: &At,
+    mut left: Range<i64>,
+) -> impl Iterator<Item = Outcome<Batch>> {
+    let pieces = std::iter::from_fn(move || {
+        let fetched = (!left.is_empty()).then(|| fetch_some(cluster, at, left.start))?;
+        left.start = fetched.as_ref().map_or(left.end, |stretch| stretch.end);
+        Some(match fetched {
+            Ok(stretch) => batches(stretch.batches).map(Ok).collect(),
+            Err(fault) => vec![Err(fault)],
+        })
+    });
+    pieces.flatten()
+}
+
+fn end_of(here: &mut Cluster, at: &At) -> Outcome<i64> {
+    ask(here, at, |here, leaders| {
+        here.mirror_ends(leaders, &[at.clone()].into())
+    })
+}
+
+/// With the same offsets, into an empty partition.
+fn copy(here: &mut Cluster, at: &At, from: i64, to: &At) -> Outcome {
+    let end = end_of(here, at)?;
+    let mut next = 0;
+    while next < end {
+        let stretch = match next < from {
+            true => Stretch::lost(0, from),
+            false => fetch_some(here, at, next)?,
+        };
+        next = stretch.end;
+        let one = [(
+            to.clone(),
+            Stretch {
+                log_start_offset: from,
+                ..stretch
+            },
+        )]
+        .into();
+        ask(here, to, |here, leaders| {
+            here.write_stretches(leaders, &one)
+        })?;
+    }
+    Ok(())
+}

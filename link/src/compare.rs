@@ -1,0 +1,98 @@
+//! Whether two logs have the same history, though each side compacts and trims on its own.
+
+use bytes::Bytes;
+use ottla_protocol::batch::{BatchHeader, RecordBatchView};
+use ottla_protocol::record::{RecordLimits, Records};
+
+/// Offset, length and leader epoch stand in front.
+const AFTER_EPOCH: usize = 16;
+
+pub struct Batch {
+    header: BatchHeader,
+    bytes: Bytes,
+}
+
+/// Those with records: an empty one only stands for a gap.
+pub fn batches(mut bytes: Bytes) -> impl Iterator<Item = Batch> {
+    let all = std::iter::from_fn(move || {
+        let header = *RecordBatchView::parse(&bytes).ok()?.header();
+        let bytes = bytes.split_to(header.size_bytes());
+        Some(Batch { header, bytes })
+    });
+    all.filter(|batch| batch.header.record_count > 0)
+}
+
+impl Batch {
+    fn start(&self) -> i64 {
+        self.header.base_offset.0
+    }
+
+    fn end(&self) -> i64 {
+        self.header.last_offset().0.saturating_add(1)
+    }
+
+    fn records(&self) -> Option<Records<'_>> {
+        Records::open(
+            RecordBatchView::parse(&self.bytes).ok()?,
+            RecordLimits::default(),
+        )
+        .ok()
+    }
+
+    /// Whether both come from one append; `None` if they have no offset in common to tell by.
+    pub fn is_same(&self, other: &Batch) -> Option<bool> {
+        if self.end() <= other.start() || other.end() <= self.start() {
+            return None;
+        }
+        // What compaction leaves as it was.
+        let origin = |one: &Batch| {
+            let header = &one.header;
+            (
+                one.start(),
+                one.end(),
+                header.producer_id,
+                header.base_sequence,
+            )
+        };
+        if origin(self) != origin(other) {
+            return Some(false);
+        }
+        if self.bytes[AFTER_EPOCH..] == other.bytes[AFTER_EPOCH..] {
+            return Some(true);
+        }
+        let mut others = other.records()?.map_while(Result::ok).peekable();
+        let mut verdict = None;
+        for record in self.records()?.map_while(Result::ok) {
+            while others.next_if(|next| next.offset < record.offset).is_some() {}
+            match others.next_if(|next| next.offset == record.offset) {
+                Some(twin) if twin != record => return Some(false),
+                Some(_) => verdict = Some(true),
+                None => {}
+            }
+        }
+        verdict
+    }
+}
+
+/// The offset from which the records of `ours` cannot be shown to have been in `theirs`; `None`:
+/// it is a prefix. A batch that they lack was removed there only if a later one is in both.
+pub fn parting<E>(
+    ours: impl Iterator<Item = Result<Batch, E>>,
+    mut theirs: impl Iterator<Item = Result<Batch, E>>,
+) -> Result<Option<i64>, E> {
+    let mut unproven = None;
+    let mut other = theirs.next().transpose()?;
+    for batch in ours {
+        let batch = batch?;
+        unproven.get_or_insert_with(|| batch.start());
+        while other.as_ref().is_some_and(|one| one.end() <= batch.start()) {
+            other = theirs.next().transpose()?;
+        }
+        match other.as_ref().map(|other| batch.is_same(other)) {
+            Some(Some(true)) => unproven = None,
+            Some(None) => {}
+            Some(Some(false)) | None => break,
+        }
+    }
+    Ok(unproven)
+}

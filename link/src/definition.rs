@@ -1,0 +1,125 @@
+//! A link as the metadata keeps it, and the mark by which a topic belongs to one.
+
+use std::collections::BTreeMap;
+
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_protocol::link::{CLIENT_PREFIX, FROM};
+use ottla_protocol::types::TopicId;
+use regex::Regex;
+
+pub type Keys = BTreeMap<String, String>;
+
+const CREATED: &str = "created.ms";
+const TOPICS: &str = "topics";
+const SOURCE: &str = "source.cluster.id";
+pub(crate) const STATE: &str = "state";
+pub(crate) const ROUND: &str = "round";
+pub(crate) const STOPPED_PREFIX: &str = "stopped.";
+pub(crate) const LACKS_PREFIX: &str = "lacks.";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum State {
+    #[default]
+    Following,
+    Paused,
+    /// Nothing is copied any more, and some topics may be writable already.
+    Promoting,
+    Promoted,
+}
+
+impl State {
+    pub fn name(self) -> &'static str {
+        match self {
+            State::Following => "following",
+            State::Paused => "paused",
+            State::Promoting => "promoting",
+            State::Promoted => "promoted",
+        }
+    }
+
+    pub fn has_ended(self) -> bool {
+        matches!(self, State::Promoting | State::Promoted)
+    }
+}
+
+/// Not `Debug`: inside a broker it has passwords.
+#[derive(Clone, Default)]
+pub struct Link {
+    pub name: String,
+    /// Tells it from an earlier link of this name.
+    pub created_ms: i64,
+    pub from: String,
+    /// A regular expression for whole names.
+    pub topics: String,
+    pub source_cluster_id: String,
+    pub client: Keys,
+    pub state: State,
+    /// Raised by whoever needs a look at the source that begins after now; reports repeat it.
+    pub round: i64,
+    /// Causes that could not be seen again later, by the id of the topic here.
+    pub stopped: Keys,
+    /// What the promotion left at the source: lists of partitions as JSON.
+    pub lacks: Keys,
+}
+
+impl Link {
+    pub fn from_keys(name: &str, keys: &Keys) -> Link {
+        let text = |key| keys.get(key).cloned().unwrap_or_default();
+        let below = |prefix| {
+            let all = keys.iter();
+            all.filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.into(), value.clone())))
+                .collect()
+        };
+        let mut states = [State::Following, State::Promoting, State::Promoted].into_iter();
+        Link {
+            name: name.to_owned(),
+            created_ms: text(CREATED).parse().unwrap_or(0),
+            from: text(FROM),
+            topics: text(TOPICS),
+            source_cluster_id: text(SOURCE),
+            client: below(CLIENT_PREFIX),
+            // In a state of a later version nothing is copied.
+            state: states
+                .find(|one| one.name() == text(STATE))
+                .unwrap_or(State::Paused),
+            round: text(ROUND).parse().unwrap_or(0),
+            stopped: below(STOPPED_PREFIX),
+            lacks: below(LACKS_PREFIX),
+        }
+    }
+
+    /// Those that a new link has.
+    pub(crate) fn first_keys(&self) -> Keys {
+        let own = [
+            (CREATED, self.created_ms.to_string()),
+            (FROM, self.from.clone()),
+            (TOPICS, self.topics.clone()),
+            (SOURCE, self.source_cluster_id.clone()),
+            (STATE, self.state.name().to_owned()),
+        ];
+        let client = self.client.iter();
+        let client = client.map(|(key, value)| (format!("{CLIENT_PREFIX}{key}"), value.clone()));
+        client
+            .chain(own.map(|(key, value)| (key.to_owned(), value)))
+            .collect()
+    }
+
+    /// Topics with two underscores in front are each cluster's own.
+    pub fn matcher(&self) -> Outcome<impl Fn(&str) -> bool + use<>> {
+        let pattern = Regex::new(&format!("^(?:{})$", self.topics)).map_err(|error| {
+            Fault::usage(format!("\"{}\" is not a regular expression", self.topics))
+                .why(error.to_string())
+                .hint("'.*' is all topics")
+        })?;
+        Ok(move |name: &str| !name.starts_with("__") && pattern.is_match(name))
+    }
+}
+
+/// The value of `ottla.mirror.of`. The id is in it so that a copy is never without it.
+pub fn mark(link: &str, source_topic: TopicId) -> String {
+    format!("link:{link}:{source_topic}")
+}
+
+pub fn link_of(mark: &str) -> Option<&str> {
+    Some(mark.strip_prefix("link:")?.split_once(':')?.0)
+}

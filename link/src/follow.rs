@@ -1,0 +1,58 @@
+//! Which settings and which positions of groups a copy takes from its source.
+
+use ottla_cluster_client::configuration::Changed;
+use ottla_cluster_client::mirror::MIRROR_OF;
+
+use crate::definition::Keys;
+
+/// Followed also where the source's brokers set them: with this cluster's defaults a copy would
+/// lose records that the source keeps, or treat producers otherwise after a promotion.
+const EFFECTIVE: [&str; 10] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "ottla.state.window.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
+/// Beginnings of the keys that speak of one cluster's brokers and stores.
+const OF_EACH_CLUSTER: [&str; 7] = [
+    MIRROR_OF,
+    "follower.replication.",
+    "leader.replication.",
+    "local.retention.",
+    "min.insync.replicas",
+    "remote.",
+    "unclean.leader.election.enable",
+];
+
+fn is_shared(key: &str) -> bool {
+    !OF_EACH_CLUSTER.iter().any(|start| key.starts_with(start))
+}
+
+pub fn is_followed(key: &str, is_set_on_topic: bool) -> bool {
+    EFFECTIVE.contains(&key) || is_set_on_topic && is_shared(key)
+}
+
+/// What turns the settings of a copy into the `wanted` ones.
+pub fn changes(here: &Keys, wanted: &Keys) -> Changed {
+    let gone = here
+        .keys()
+        .filter(|key| is_shared(key) && !wanted.contains_key(*key));
+    let other = wanted
+        .iter()
+        .filter(|(key, value)| here.get(*key) != Some(value));
+    let other = other.map(|(key, value)| (key.clone(), Some(value.clone())));
+    gone.map(|key| (key.clone(), None)).chain(other).collect()
+}
+
+/// Whether a group's position `here` is replaced. It goes back only from where the link itself has
+/// put it: any other is the work of somebody who has read the copy.
+pub fn moves_position(here: Option<i64>, wanted: i64, last_put: Option<i64>) -> bool {
+    here.is_none_or(|here| here <= wanted || Some(here) == last_put)
+}

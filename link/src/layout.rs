@@ -1,0 +1,125 @@
+//! The topics of both sides, and whether a copy still belongs to what the source has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_cluster_client::cluster::name_of;
+use ottla_cluster_client::cluster::offsets::{At, Leaders};
+use ottla_cluster_client::mirror::MIRROR_OF;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::MetadataResponse;
+use ottla_protocol::types::TopicId;
+
+use crate::definition::{Keys, Link, link_of, mark};
+
+/// A cluster as Metadata tells it.
+pub struct Layout {
+    pub cluster_id: String,
+    pub addresses: BTreeSet<String>,
+    pub topics: BTreeMap<String, Topic>,
+}
+
+pub struct Topic {
+    pub id: TopicId,
+    pub partitions: BTreeMap<i32, Leader>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Leader {
+    /// -1: nobody.
+    pub broker: i32,
+    pub epoch: i32,
+}
+
+/// A topic of this cluster, as its broker knows it.
+pub struct LocalTopic {
+    pub name: String,
+    pub id: TopicId,
+    /// What is set on the topic itself.
+    pub settings: Keys,
+    pub leaders: Vec<i32>,
+}
+
+impl LocalTopic {
+    fn mark(&self) -> &str {
+        self.settings.get(MIRROR_OF).map_or("", String::as_str)
+    }
+
+    pub(crate) fn belongs_to(&self, link: &Link) -> bool {
+        link_of(self.mark()) == Some(&link.name)
+    }
+
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = (At, i32)> {
+        let all = (0..).zip(&self.leaders);
+        all.map(|(index, leader)| ((self.name.clone(), index), *leader))
+    }
+}
+
+impl From<MetadataResponse> for Layout {
+    fn from(response: MetadataResponse) -> Layout {
+        let exists = [ErrorCode::NONE.0, ErrorCode::LEADER_NOT_AVAILABLE.0];
+        let topics = response
+            .topics
+            .iter()
+            .filter(|topic| exists.contains(&topic.error_code));
+        let topics = topics.map(|topic| {
+            let partitions = topic.partitions.iter().map(|one| {
+                let (broker, epoch) = (one.leader_id.0, one.leader_epoch);
+                (one.partition_index, Leader { broker, epoch })
+            });
+            let (id, partitions) = (TopicId(topic.topic_id), partitions.collect());
+            (name_of(topic).to_owned(), Topic { id, partitions })
+        });
+        let brokers = response.brokers.iter();
+        Layout {
+            addresses: brokers
+                .map(|one| format!("{}:{}", one.host, one.port))
+                .collect(),
+            cluster_id: response.cluster_id.as_deref().unwrap_or("").to_owned(),
+            topics: topics.collect(),
+        }
+    }
+}
+
+impl Topic {
+    pub(crate) fn count(&self) -> i32 {
+        i32::try_from(self.partitions.len()).unwrap_or(i32::MAX)
+    }
+}
+
+impl Layout {
+    pub(crate) fn leader(&self, (topic, index): &At) -> Option<Leader> {
+        let leader = self.topics.get(topic)?.partitions.get(index);
+        leader.copied().filter(|leader| leader.broker >= 0)
+    }
+
+    pub(crate) fn leaders(&self, topic: &str) -> Leaders {
+        let all = self
+            .topics
+            .get(topic)
+            .into_iter()
+            .flat_map(|topic| &topic.partitions);
+        all.map(|(index, leader)| ((topic.to_owned(), *index), leader.broker))
+            .collect()
+    }
+
+    /// Why this is not the link's source, if it is not.
+    pub(crate) fn stranger(&self, link: &Link) -> Option<String> {
+        let (from, is, was) = (&link.from, &self.cluster_id, &link.source_cluster_id);
+        (is != was).then(|| format!("another cluster answers at {from}: {is}, not {was}"))
+    }
+
+    /// Why nothing of this source may go into `copy`.
+    pub fn stops(&self, link: &Link, copy: &LocalTopic) -> Option<String> {
+        let known = link.stopped.get(&copy.id.to_string()).cloned();
+        known.or_else(|| self.stranger(link)).or_else(|| {
+            // Topics of Kafka before 2.8 have no id, and get one with an upgrade.
+            let is_of = |id| copy.mark() == mark(&link.name, id);
+            let cause = match self.topics.get(&copy.name) {
+                Some(topic) if is_of(topic.id) || is_of(TopicId::ZERO) => return None,
+                Some(_) => "the topic was made anew at the source",
+                None => "the topic was deleted at the source, or the link's user may not see it",
+            };
+            Some(cause.to_owned())
+        })
+    }
+}

@@ -1,0 +1,307 @@
+//! One conversation with one broker of the source: fetch, make sure whose records these are, write.
+//!
+//! Fetch names topics, so the ids of cluster and topic are asked for after it and before anything
+//! is written. After a failure or under a new leader epoch the source must also still have the
+//! batch with which the copy ends: a log that was truncated may have grown again since.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::cluster::offsets::{At, Leaders};
+use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::mirror::{Limits, Stretch};
+use ottla_protocol::types::TopicId;
+use parking_lot::Mutex;
+
+use super::planner::Remote;
+use super::{Run, now_ms};
+use crate::admin::stored;
+use crate::compare::batches;
+use crate::definition::{Link, STOPPED_PREFIX, State};
+use crate::layout::{Layout, Leader, LocalTopic};
+use crate::report::{Health, sentence};
+
+const POLL: Duration = Duration::from_millis(500);
+const WHILE_PAUSED: Duration = Duration::from_secs(2);
+const SOURCE_ENDS_EARLIER: &str = "E2003";
+/// A broker gives the first batch whole, whatever the limit.
+const ONE_BATCH: Limits = Limits {
+    wait: Duration::ZERO,
+    partition_bytes: 1,
+    total_bytes: 1,
+};
+
+pub(super) type Share = BTreeMap<At, Arc<LocalTopic>>;
+
+/// What is known of a partition since its last failure.
+struct Place {
+    topic_id: TopicId,
+    end: i64,
+    /// The source's log start and high watermark.
+    marks: Option<(i64, i64)>,
+    /// Under whom the source's log was seen to continue the copy.
+    checked: Option<Leader>,
+}
+
+struct Copier<'a> {
+    run: &'a Run,
+    broker: i32,
+    source: Cluster,
+    here: Cluster,
+    places: BTreeMap<At, Place>,
+    /// Left out until then: a partition with an error would end every long poll at once.
+    resting: BTreeMap<At, Instant>,
+    round: i64,
+}
+
+pub(super) fn run(run: &Run, remote: &Remote, share: &Weak<Mutex<Share>>) {
+    let mut kept = None;
+    run.repeat(|link| {
+        let share = share.upgrade()?.lock().clone();
+        let copier = kept
+            .take()
+            .map_or_else(|| Copier::connect(run, link, remote), Ok);
+        match copier.and_then(|mut copier| copier.turn(link, &share).map(|()| copier)) {
+            Ok(copier) => {
+                let pause = match link.state {
+                    State::Following if copier.places.is_empty() => POLL,
+                    State::Following => Duration::ZERO,
+                    _ => WHILE_PAUSED,
+                };
+                kept = Some(copier);
+                Some(pause)
+            }
+            Err(fault) => {
+                let cause = sentence(&fault);
+                share
+                    .keys()
+                    .for_each(|at| run.fail(at, Health::Retrying, &cause));
+                Some(POLL)
+            }
+        }
+    });
+}
+
+fn all_on<'a>(broker: i32, partitions: impl IntoIterator<Item = &'a At>) -> Leaders {
+    partitions
+        .into_iter()
+        .map(|at| (at.clone(), broker))
+        .collect()
+}
+
+impl<'a> Copier<'a> {
+    fn connect(run: &'a Run, link: &Link, (broker, address): &Remote) -> Outcome<Copier<'a>> {
+        let mut options = run.node.way_to_source(link)?;
+        options.bootstrap = vec![address.clone()];
+        Ok(Copier {
+            run,
+            broker: *broker,
+            source: Cluster::connect_inside(*broker, options)?,
+            here: run.node.connect()?,
+            places: BTreeMap::new(),
+            resting: BTreeMap::new(),
+            round: link.round,
+        })
+    }
+
+    fn turn(&mut self, link: &Link, share: &Share) -> Outcome {
+        self.find_places(share);
+        let fetched = self.fetch(link);
+        let is_quiet = |at: &At, stretch: &Stretch| {
+            let marks = (stretch.log_start_offset, stretch.high_watermark);
+            stretch.is_empty() && self.places[at].marks == Some(marks)
+        };
+        let (quiet, news): (BTreeMap<_, _>, _) = fetched
+            .into_iter()
+            .partition(|(at, one)| one.as_ref().is_ok_and(|one| is_quiet(at, one)));
+        for (at, stretch) in quiet {
+            self.advance(&at, &stretch?);
+        }
+        if news.is_empty() {
+            return Ok(());
+        }
+        let topics = BTreeSet::from_iter(news.keys().map(|(topic, _)| topic.clone()));
+        let layout = self
+            .source
+            .metadata(Some(&Vec::from_iter(topics)), false)?
+            .into();
+        let mut sound = BTreeMap::new();
+        for (at, fetched) in news {
+            match self.check(link, &layout, (&at, &share[&at]), fetched) {
+                Ok(stretch) => drop(sound.insert(at, stretch)),
+                Err((health, cause)) => self.rest(&at, health, &cause),
+            }
+        }
+        self.write(&sound);
+        Ok(())
+    }
+
+    fn find_places(&mut self, share: &Share) {
+        let now = Instant::now();
+        self.resting.retain(|_, until| *until > now);
+        self.places
+            .retain(|at, place| share.get(at).is_some_and(|it| it.id == place.topic_id));
+        let is_new = |at: &&At| !self.places.contains_key(*at) && !self.resting.contains_key(*at);
+        let new: BTreeSet<At> = share.keys().filter(is_new).cloned().collect();
+        for (at, end) in self
+            .here
+            .mirror_ends(&all_on(self.run.node.id(), &new), &new)
+        {
+            match end {
+                Ok(end) => {
+                    let topic_id = share[&at].id;
+                    self.places.insert(
+                        at,
+                        Place {
+                            topic_id,
+                            end,
+                            marks: None,
+                            checked: None,
+                        },
+                    );
+                }
+                Err(fault) => self.rest(&at, Health::Retrying, &sentence(&fault)),
+            }
+        }
+    }
+
+    fn fetch(&mut self, link: &Link) -> BTreeMap<At, Outcome<Stretch>> {
+        let is_awaited = std::mem::replace(&mut self.round, link.round) != link.round
+            || self.places.values().any(|place| place.marks.is_none());
+        let limits = match link.state {
+            State::Following if is_awaited => Limits::default(),
+            State::Following => Limits {
+                wait: POLL,
+                ..Limits::default()
+            },
+            // Only to hear how far the source is ahead.
+            _ => ONE_BATCH,
+        };
+        let ends = self
+            .places
+            .iter()
+            .map(|(at, place)| (at.clone(), place.end));
+        let brokers = all_on(self.broker, self.places.keys());
+        self.source
+            .fetch_stretches(&brokers, &ends.collect(), limits)
+    }
+
+    fn check(
+        &mut self,
+        link: &Link,
+        layout: &Layout,
+        (at, topic): (&At, &LocalTopic),
+        fetched: Outcome<Stretch>,
+    ) -> Result<Stretch, (Health, String)> {
+        let passing = |fault: Fault| (Health::Retrying, sentence(&fault));
+        if let Some(cause) = layout.stops(link, topic) {
+            return Err((Health::Stopped, cause));
+        }
+        let leader = layout
+            .leader(at)
+            .filter(|leader| leader.broker == self.broker);
+        if leader.is_none() {
+            // A follower may well end before the copy.
+            return Err((
+                Health::Retrying,
+                "the leader at the source has changed".to_owned(),
+            ));
+        }
+        let Place { end, checked, .. } = self.places[at];
+        let how = match fetched {
+            Ok(stretch) if stretch.high_watermark < end => {
+                let cause = format!("the source has not committed all below offset {end} yet");
+                return Err((Health::Retrying, cause));
+            }
+            Ok(stretch) if checked == leader || self.continues(at, end).map_err(passing)? => {
+                self.places
+                    .entry(at.clone())
+                    .and_modify(|place| place.checked = leader);
+                return Ok(stretch);
+            }
+            Ok(_) => "has other records",
+            Err(fault) if fault.id == SOURCE_ENDS_EARLIER => "ends",
+            Err(fault) => return Err(passing(fault)),
+        };
+        let cause = format!(
+            "the source was truncated: partition {} {how} below offset {end}",
+            at.1
+        );
+        // Retention at the source will remove the evidence.
+        let stop = [(format!("{STOPPED_PREFIX}{}", topic.id), Some(cause.clone()))];
+        stored::change(&mut self.here, &link.name, stop).map_err(passing)?;
+        Err((Health::Stopped, cause))
+    }
+
+    /// Also true where one side has removed the copy's last batch: nothing speaks against it then.
+    fn continues(&mut self, at: &At, end: i64) -> Outcome<bool> {
+        if end == 0 {
+            return Ok(true);
+        }
+        let from = BTreeMap::from([(at.clone(), end - 1)]);
+        let last = |cluster: &mut Cluster, broker| {
+            let mut fetched = cluster.fetch_stretches(&all_on(broker, [at]), &from, ONE_BATCH);
+            let stretch = fetched.remove(at).transpose()?;
+            Outcome::Ok(stretch.and_then(|stretch| batches(stretch.batches).next()))
+        };
+        let ours = last(&mut self.here, self.run.node.id())?;
+        let both = ours.zip(last(&mut self.source, self.broker)?);
+        Ok(both.and_then(|(ours, theirs)| ours.is_same(&theirs)) != Some(false))
+    }
+
+    fn write(&mut self, stretches: &BTreeMap<At, Stretch>) {
+        let run = self.run;
+        let leaders = all_on(run.node.id(), stretches.keys());
+        let tried = run.write(|| {
+            for (at, written) in self.here.write_stretches(&leaders, stretches) {
+                match written {
+                    Ok(()) => self.advance(&at, &stretches[&at]),
+                    Err(fault) => self.rest(&at, Health::Retrying, &sentence(&fault)),
+                }
+            }
+            Ok(())
+        });
+        for (at, held) in stretches.iter().filter(|_| tried.is_err()) {
+            run.note(at, |one| {
+                one.advance(held.from, held.high_watermark, None, now_ms())
+            });
+        }
+    }
+
+    fn advance(&mut self, at: &At, stretch: &Stretch) {
+        let Stretch {
+            from,
+            end,
+            high_watermark,
+            ..
+        } = *stretch;
+        if let Some(place) = self.places.get_mut(at) {
+            (place.end, place.marks) = (end, Some((stretch.log_start_offset, high_watermark)));
+        }
+        if stretch.is_lost && from > 0 {
+            let last = end - 1;
+            let cause =
+                format!("the source removed offsets {from} to {last} before they came here");
+            tracing::warn!(
+                link = self.run.name,
+                topic = at.0,
+                partition = at.1,
+                "{cause}"
+            );
+            self.run.fail(at, Health::Well, &cause);
+        }
+        let stamp_ms = stretch.headers().last().map(|header| header.max_timestamp);
+        self.run.note(at, |progress| {
+            progress.advance(end, high_watermark, stamp_ms, now_ms());
+            progress.round = self.round;
+        });
+    }
+
+    fn rest(&mut self, at: &At, health: Health, cause: &str) {
+        self.places.remove(at);
+        self.resting.insert(at.clone(), Instant::now() + POLL);
+        self.run.fail(at, health, cause);
+    }
+}

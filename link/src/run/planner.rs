@@ -1,0 +1,108 @@
+//! Hands each partition that this broker leads to the copier for its leader at the source.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_cluster_client::cluster::Cluster;
+use parking_lot::Mutex;
+
+use super::copier::{self, Share};
+use super::{Run, now_ms};
+use crate::definition::Link;
+use crate::layout::Layout;
+use crate::report::{Health, Progress, sentence};
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The id and the address of a broker of the source.
+pub(super) type Remote = (i32, String);
+
+pub(super) fn run(run: &Arc<Run>) {
+    let mut kept = None;
+    // A copier ends when its share is dropped here.
+    let mut copiers: BTreeMap<Remote, Arc<Mutex<Share>>> = BTreeMap::new();
+    run.repeat(|link| {
+        let led = led_here(run, link);
+        if led.is_empty() {
+            copiers.clear();
+            return Some(LOOK_EVERY);
+        }
+        match run.look(link, kept.take()) {
+            Ok((source, layout)) => {
+                let shares = shares(run, link, led, (&source, &layout));
+                copiers.retain(|remote, _| shares.contains_key(remote));
+                for (remote, share) in shares {
+                    let shared = copiers.entry(remote.clone()).or_default();
+                    *shared.lock() = share;
+                    if Arc::weak_count(shared) == 0 {
+                        let share = Arc::downgrade(shared);
+                        run.spawn("link-copier", move |run| copier::run(run, &remote, &share));
+                    }
+                }
+                kept = Some(source);
+            }
+            // Copiers may still reach their brokers, and speak for themselves.
+            Err(fault) => {
+                let is_given = |at| copiers.values().any(|share| share.lock().contains_key(at));
+                for (at, topic) in led.iter().filter(|(at, _)| !is_given(*at)) {
+                    match link.stopped.get(&topic.id.to_string()) {
+                        Some(cause) => run.fail(at, Health::Stopped, cause),
+                        None => run.fail(at, Health::Retrying, &sentence(&fault)),
+                    }
+                }
+            }
+        }
+        Some(LOOK_EVERY)
+    });
+}
+
+/// From now on these are reported, and no others.
+fn led_here(run: &Run, link: &Link) -> Share {
+    let mut led = Share::new();
+    let copies = run
+        .node
+        .mirrors()
+        .into_iter()
+        .filter(|topic| topic.belongs_to(link));
+    for topic in copies.map(Arc::new) {
+        let own = topic
+            .partitions()
+            .filter(|(_, leader)| *leader == run.node.id());
+        led.extend(own.map(|(at, _)| (at, Arc::clone(&topic))));
+    }
+    let mut progress = run.progress.lock();
+    progress.retain(|at, _| led.contains_key(at));
+    for at in led.keys() {
+        let new = || Progress {
+            led_since_ms: now_ms(),
+            ..Progress::unknown(at.clone())
+        };
+        progress.entry(at.clone()).or_insert_with(new);
+    }
+    led
+}
+
+fn shares(
+    run: &Run,
+    link: &Link,
+    led: Share,
+    (source, layout): (&Cluster, &Layout),
+) -> BTreeMap<Remote, Share> {
+    let mut shares: BTreeMap<Remote, Share> = BTreeMap::new();
+    for (at, topic) in led {
+        if let Some(cause) = layout.stops(link, &topic) {
+            run.fail(&at, Health::Stopped, &cause);
+        } else if let Some(leader) = layout.leader(&at) {
+            let remote = (leader.broker, source.address(leader.broker).to_owned());
+            shares.entry(remote).or_default().insert(at, topic);
+        } else {
+            run.fail(
+                &at,
+                Health::Retrying,
+                "the partition has no leader at the source",
+            );
+        }
+    }
+    shares
+}

@@ -1,0 +1,293 @@
+//! What one broker does for the whole link: new topics and partitions, settings, groups' positions.
+//!
+//! A round compares both sides anew, so another broker can take over at any time. A topic or a
+//! group that fails holds up no other.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ottla_cluster_client::cluster::committed::OUTSIDER;
+use ottla_cluster_client::cluster::offsets::{At, Leaders};
+use ottla_cluster_client::cluster::{Cluster, accepted};
+use ottla_cluster_client::configuration::{self, Resource, SOURCE_TOPIC};
+use ottla_cluster_client::fault::{Exit, Outcome};
+use ottla_cluster_client::mirror::MIRROR_OF;
+use ottla_cluster_client::topics;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
+use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
+
+use super::Run;
+use crate::admin::stored;
+use crate::definition::{Keys, Link, State, mark};
+use crate::follow;
+use crate::layout::{Layout, LocalTopic, Topic};
+use crate::report::{Line, Round, sentence};
+
+const TOPICS_PER_REQUEST: usize = 50;
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// By group, the positions that the link has committed here.
+type Put = BTreeMap<String, BTreeMap<At, i64>>;
+
+struct Steward<'a> {
+    run: &'a Run,
+    link: &'a Link,
+    source: Cluster,
+    here: Cluster,
+    notes: Vec<String>,
+    trouble: Option<String>,
+}
+
+pub(super) fn run(run: &Run) {
+    let (mut kept_source, mut kept_here) = (None, None);
+    let (mut put, mut last_trouble) = (Put::new(), None);
+    run.repeat(|link| {
+        if !run.node.is_steward() || link.state != State::Following {
+            run.of_steward.lock().clear();
+            return Some(PAUSE_MIN);
+        }
+        let mut round = Round {
+            number: link.round,
+            ..Round::default()
+        };
+        let (mut notes, mut pause) = (Vec::new(), PAUSE_MIN);
+        let here = kept_here.take().map_or_else(|| run.node.connect(), Ok);
+        match (run.look(link, kept_source.take()), here) {
+            (Err(fault), _) => {
+                round.is_source_gone = fault.exit == Exit::Unreachable;
+                round.trouble = Some(sentence(&fault));
+            }
+            (Ok((_, layout)), _) if let Some(cause) = layout.stranger(link) => {
+                (round.is_source_gone, round.trouble) = (true, Some(cause));
+            }
+            (_, Err(fault)) => round.trouble = Some(sentence(&fault)),
+            (Ok((source, layout)), Ok(here)) => {
+                round.has_reached_source = true;
+                let began = Instant::now();
+                let mut steward = Steward {
+                    run,
+                    link,
+                    source,
+                    here,
+                    notes,
+                    trouble: None,
+                };
+                let outcome = steward.round(&layout, &mut put);
+                steward.bear(outcome);
+                (notes, round.trouble) = (steward.notes, steward.trouble);
+                (kept_source, kept_here) = (Some(steward.source), Some(steward.here));
+                // Thousands of groups are not asked for without a break.
+                pause = began.elapsed().clamp(PAUSE_MIN, PAUSE_MAX);
+            }
+        }
+        if run.link()?.state != State::Following {
+            return Some(PAUSE_MIN);
+        }
+        report(run, round, notes, &mut last_trouble);
+        Some(pause)
+    });
+}
+
+fn report(run: &Run, round: Round, notes: Vec<String>, last_trouble: &mut Option<String>) {
+    if let Some(cause) = round
+        .trouble
+        .as_ref()
+        .filter(|_| round.trouble != *last_trouble)
+    {
+        tracing::warn!(
+            link = run.name,
+            cause,
+            "a link is in trouble, and keeps trying"
+        );
+    }
+    last_trouble.clone_from(&round.trouble);
+    let lines = notes
+        .into_iter()
+        .map(Line::Note)
+        .chain([Line::Round(round)]);
+    *run.of_steward.lock() = lines.collect();
+}
+
+impl Steward<'_> {
+    fn bear<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
+        if let Err(fault) = &outcome {
+            self.trouble.get_or_insert_with(|| sentence(fault));
+        }
+        outcome.ok()
+    }
+
+    fn round(&mut self, layout: &Layout, put: &mut Put) -> Outcome {
+        let (link, node, matches) = (self.link, &self.run.node, self.link.matcher()?);
+        let copies = node
+            .mirrors()
+            .into_iter()
+            .filter(|copy| copy.belongs_to(link));
+        let copies = BTreeMap::from_iter(copies.map(|copy| (copy.name.clone(), copy)));
+        let (mut names, mut leaders) = (Vec::new(), Leaders::new());
+        for name in layout.topics.keys() {
+            match copies.get(name) {
+                Some(copy) if layout.stops(link, copy).is_some() => {}
+                None if !matches(name) => {}
+                None if node.has_topic(name) => {
+                    self.notes
+                        .push(format!("topic \"{name}\" is left out: its name is taken"));
+                }
+                copy => {
+                    leaders.extend(copy.into_iter().flat_map(LocalTopic::partitions));
+                    names.push(name.clone());
+                }
+            }
+        }
+        let described = stored::describe_topics(&mut self.source, &names, None)?;
+        // A short retention of a topic that was just made anew must not reach the old one's copy.
+        let after = Layout::from(self.source.metadata(Some(&names), false)?);
+        let mut new = Vec::new();
+        for settings in described {
+            let name = settings.resource_name.as_str();
+            if let Some((before, topic)) = layout.topics.get(name).zip(after.topics.get(name))
+                && before.id == topic.id
+            {
+                let outcome = self.follow_topic(topic, &settings, copies.get(name));
+                new.extend(self.bear(outcome).flatten());
+            }
+        }
+        self.create(&new)?;
+        self.follow_groups(&leaders, put)
+    }
+
+    fn wanted(&mut self, told: &DescribeConfigsResult) -> Outcome<Keys> {
+        let name = told.resource_name.as_str();
+        let doing = format!("reading the settings of topic \"{name}\" at the source");
+        accepted(&doing, told.error_code, told.error_message.clone())?;
+        let mut wanted = Keys::new();
+        for one in &told.configs {
+            let is_followed = follow::is_followed(&one.name, one.config_source == SOURCE_TOPIC);
+            match (
+                one.name.as_str(),
+                one.value.as_deref().filter(|_| is_followed),
+            ) {
+                (_, None) => {}
+                (key, Some(value)) if self.run.node.takes(key, value) => {
+                    wanted.insert(key.to_owned(), value.to_owned());
+                }
+                (key, Some(value)) => self.notes.push(format!(
+                    "{key:.100}={value:.100} of topic \"{name}\" is left out: it cannot be set here"
+                )),
+            }
+        }
+        Ok(wanted)
+    }
+
+    /// The topic to make, if there is no copy yet.
+    fn follow_topic(
+        &mut self,
+        topic: &Topic,
+        settings: &DescribeConfigsResult,
+        copy: Option<&LocalTopic>,
+    ) -> Outcome<Option<CreatableTopic>> {
+        let mut wanted = self.wanted(settings)?;
+        let (run, here, name) = (self.run, &mut self.here, settings.resource_name.as_str());
+        let Some(copy) = copy else {
+            wanted.insert(MIRROR_OF.to_owned(), mark(&self.link.name, topic.id));
+            let new = topics::new_topic(name, topic.count(), -1, &Vec::from_iter(wanted));
+            return Ok(Some(new));
+        };
+        if copy.leaders.len() < topic.partitions.len() {
+            run.write(|| topics::add_partitions(here, name, topic.count(), false))?;
+        }
+        let changed = follow::changes(&copy.settings, &wanted);
+        if !changed.is_empty() {
+            run.write(|| configuration::change(&Resource::Topic(name), &changed, false, here))?;
+        }
+        Ok(None)
+    }
+
+    fn create(&mut self, new: &[CreatableTopic]) -> Outcome {
+        for some in new.chunks(TOPICS_PER_REQUEST) {
+            let create = || topics::create_all(&mut self.here, some.to_vec(), false);
+            for one in self.run.write(create)?.topics {
+                let message = one.error_message.as_ref();
+                self.bear(topics::accepted(
+                    "creating",
+                    &one.name,
+                    one.error_code,
+                    message,
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn follow_groups(&mut self, leaders: &Leaders, put: &mut Put) -> Outcome {
+        if leaders.is_empty() {
+            return Ok(());
+        }
+        let groups = self.source.list_groups(&[], &[])?;
+        self.here.broker_ids()?;
+        let ends = self
+            .here
+            .mirror_ends(leaders, &leaders.keys().cloned().collect());
+        let ends = ends
+            .into_iter()
+            .filter_map(|(at, end)| Some((at, self.bear(end)?)))
+            .collect();
+        let mut before = std::mem::take(put);
+        for listed in groups {
+            let mut of_group = before.remove(&listed.group).unwrap_or_default();
+            let outcome = self.follow_group(&listed.group, &ends, &mut of_group);
+            put.insert(listed.group, of_group);
+            self.bear(outcome);
+        }
+        Ok(())
+    }
+
+    fn follow_group(
+        &mut self,
+        group: &str,
+        ends: &BTreeMap<At, i64>,
+        put: &mut BTreeMap<At, i64>,
+    ) -> Outcome {
+        let mut wanted = self.source.committed_with_metadata(group)?;
+        wanted.retain(|at, _| ends.contains_key(at));
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let here = self.here.committed(group)?;
+        let mut is_ahead = false;
+        wanted.retain(|at, (offset, _)| {
+            *offset = ends[at].min(*offset);
+            let (here, last_put) = (here.get(at).copied(), put.get(at).copied());
+            let moves = follow::moves_position(here, *offset, last_put);
+            is_ahead |= !moves;
+            moves && (here, last_put) != (Some(*offset), Some(*offset))
+        });
+        if is_ahead {
+            self.notes.push(format!(
+                "group \"{group:.200}\" is further here, and is not set back"
+            ));
+        }
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        // The coordinator takes an outsider's commit only for a group without members.
+        let code = self
+            .run
+            .write(|| self.here.commit_with_metadata(group, OUTSIDER, &wanted))?;
+        if [
+            ErrorCode::UNKNOWN_MEMBER_ID.0,
+            ErrorCode::REBALANCE_IN_PROGRESS.0,
+        ]
+        .contains(&code)
+        {
+            self.notes.push(format!(
+                "group \"{group:.200}\" is left out: it has members here"
+            ));
+            return Ok(());
+        }
+        accepted(&format!("moving group \"{group}\""), code, None)?;
+        put.extend(wanted.into_iter().map(|(at, (offset, _))| (at, offset)));
+        Ok(())
+    }
+}

@@ -1,0 +1,91 @@
+//! The decisions of links, without a cluster.
+
+#![allow(clippy::unwrap_used)]
+
+use ottla_link::compare::{batches, parting};
+use ottla_link::definition::Keys;
+use ottla_link::follow::{changes, is_followed, moves_position};
+use ottla_link::report::{Health, Progress};
+use ottla_protocol::batch::BatchBuilder;
+use ottla_protocol::types::{LeaderEpoch, Offset};
+use proptest::prelude::*;
+
+/// A letter for each offset, two in a batch; `_` has been removed.
+fn parted(ours: &str, theirs: &str) -> Option<i64> {
+    let log = |letters: &str, epoch| {
+        let mut bytes = Vec::new();
+        for (base, pair) in (0..).step_by(2).zip(letters.as_bytes().chunks(2)) {
+            let mut batch = BatchBuilder::new()
+                .base_offset(Offset(base))
+                .leader_epoch(LeaderEpoch(epoch))
+                .last_offset_delta(pair.len() as i32 - 1);
+            for (delta, letter) in (0..).zip(pair).filter(|(_, letter)| **letter != b'_') {
+                batch.append_at(delta, 7, None, Some(&[*letter]), &[]);
+            }
+            if !batch.is_empty() {
+                bytes.extend(batch.build().unwrap().bytes());
+            }
+        }
+        batches(bytes.into()).map(Ok::<_, ()>)
+    };
+    parting(log(ours, 1), log(theirs, 2)).unwrap()
+}
+
+#[test]
+fn a_log_is_a_prefix_only_if_its_last_batch_is_in_both() {
+    assert_eq!(parted("abcd", "abcdef"), None);
+    assert_eq!(parted("abcd", "___def"), None);
+    assert_eq!(parted("a__d", "abcd"), None);
+    assert_eq!(parted("abcd", "ab"), Some(2));
+    assert_eq!(parted("abc", "abcd"), Some(2));
+    assert_eq!(parted("abcd", "ab__ef"), Some(2));
+    assert_eq!(parted("abcdef", "abcXef"), Some(2));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn compaction_hides_no_record_that_only_one_side_has(
+        (ours, theirs) in ("[a_]{8}", "[a_]{8}"),
+        (our_own, their_own) in ("b[b_]{0,5}", "[c_]{0,8}"),
+    ) {
+        let from = parted(&(ours + &our_own), &(theirs + &their_own));
+        prop_assert!(from.is_some_and(|from| from <= 8));
+    }
+}
+
+#[test]
+fn settings_about_brokers_stay_each_clusters_own() {
+    assert!(is_followed("retention.ms", false) && is_followed("segment.ms", true));
+    assert!(!is_followed("segment.ms", false) && !is_followed("ottla.mirror.of", true));
+    let here = ["min.insync.replicas", "ottla.mirror.of", "segment.ms"];
+    let here = Keys::from(here.map(|key| (key.to_owned(), "2".to_owned())));
+    assert_eq!(
+        changes(&here, &Keys::new()),
+        [("segment.ms".to_owned(), None)].into()
+    );
+}
+
+#[test]
+fn a_position_goes_back_only_from_where_the_link_has_put_it() {
+    assert!(moves_position(None, 5, None) && moves_position(Some(3), 5, None));
+    assert!(moves_position(Some(9), 5, Some(9)));
+    assert!(!moves_position(Some(9), 5, Some(5)) && !moves_position(Some(9), 5, None));
+}
+
+#[test]
+fn the_lag_is_the_time_since_the_source_had_no_more_than_the_copy_has() {
+    let mut progress = Progress::default();
+    progress.advance(10, 30, Some(1_000), 9_000);
+    assert_eq!(progress.told(9_000).lag_ms, 8_000);
+    progress.advance(30, 40, Some(2_000), 9_500);
+    assert_eq!(progress.told(9_500).lag_ms, 500);
+    progress.advance(40, 40, None, 10_000);
+    assert_eq!(progress.told(10_400).lag_ms, 0);
+    progress.fail(Health::Retrying, "gone", 11_000);
+    assert_eq!(progress.told(15_000).lag_ms, 5_000);
+}

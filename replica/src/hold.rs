@@ -1,0 +1,127 @@
+//! The hold: retention and compaction leave alone what no backup in the archive has.
+//!
+//! It follows from the configuration, so it is there before a log is opened, and holds everything
+//! until it is told of a backup. It gives way on a disk that is short of room.
+//! Deliberately absent: the archive itself, and a file: each start is told anew.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use arc_swap::ArcSwap;
+use ottla_metrics::ArchiveSample;
+use ottla_protocol::types::{Offset, TopicId};
+use parking_lot::Mutex;
+
+use crate::log_dirs::Room;
+use crate::manager::ReplicaManager;
+use crate::partition::Partition;
+
+const SAY_EVERY_MS: i64 = 60_000;
+
+/// What the newest backup of a topic has.
+struct Archived {
+    time_ms: i64,
+    /// By partition.
+    ends: Vec<Offset>,
+}
+
+pub struct Hold {
+    archived: ArcSwap<BTreeMap<TopicId, Archived>>,
+    counted: Mutex<ArchiveSample>,
+    started_ms: i64,
+    said_ms: AtomicI64,
+}
+
+impl Hold {
+    pub(crate) fn new(now_ms: i64) -> Hold {
+        Hold {
+            archived: ArcSwap::default(),
+            counted: Mutex::default(),
+            started_ms: now_ms,
+            said_ms: AtomicI64::new(i64::MIN),
+        }
+    }
+
+    /// Replaces all that was known: for each topic the time and the ends of its newest backup.
+    pub fn release(&self, backups: impl Iterator<Item = (TopicId, i64, Vec<Offset>)>) {
+        let archived = backups.map(|(id, time_ms, ends)| (id, Archived { time_ms, ends }));
+        self.archived.store(Arc::new(archived.collect()));
+    }
+
+    /// For whoever copies.
+    pub fn count(&self, change: impl FnOnce(&mut ArchiveSample)) {
+        change(&mut self.counted.lock());
+    }
+
+    /// Where its newest backup ends, if one is known.
+    pub fn archived_end(&self, partition: &Partition) -> Option<Offset> {
+        let archived = self.archived.load();
+        let ends = &archived.get(&partition.topic_id)?.ends;
+        ends.get(usize::try_from(partition.index).ok()?).copied()
+    }
+
+    /// `None`: its topic is not archived.
+    fn lacks_from(&self, replicas: &ReplicaManager, partition: &Partition) -> Option<Offset> {
+        let is_archived = replicas.live_config().archive.includes(&partition.topic);
+        is_archived.then(|| self.archived_end(partition).unwrap_or(Offset::ZERO))
+    }
+
+    /// The offset from which on records must stay as they are.
+    pub(crate) fn on(&self, replicas: &ReplicaManager, partition: &Partition) -> Option<Offset> {
+        let from = self.lacks_from(replicas, partition)?;
+        let is_short = matches!(partition.log_dir().space.room(), Room::Low | Room::Full);
+        (!is_short).then_some(from)
+    }
+
+    /// Retention or compaction has removed records below `end`.
+    pub(crate) fn note_removal(
+        &self,
+        replicas: &ReplicaManager,
+        partition: &Partition,
+        end: Offset,
+    ) {
+        let from = self.lacks_from(replicas, partition);
+        let Some(from) = from.filter(|from| *from < end) else {
+            return;
+        };
+        self.count(|counted| counted.overruns += 1);
+        let now_ms = replicas.clock.wall_ms();
+        if now_ms.saturating_sub(self.said_ms.load(Ordering::Relaxed)) >= SAY_EVERY_MS {
+            self.said_ms.store(now_ms, Ordering::Relaxed);
+            tracing::error!(
+                ?partition, %from, %end,
+                "the disk is short of room: retention and compaction remove records that the \
+                 archive may lack, so that producers can go on"
+            );
+        }
+    }
+
+    /// Age and lag are worked out here, so that they grow while the store hangs.
+    pub fn sample(&self, replicas: &ReplicaManager) -> ArchiveSample {
+        let (config, mut sample) = (replicas.live_config(), *self.counted.lock());
+        if config.archive.url.is_none() {
+            return sample;
+        }
+        let (archived, image) = (self.archived.load(), replicas.metadata.image());
+        let topics = image.topics.iter();
+        let topics = topics.filter(|topic| config.archive.includes(&topic.name));
+        let times = topics.map(|topic| match archived.get(&topic.id) {
+            Some(backup) => backup.time_ms,
+            None => self.started_ms.max(topic.id.created_ms().unwrap_or(0)),
+        });
+        let now_ms = replicas.clock.wall_ms();
+        sample.age_ms = times.min().map_or(0, |oldest| (now_ms - oldest).max(0));
+        sample.interval = config.archive.interval;
+        let lag = |partition: &Arc<Partition>| {
+            let (from, marks) = (
+                self.lacks_from(replicas, partition)?,
+                partition.marks().ok()?,
+            );
+            let lag = marks.high_watermark.0 - from.max(marks.log_start_offset).0;
+            u64::try_from(lag).ok().filter(|_| partition.is_led_here())
+        };
+        sample.lag_records = replicas.partitions.all().iter().filter_map(lag).sum();
+        sample
+    }
+}

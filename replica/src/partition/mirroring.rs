@@ -1,0 +1,253 @@
+//! The leader of a mirror: it takes stretches of another log in the way of a follower, and answers
+//! for them as for a producer's batches. Its leader epoch says whether a partition is a mirror.
+//!
+//! After a release the leader aborts what foreign producers left open, before it takes anything.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use ottla_protocol::batch::RecordBatch;
+use ottla_protocol::mirror::Placement;
+use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_storage::log::{BadStretch, Edge, Heritage, Origin, Stretch};
+
+use super::state::FlushDue;
+use super::{
+    Appended, Effects, Inner, LeaderMarks, Partition, PartitionError, Promise, Replicated,
+};
+use crate::flusher::FlushQueue;
+
+/// The lock is given up after about so much, for readers and followers.
+const STEP_BYTES: usize = 1 << 20;
+
+impl Partition {
+    /// Blocks on the disk. After an error a part may be appended. True when the log start rose,
+    /// which the caller has to make durable.
+    pub fn append_stretch(
+        self: &Arc<Self>,
+        Stretch {
+            at,
+            batches,
+            heritage,
+        }: Stretch,
+        flush: &FlushQueue,
+        times: (Instant, i64),
+    ) -> Result<(Appended, bool), PartitionError> {
+        let (epoch, batches) = self.with_soon(|inner, _| {
+            let epoch = inner.state.leader_epoch();
+            inner.check_mirrors(epoch, at.from)?;
+            Ok((epoch, inner.log()?.fit(&at, batches, epoch)?))
+        })?;
+        let source = LeaderMarks {
+            high_watermark: at.high_watermark.max(at.end),
+            log_start_offset: at.log_start_offset,
+            heritage,
+        };
+        self.inherit_compaction(gaps(&at, &source, &batches, times.1))?;
+        let (mut rest, mut end) = (batches.into_iter(), at.from);
+        while let Some(step) = next_step(&mut rest) {
+            let mut done = Replicated::default();
+            let stepped = self.with_soon(|inner, effects| {
+                inner.check_mirrors(epoch, end)?;
+                inner.check_enough()?;
+                inner
+                    .seat
+                    .admit(step.iter().map(|batch| batch.size_bytes() as u64).sum())?;
+                let appended = self.lead_with((inner, effects), step, times, &mut done);
+                if let Some(heritage) = &source.heritage {
+                    inner.log_mut()?.inherit_times(heritage);
+                }
+                appended.and(Ok(inner.log()?.log_end_offset()))
+            });
+            self.arrange_replicated(done, flush);
+            // A second of a restore may hold the times of a month.
+            self.write_history();
+            end = stepped?;
+        }
+        self.with_soon(|inner, effects| {
+            inner.check_mirrors(epoch, end)?;
+            let has_risen = self.follow_start(inner, &at, source.heritage.as_ref(), effects)?;
+            let mut appended = inner.promise_end()?;
+            appended.slow = inner.is_to_be_slowed(Origin::Client);
+            if appended.slow && inner.state.hurry() {
+                appended.flush = FlushDue::Now;
+            }
+            Ok((appended, has_risen))
+        })
+    }
+
+    /// Appends batches that have their offsets and this leadership's epoch.
+    fn lead_with(
+        &self,
+        (inner, effects): (&mut Inner, &mut Effects),
+        batches: Vec<RecordBatch>,
+        times: (Instant, i64),
+        done: &mut Replicated,
+    ) -> Result<(), PartitionError> {
+        let dir = self.place.load();
+        let _inside = dir.enter().ok_or(PartitionError::Hangs)?;
+        let (before, start) = (inner.state.log_end(), inner.log()?.log_start_offset());
+        let records = batches
+            .iter()
+            .map(|batch| batch.header().record_count as u64)
+            .sum();
+        // As `begin_with`, but what is committed stays so.
+        if let Some(first) = batches
+            .first()
+            .filter(|first| first.header().base_offset < start)
+        {
+            inner
+                .log_mut()?
+                .truncate_fully_and_start_at(first.header().base_offset)?;
+        }
+        let appended = self.append_copies((inner, effects), batches, times, done);
+        let log = inner.log_mut()?;
+        match log.log_end_offset() < start {
+            true => log.truncate_fully_and_start_at(start)?,
+            false => log.advance_log_start_offset(start)?,
+        }
+        let size_bytes = inner.state.log_end().bytes - before.bytes;
+        self.note_append(size_bytes, effects);
+        appended.inspect(|()| self.counters.produced(records, size_bytes))
+    }
+
+    fn follow_start(
+        &self,
+        inner: &mut Inner,
+        at: &Placement,
+        heritage: Option<&Heritage>,
+        effects: &mut Effects,
+    ) -> Result<bool, PartitionError> {
+        let start = at.log_start_offset.min(inner.state.high_watermark());
+        let log = inner.log_mut()?;
+        let rises = start > log.log_start_offset();
+        log.advance_log_start_offset(start)?;
+        if let Some(heritage) = heritage.filter(|it| it.deletion.below == log.log_start_offset()) {
+            log.inherit(heritage);
+        }
+        if rises {
+            self.note_deletion(inner);
+            self.changed();
+            self.fire_fetches(effects);
+        }
+        Ok(rises)
+    }
+
+    /// The log end as base offset, with the promise that it is committed.
+    pub fn promise_end(&self, if_released: bool) -> Result<Appended, PartitionError> {
+        self.with_soon(|inner, _| match if_released && !inner.takes_producers() {
+            true => Err(PartitionError::Unreleased),
+            false => inner.promise_end(),
+        })
+    }
+
+    /// For a leader after a release; does nothing elsewhere. What fails is left for the next call.
+    pub fn abort_foreign_transactions(self: &Arc<Self>, flush: &FlushQueue, times: (Instant, i64)) {
+        let mut done = Replicated::default();
+        let aborted = self.with_soon(|inner, effects| {
+            if !inner.owes_aborts {
+                return Ok(());
+            }
+            inner.check_not_held()?;
+            let (epoch, from) = (inner.state.leader_epoch(), inner.log()?.log_end_offset());
+            let markers = inner
+                .log()?
+                .foreign_aborts(epoch)
+                .map_err(BadStretch::from)?;
+            self.lead_with((inner, effects), markers, times, &mut done)?;
+            inner.log_mut()?.note_appended(from, times.1);
+            inner.owes_aborts = false;
+            Ok(())
+        });
+        self.arrange_replicated(done, flush);
+        if let Err(error) = aborted {
+            tracing::debug!(partition = ?self, %error, "foreign transactions stay open for now");
+        }
+    }
+}
+
+/// Where the window begins because of offsets that have no record.
+fn gaps(at: &Placement, source: &LeaderMarks, batches: &[RecordBatch], now_ms: i64) -> Edge {
+    if at.end <= at.from.max(at.log_start_offset) {
+        return Edge::default();
+    }
+    match at.is_lost {
+        true => Edge {
+            below: at.end,
+            cut: at.end,
+            time_ms: Some(now_ms),
+        },
+        false => source.compaction(at.from.max(at.log_start_offset), batches, now_ms),
+    }
+}
+
+fn next_step(rest: &mut impl Iterator<Item = RecordBatch>) -> Option<Vec<RecordBatch>> {
+    let (mut step, mut size_bytes) = (Vec::new(), 0);
+    while size_bytes < STEP_BYTES
+        && let Some(batch) = rest.next()
+    {
+        size_bytes += batch.size_bytes();
+        step.push(batch);
+    }
+    (!step.is_empty()).then_some(step)
+}
+
+impl Inner {
+    pub(super) fn is_mirror(&self) -> bool {
+        self.state.leader_epoch().is_of_mirror()
+    }
+
+    /// With each new role.
+    pub(super) fn look_for_foreign_transactions(&mut self) {
+        self.owes_aborts = self.state.is_led_here()
+            && !self.is_mirror()
+            && self
+                .log()
+                .is_ok_and(|log| log.producers().foreign().next().is_some());
+    }
+
+    pub(super) fn takes_producers(&self) -> bool {
+        !self.is_mirror() && !self.owes_aborts
+    }
+
+    /// Why it takes none.
+    #[cold]
+    pub(super) fn closed_to(&mut self, origin: Origin, batch: &RecordBatch) -> PartitionError {
+        if self.is_mirror() && origin.is_client() {
+            return PartitionError::Mirror;
+        }
+        self.refuse(batch.header(), origin);
+        PartitionError::Unreleased
+    }
+
+    fn check_mirrors(&self, epoch: LeaderEpoch, end: Offset) -> Result<(), PartitionError> {
+        self.check_not_held()?;
+        self.check_leads()?;
+        match self.log()?.log_end_offset() {
+            _ if !self.is_mirror() => Err(PartitionError::NoMirror),
+            _ if self.state.leader_epoch() != epoch => Err(PartitionError::NotLeader),
+            other if other != end => Err(PartitionError::EndsElsewhere(other)),
+            _ => Ok(()),
+        }
+    }
+
+    fn promise_end(&self) -> Result<Appended, PartitionError> {
+        self.check_leads()?;
+        let marks = self.marks()?;
+        Ok(Appended {
+            base_offset: marks.log_end_offset,
+            promise: Promise {
+                end: marks.log_end_offset,
+                leader_epoch: marks.leader_epoch,
+                by_all: true,
+            },
+            log_append_time_ms: -1,
+            log_start_offset: marks.log_start_offset,
+            kept: marks.high_watermark == marks.log_end_offset,
+            flush: FlushDue::No,
+            write_back: None,
+            slow: false,
+            rolled: false,
+        })
+    }
+}

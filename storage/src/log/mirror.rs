@@ -1,0 +1,229 @@
+//! Batches of another cluster's log on their way into a mirror: what is refused, and what is put
+//! where the source has nothing. They are then appended as a follower appends, under a leader epoch
+//! that marks their producers as foreign (`producers.rs`).
+//!
+//! Records are not opened: their source has taken them, and a copy must not be stricter.
+
+use bytes::BytesMut;
+use ottla_protocol::batch::{BatchBuilder, BatchError, BatchHeader, RecordBatch, RecordBatchView};
+use ottla_protocol::mirror::Placement;
+use ottla_protocol::record::{RecordError, Records};
+use ottla_protocol::types::{LeaderEpoch, Offset};
+
+use super::producers::FOREIGN;
+use super::{Heritage, Log, Marker, control};
+
+/// Append times never go back, so a time further ahead would stop the partition's clock for long.
+const AHEAD_MAX_MS: i64 = 24 * 60 * 60 * 1_000;
+/// Leaves offsets for what is produced after a release.
+const END_MAX: Offset = Offset(1 << 62);
+
+/// Why nothing of a stretch was appended.
+#[derive(Debug, thiserror::Error)]
+pub enum BadStretch {
+    #[error("it does not consist of whole batches: {0}")]
+    Framing(#[from] BatchError),
+    #[error("its batch at offset {0} {1}")]
+    Batch(Offset, &'static str),
+    #[error("its first batch cannot be read: {0}")]
+    Records(#[from] RecordError),
+    #[error("its offsets are impossible")]
+    Offsets,
+    #[error("more transactions are open before its lost offsets than markers fit into them")]
+    TooFewLost,
+    #[error("its append times cannot be read")]
+    Times,
+    #[error("its append times are more than a day ahead of this broker: set the clocks right")]
+    TimesAhead,
+}
+
+/// A stretch that is sound in itself.
+#[derive(Debug)]
+pub struct Stretch {
+    pub at: Placement,
+    pub batches: Vec<RecordBatch>,
+    pub heritage: Option<Heritage>,
+}
+
+impl Stretch {
+    /// Takes `bytes` apart without a copy.
+    pub fn check(at: Placement, mut bytes: BytesMut, now_ms: i64) -> Result<Stretch, BadStretch> {
+        let is_ordered = Offset::ZERO <= at.from && at.from <= at.end && at.end <= END_MAX;
+        if !is_ordered || (at.is_lost && !bytes.is_empty()) {
+            return Err(BadStretch::Offsets);
+        }
+        let (mut batches, mut end) = (Vec::new(), Offset::ZERO);
+        while !bytes.is_empty() {
+            let view = RecordBatchView::parse(&bytes)?;
+            if let Some(fault) = fault_of(view, end, at.end) {
+                return Err(BadStretch::Batch(view.base_offset(), fault));
+            }
+            end = view.last_offset().next();
+            let size_bytes = view.size_bytes();
+            let batch = RecordBatch::from_bytes(bytes.split_to(size_bytes))?;
+            batches.extend((end > at.from).then_some(batch));
+        }
+        let heritage = at
+            .heritage
+            .as_deref()
+            .map(|bytes| heritage(bytes, &at, now_ms));
+        Ok(Stretch {
+            heritage: heritage.transpose()?,
+            at,
+            batches,
+        })
+    }
+}
+
+fn fault_of(view: RecordBatchView<'_>, least: Offset, end: Offset) -> Option<&'static str> {
+    let header = view.header();
+    let has_producer = header.producer_id.is_some() && header.producer_epoch >= 0;
+    Some(if !view.crc_is_valid() {
+        "does not match its checksum"
+    } else if header.base_offset < least || header.last_offset_delta < 0 {
+        "has offsets that go back"
+    } else if header.last_offset() >= end {
+        "reaches beyond the end of the stretch"
+    } else if header.record_count < 0 || header.record_count - 1 > header.last_offset_delta {
+        "has a number of records that does not fit its offsets"
+    } else if header.compression().is_err() {
+        "names no known codec"
+    } else if (header.is_transactional() || header.is_control()) && !has_producer {
+        "belongs to a transaction without a producer"
+    } else if header.is_control()
+        && header.record_count > 0
+        && control::end_transaction(view).is_none()
+    {
+        "is a control batch, and no marker of a transaction"
+    } else {
+        return None;
+    })
+}
+
+fn heritage(bytes: &[u8], at: &Placement, now_ms: i64) -> Result<Heritage, BadStretch> {
+    let mut heritage = Heritage::decode(bytes).ok_or(BadStretch::Times)?;
+    heritage.spans.retain(|span| span.from < at.end);
+    let last_ms = heritage.spans.last().map(|span| span.time_ms);
+    let latest_ms = last_ms
+        .max(heritage.deletion.time_ms)
+        .max(heritage.compaction.time_ms);
+    match latest_ms > Some(now_ms.saturating_add(AHEAD_MAX_MS)) {
+        true => Err(BadStretch::TimesAhead),
+        false => Ok(heritage),
+    }
+}
+
+/// A batch without records. Followers and recovery know where a log ends only from batches.
+fn empty_before(end: Offset) -> Result<RecordBatch, BatchError> {
+    let batch = BatchBuilder::new().base_offset(Offset(end.0 - 1));
+    batch.last_offset_delta(0).build()
+}
+
+impl Log {
+    /// The batches that take this log from its end to that of a stretch. The first begins below the
+    /// end only if the log is empty.
+    pub fn fit(
+        &self,
+        at: &Placement,
+        mut batches: Vec<RecordBatch>,
+        epoch: LeaderEpoch,
+    ) -> Result<Vec<RecordBatch>, BadStretch> {
+        let mut end = self.log_end_offset;
+        if at.is_lost {
+            // Markers may be lost too, and a producer's next commit would stand in for them.
+            batches = self.foreign_aborts(epoch)?;
+            if at.end > end.max(at.log_start_offset) && batches.len() as i64 > at.end - end {
+                return Err(BadStretch::TooFewLost);
+            }
+            batches.retain(|marker| marker.header().base_offset < at.end);
+        } else if let Some(first) = batches.first_mut()
+            && first.header().base_offset < end
+            && self.log_start_offset < end
+        {
+            *first = self.without_head(first.view())?;
+        }
+        let mut fitted = Vec::with_capacity(batches.len() + 1);
+        for batch in batches {
+            let (base, last) = (batch.header().base_offset, batch.header().last_offset());
+            // It would begin a segment behind a gap that recovery takes for a lost file.
+            let reach = i64::from(i32::MAX);
+            if (1..=reach).contains(&(base - end)) && last - end > reach {
+                fitted.push(empty_before(base)?);
+            }
+            end = last.next();
+            fitted.push(batch);
+        }
+        if end < at.end {
+            fitted.push(empty_before(at.end)?);
+        }
+        for batch in &mut fitted {
+            batch.stamp(batch.header().base_offset, epoch);
+        }
+        Ok(fitted)
+    }
+
+    /// A source's log start may lie inside a batch. Behind anything but the gap up to that start,
+    /// such a batch shows that the two logs differ.
+    fn without_head(&self, view: RecordBatchView<'_>) -> Result<RecordBatch, BadStretch> {
+        let (header, end) = (view.header(), self.log_end_offset);
+        if self.timeline().compaction().below < end || header.is_control() {
+            let fault = "overlaps what the mirror has: the two logs differ";
+            return Err(BadStretch::Batch(header.base_offset, fault));
+        }
+        let dropped = (end - header.base_offset) as i32;
+        let mut rest = BatchBuilder::like(header)?
+            .base_offset(end)
+            .last_offset_delta(header.last_offset_delta - dropped)
+            .max_timestamp(header.max_timestamp);
+        let mut records = Records::open(view, self.config.record_limits)?;
+        let mut last = dropped - 1;
+        while let Some(record) = records.next_ref().transpose()? {
+            if last < record.offset_delta && record.offset_delta <= header.last_offset_delta {
+                last = record.offset_delta;
+                let headers: Vec<_> = record.headers().collect();
+                let (key, value) = (record.key(), record.value());
+                rest.append_at(last - dropped, record.timestamp, key, value, &headers);
+            }
+        }
+        Ok(rest.build()?)
+    }
+
+    /// Markers, from the log end on, that abort what foreign producers have left open.
+    pub fn foreign_aborts(&self, epoch: LeaderEpoch) -> Result<Vec<RecordBatch>, BatchError> {
+        let open = self.producers.foreign().zip(self.log_end_offset.0..);
+        let markers = open.map(|((producer_id, entry), offset)| {
+            let marker = Marker {
+                producer_id,
+                producer_epoch: entry.epoch,
+                committed: false,
+                coordinator_epoch: FOREIGN,
+                stamp_ms: None,
+            };
+            let mut batch = marker.batch(entry.last_timestamp)?;
+            batch.stamp(Offset(offset), epoch);
+            Ok(batch)
+        });
+        markers.collect()
+    }
+
+    /// Instead of keeping it in the tail, where it would hold a whole stretch in memory.
+    pub(super) fn note_foreign(&mut self, header: &BatchHeader) {
+        self.tail.clear();
+        if header.record_count == 0 {
+            self.sparse_to = self.sparse_to.max(self.log_end_offset);
+        }
+    }
+
+    /// After recovery: a mirror has batches without records also where it has not compacted.
+    pub(super) fn find_foreign_gaps(&mut self) {
+        if self
+            .epochs
+            .entries()
+            .iter()
+            .any(|one| one.epoch.is_of_mirror())
+        {
+            let sparse_to = self.timeline().compaction().below.min(self.log_end_offset);
+            self.sparse_to = self.sparse_to.max(sparse_to);
+        }
+    }
+}
