@@ -12,12 +12,12 @@ pub mod target;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread::ScopedJoinHandle;
 
 use ottla_cluster_client::cluster::Cluster;
 use ottla_cluster_client::fault::Outcome;
 
 use crate::catalog::Catalog;
+use crate::store::joined;
 use plan::Plan;
 use source::Source;
 pub use steps::{Event, carry_out};
@@ -99,10 +99,4 @@ fn in_parallel<I: Sync, S, T: Send>(
         }
         Ok(results.into_values().collect())
     })
-}
-
-fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> T {
-    thread
-        .join()
-        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

@@ -3,11 +3,12 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use ottla_archive::backup::Goal;
 use ottla_archive::catalog::{Catalog, Part};
 use ottla_archive::past::Archived;
 use ottla_archive::restore::Wish;
@@ -144,6 +145,12 @@ fn connect(address: &str, access: Access) -> Cluster {
         say: |_| {},
     })
     .unwrap()
+}
+
+fn damage(object: &Path) {
+    let mut bytes = std::fs::read(object).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    std::fs::write(object, bytes).unwrap();
 }
 
 fn now_ms() -> i64 {
@@ -590,9 +597,7 @@ fn a_lost_object_refuses_or_is_named_and_its_abort_marker_still_counts() {
     until(|| site.read("t").len() == 3);
     site.run("backup create");
     let object = site.object("t", 2);
-    let mut bytes = std::fs::read(&object).unwrap();
-    *bytes.last_mut().unwrap() ^= 1;
-    std::fs::write(&object, bytes).unwrap();
+    damage(&object);
     site.says(
         "backup restore --rename t=damaged",
         8,
@@ -617,6 +622,49 @@ fn a_lost_object_refuses_or_is_named_and_its_abort_marker_still_counts() {
     for topic in ["damaged", "lost"] {
         assert_eq!(site.read(topic), ["4=b", "5=committed"]);
     }
+}
+
+#[test]
+fn a_resumed_run_names_the_damage_that_an_earlier_one_went_around() {
+    let folder = tempfile::tempdir().unwrap();
+    let (site, address) = secured(&folder, "data");
+    let user = login(&address, "u", &site.run("user create u"));
+    site.run("acl create u all --cluster");
+    site.run("topic create t -p 1");
+    for value in ["a", "b", "c"] {
+        site.run(&format!("produce t {value}"));
+        site.run("backup create");
+    }
+    damage(&site.object("t", 1));
+    // The first attempt fails after the records, the second after the positions.
+    let restore = "backup restore --rename t=copy --allow-missing";
+    for right in [
+        "create,read,write,describe-configs --topic *",
+        "all --group *",
+    ] {
+        site.run(&format!("acl create u {right}"));
+        site.says(&format!("{restore} {user}"), 5, &["1 to 1", "not finished"]);
+    }
+    site.says(restore, 7, &["1 to 1 are damaged"]);
+    assert_eq!(site.read("copy"), ["0=a", "2=c"]);
+}
+
+#[test]
+fn a_topic_that_every_backup_left_out_refuses_a_restore_that_means_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let site = Site::start(&folder, "data", &[]);
+    site.run("topic create t1 -p 1");
+    site.run("backup create");
+    site.run("topic create t2 -p 1");
+    let mut goal = Goal::now(&mut site.cluster(), &|_| true, true).unwrap();
+    let stuck = goal.tasks.iter().find(|task| task.topic == "t2").unwrap();
+    goal.leave_out(stuck.topic_id, "partition 0 has no leader");
+    site.catalog().publish(goal.manifest).unwrap();
+    site.run("topic delete t1 t2 --yes");
+    for line in ["backup restore --topics t.*", "backup restore"] {
+        site.says(line, 3, &["\"t2\"", "has no leader"]);
+    }
+    site.run("backup restore --exclude t2");
 }
 
 #[test]

@@ -556,3 +556,54 @@ fn a_link_needs_alter_and_keeps_its_password_through_a_crash_without_telling_it(
     ottla(b_users, &format!("link promote l {login}"))?;
     ottla(b, "produce orders c").map(drop)
 }
+
+#[test]
+fn a_transaction_that_commits_after_the_promotion_is_set_aside_whole() -> Result<()> {
+    use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+    let (old, new) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b, patience) = (
+        old.bootstrap(),
+        new.bootstrap(),
+        std::time::Duration::from_secs(30),
+    );
+    ottla(a, "topic create t -p 1; produce t shared")?;
+    let mut config = rdkafka::ClientConfig::new();
+    let producer: BaseProducer = config
+        .set("bootstrap.servers", a)
+        .set("transactional.id", "x")
+        .create()?;
+    producer.init_transactions(patience)?;
+    producer.begin_transaction()?;
+    producer
+        .send(BaseRecord::<(), _>::to("t").payload("late"))
+        .map_err(|(error, _)| error)?;
+    producer.flush(patience)?;
+    ottla(
+        b,
+        &format!("link create out --from {a} --topics t; link promote out"),
+    )?;
+    producer.commit_transaction(patience)?;
+    soon_says(a, "consume t --read-committed -n 2", "late")?;
+    ottla(
+        a,
+        &format!("link create back --from {b} --topics t --set-aside"),
+    )?;
+    assert_eq!(values(a, "set-aside-1.t")?, "late");
+    Ok(())
+}
+
+#[test]
+fn replacing_the_settings_of_a_mirror_does_not_release_it() -> Result<()> {
+    use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, ResourceSpecifier};
+    let broker = Broker::start_ours(quick)?;
+    let at = broker.bootstrap();
+    ottla(at, "topic create t -p 1 -c ottla.mirror.of=restore:1")?;
+    let admin: AdminClient<_> = rdkafka::ClientConfig::new()
+        .set("bootstrap.servers", at)
+        .create()?;
+    let only = AlterConfig::new(ResourceSpecifier::Topic("t")).set("retention.ms", "1000");
+    let altered = admin.alter_configs([&only], &AdminOptions::new());
+    assert!(tokio::runtime::Runtime::new()?.block_on(altered)?[0].is_ok());
+    refused(at, "produce t value", "is a mirror")?;
+    Ok(())
+}

@@ -52,7 +52,7 @@ pub fn choose(archived: &[Topic], target: &Target, wish: &Wish) -> Outcome<Choic
     })
 }
 
-fn is_wanted(name: &str, wish: &Wish) -> bool {
+pub(super) fn is_wanted(name: &str, wish: &Wish) -> bool {
     let is_asked = match wish.topics.is_empty() && wish.renames.is_empty() {
         true => name != SCHEMAS_TOPIC || wish.is_whole(),
         false => wish.renames.contains_key(name) || wish.topics.iter().any(|one| one.1(name)),

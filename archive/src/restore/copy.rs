@@ -15,11 +15,12 @@ use ottla_protocol::types::Offset;
 use ottla_state::Offsets;
 use ottla_storage::log::{Edge, Marker};
 
+use super::Event;
 use super::plan::lacking;
 use super::source::Log;
-use super::{Event, joined};
 use crate::catalog::{Catalog, Cause, DAMAGED, Hole, Part};
 use crate::format::{Piece, batches};
+use crate::store::joined;
 
 const OBJECTS_AHEAD: usize = 2;
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -76,8 +77,10 @@ impl Job<'_> {
         if offsets.start > 0 && reached.end <= offsets.start {
             self.write(cluster, &leaders, Stretch::lost(0, offsets.start), reached)?;
         }
+        let (done, rest) =
+            parts.split_at(parts.partition_point(|part| part.offsets().end <= reached.end));
+        self.name_damage(done.get(reached.parts..).unwrap_or_default())?;
         self.report(reached);
-        let rest = &parts[parts.partition_point(|part| part.offsets().end <= reached.end)..];
         std::thread::scope(|scope| {
             let from = reached.end;
             let mut reads = rest
@@ -100,6 +103,16 @@ impl Job<'_> {
             }
             Ok(())
         })
+    }
+
+    /// In what an earlier run has copied. The log does not tell a hole from what compaction took.
+    pub(super) fn name_damage(&self, parts: &[Part]) -> Outcome {
+        if self.allow_missing {
+            for part in parts {
+                self.read(part, 0)?;
+            }
+        }
+        Ok(())
     }
 
     fn write(

@@ -12,7 +12,7 @@ use ottla_state::question::Basis;
 use ottla_state::topic::Window;
 use ottla_state::{At, Offsets, StateError, time_text};
 
-use super::choice::Choice;
+use super::choice::{Choice, is_wanted};
 use super::{Wish, in_parallel};
 use crate::catalog::{Catalog, Cause, DAMAGED, Object, Part};
 use crate::format::{Manifest, Topic, batches};
@@ -150,6 +150,11 @@ fn logs(
     Ok(logs)
 }
 
+/// What a backup says of a topic that it left out begins with the name.
+fn left_out(lack: &str) -> &str {
+    lack.split(' ').next().unwrap_or_default()
+}
+
 /// The backups around a time.
 struct Backups<'a> {
     catalog: &'a Catalog,
@@ -222,6 +227,10 @@ impl Source {
         for topic in &choice.ended {
             source.leave_out(topic, whole.as_deref());
         }
+        let backup = whole.as_deref().filter(|one| one.time_ms <= time_ms);
+        if let Some(backup) = backup.or(backups.before.as_deref()) {
+            source.refuse_unarchived(backup, &choice, wish);
+        }
         for topic in &choice.topics {
             match source.read_topic(&archived, &backups, topic, wish) {
                 Err(fault) if fault.exit == Exit::Unreachable => return Err(fault),
@@ -237,16 +246,26 @@ impl Source {
         Ok(source)
     }
 
+    /// Topics that the cluster had, and that no backup could copy.
+    fn refuse_unarchived(&mut self, backup: &Manifest, choice: &Choice, wish: &Wish) {
+        for lack in &backup.lacks {
+            let name = left_out(lack);
+            let mut known = choice.topics.iter().chain(&choice.ended);
+            if is_wanted(name, wish) && !known.any(|topic| topic.name == name) {
+                let what = format!("the cluster had \"{name}\", and the archive lacks it");
+                let fault = Fault::new("E2066", Exit::NotFound, what).why(lack);
+                self.obstacles
+                    .push(fault.hint("--exclude it to restore the rest"));
+            }
+        }
+    }
+
     /// Only a topic that is known to be gone by that time is left out without being asked to.
     fn leave_out(&mut self, topic: &Topic, whole: Option<&Manifest>) {
         let (name, until) = (format!("\"{}\"", topic.name), time_text(topic.until_ms));
-        // What a backup says of a topic that it left out begins with the name.
         let is_gone = whole.is_some_and(|whole| {
             (topic.until_ms + 1..=self.time_ms).contains(&whole.time_ms)
-                && !whole
-                    .lacks
-                    .iter()
-                    .any(|lack| lack.split(' ').next() == Some(&topic.name))
+                && !whole.lacks.iter().any(|lack| left_out(lack) == topic.name)
         });
         if is_gone {
             return self

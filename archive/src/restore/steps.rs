@@ -40,12 +40,9 @@ pub fn carry_out(
     let connect = || Cluster::connect(options.clone());
     begin(&mut connect()?, plan)?;
     let is_in_vain = &AtomicBool::new(false);
-    let unfilled = plan
-        .topics
-        .iter()
-        .filter(|topic| topic.stage != Stage::Filled);
-    let mut jobs = Vec::from_iter(unfilled.flat_map(|topic| {
-        (0..).zip(&topic.source.logs).map(|(partition, log)| Job {
+    let (mut jobs, mut filled) = (Vec::new(), Vec::new());
+    for topic in &plan.topics {
+        let own = (0..).zip(&topic.source.logs).map(|(partition, log)| Job {
             catalog,
             archived_name: &topic.source.name,
             log,
@@ -53,8 +50,14 @@ pub fn carry_out(
             allow_missing: wish.allow_missing,
             tell,
             is_in_vain,
-        })
-    }));
+        });
+        match topic.stage {
+            Stage::Filled => filled.extend(own),
+            _ => jobs.extend(own),
+        }
+    }
+    let check = |_: &mut (), job: &Job<'_>| job.name_damage(&job.log.parts);
+    in_parallel(&filled, wish.parallel, || Ok(()), check)?;
     // The largest first, so that it is not copied alone at the end.
     jobs.sort_by_cached_key(|job| std::cmp::Reverse(job.log.size_bytes()));
     while !jobs.is_empty() {

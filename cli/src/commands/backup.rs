@@ -73,22 +73,16 @@ pub(crate) fn open_store(
 fn of_cluster(client: &ClientArgs) -> Outcome<(String, Vec<(String, String)>)> {
     let mut cluster = client.connect()?;
     let broker = cluster.broker_ids()?.first().copied().unwrap_or_default();
-    let mut config = |key| {
-        cluster
-            .broker_config(broker, key)
-            .map(Option::unwrap_or_default)
-    };
-    let (url, options) = (
-        config("ottla.archive.url")?,
-        config("ottla.archive.options")?,
-    );
+    let url = cluster
+        .broker_config(broker, "ottla.archive.url")?
+        .unwrap_or_default();
     if url.is_empty() {
         let what = "no archive is named, and the cluster tells no ottla.archive.url";
         return Err(Fault::new("E2040", Exit::Usage, what));
     }
     // Whether this machine's own role is used is not for the cluster to say.
-    let options = options.split(',').chain(["instance_credentials=false"]);
-    Ok((url, options.filter_map(|one| key_value(one).ok()).collect()))
+    let no_role = ("instance_credentials".to_owned(), "false".to_owned());
+    Ok((url, vec![no_role]))
 }
 
 /// What `--topics` means among `names`. A mistyped one must not pass for a topic that is safe.

@@ -73,7 +73,7 @@ impl Sides<'_> {
         )?;
         Ok(match parted {
             Some(from) => {
-                let from = from.max(ours.start);
+                let from = first_undecided(self.here, at, ours.start..from.max(ours.start))?;
                 Some((from, format!("offsets {from} to {} are only here", end - 1)))
             }
             None if end > theirs.high_watermark
@@ -202,6 +202,32 @@ fn read(
         })
     });
     pieces.flatten()
+}
+
+/// Where the oldest transaction begins that is open at the end of `shared`, or else that end. The
+/// promotion has aborted its records, so they are committed only here, if at all.
+fn first_undecided(here: &mut Cluster, at: &At, shared: Range<i64>) -> Outcome<i64> {
+    let (mut open, mut next) = (BTreeMap::new(), shared.start);
+    while next < shared.end {
+        let stretch = fetch_some(here, at, next)?;
+        for header in stretch
+            .headers()
+            .take_while(|one| one.base_offset.0 < shared.end)
+        {
+            if header.is_control() {
+                open.remove(&header.producer_id.0);
+            } else if header.is_transactional() {
+                open.entry(header.producer_id.0)
+                    .or_insert(header.base_offset.0);
+            }
+        }
+        next = stretch.end;
+    }
+    Ok(open
+        .into_values()
+        .min()
+        .unwrap_or(shared.end)
+        .max(shared.start))
 }
 
 fn end_of(here: &mut Cluster, at: &At) -> Outcome<i64> {

@@ -20,6 +20,7 @@ use ottla_protocol::messages::{
     IncrementalAlterConfigsResponse, StrBytes, alter_configs_response,
     incremental_alter_configs_response,
 };
+use ottla_protocol::mirror::MIRROR_OF;
 
 use crate::broker::Configs;
 use crate::context::{RequestContext, TimedOut};
@@ -241,8 +242,12 @@ fn replacement(
     let image = configs.metadata.image();
     let current = image.configs.of(&resource);
     let target = target(&resource);
-    let stored = alter::replace(target, current, wanted, configs.config)
+    let mut stored = alter::replace(target, current, wanted, configs.config)
         .map_err(|error| refusal(target, error))?;
+    // A tool that only sets the retention must not make a mirror writable.
+    if let Some(mark @ None) = stored.get_mut(MIRROR_OF) {
+        *mark = current.get(MIRROR_OF).map(ToString::to_string);
+    }
     let pairs = stored
         .iter()
         .filter_map(|(key, value)| Some((owned(key), owned(value.as_ref()?))));
