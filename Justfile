@@ -64,7 +64,7 @@ tsan *ARGS:
 compat *ARGS:
     scripts/compat {{ARGS}}
 
-# Benchmarks: just bench side-by-side, just bench recovery
+# Benchmarks: just bench scenarios S1 --scale 0.2, just bench floors
 bench *ARGS:
     scripts/bench {{ARGS}}
 

@@ -8,67 +8,61 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::paced::{Load as PacedLoad, Paced, quantile_ms};
-use crate::peer::{Kind, Peer, Places};
+use crate::options::Common;
 use crate::report::Report;
-use crate::{drain, process, replay};
+use crate::target::{Durability, Target};
+use crate::{drain, paced, process, replay, stored};
 
-/// What to run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
-    pub places: Places,
-    pub kinds: Vec<Kind>,
-    pub pairs: u32,
-    /// Old data.
-    pub gigabytes: f64,
-    /// What the producer writes meanwhile.
-    pub megabytes_per_second: f64,
-    /// How long it is measured without the other.
-    pub alone: Duration,
-    /// Settings of the topics on Ottla.
-    pub ottla_topic: Vec<(String, String)>,
+    #[command(flatten)]
+    common: Common,
+    #[arg(long, default_value_t = 3)]
+    pairs: u32,
+    /// What the consumer catches up on
+    #[arg(long, default_value_t = 2.0)]
+    gigabytes: f64,
+    /// What the producer writes meanwhile
+    #[arg(long, default_value_t = 20.0)]
+    megabytes_per_second: f64,
+    /// Of both sides
+    #[arg(long, default_value = "memory")]
+    durability: Durability,
 }
 
-const OLD: &str = "old";
-const LIVE: &str = "live";
 const BATCH_BYTES: usize = 262_144;
-const RECORD_BYTES: usize = 1000;
-const MB: f64 = 1e6;
 
-pub fn run(plan: &Plan) -> Result<Report> {
-    Report::of_pairs(plan.pairs, &plan.kinds, |kind, report| {
-        turn(plan, kind, report)
-    })
+pub fn run(plan: &Plan) -> Result<()> {
+    let live = (plan.megabytes_per_second * 1e6, Duration::from_secs(6));
+    let bytes = (plan.gigabytes * 1e9) as u64;
+    plan.common
+        .loading(plan.pairs, &[], plan.durability, |target, report| {
+            measure(target, bytes, live, report)
+        })
 }
 
-fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
-    let mut peer = Peer::start(kind, &plan.places)?;
-    let configs = match kind {
-        Kind::Ottla => plan.ottla_topic.clone(),
-        Kind::ApacheKafka => Vec::new(),
+/// `live` is the producer's bytes a second, and how long it is measured alone.
+pub fn measure(
+    target: &Target,
+    bytes: u64,
+    live: (f64, Duration),
+    report: &mut Report,
+) -> Result<()> {
+    let topic = target.topic(1, &[])?;
+    let fill = replay::Load::new(&target.bootstrap, &topic, BATCH_BYTES, bytes);
+    let written = replay::run(&fill)?;
+    chill(&target.log_dir()?.join(format!("{topic}-0")))?;
+    let old = drain::Load::of(&fill, &written)?;
+    let pid = *target.pids.first().context("the broker's process")?;
+    let catch_up = || {
+        let before = process::read_bytes(pid)?;
+        Ok((drain::run(&old)?, process::read_bytes(pid)? - before))
     };
-    for topic in [OLD, LIVE] {
-        peer.client()?.create_topic(topic, 1, &configs)?;
-    }
-    let total = (plan.gigabytes * 1e9) as u64;
-    fill(&peer, total)?;
-    let live = PacedLoad {
-        bootstrap: peer.bootstrap.clone(),
-        topic: LIVE.to_owned(),
-        record_bytes: RECORD_BYTES,
-        batch_bytes: 16_384,
-        bytes_per_second: plan.megabytes_per_second * MB,
-    };
-    // Not counted: code that runs for the first time.
-    Paced::during(&live, || nap(plan.alone / 2))?;
-    let ((), alone) = Paced::during(&live, || nap(plan.alone))?;
-    chill(&peer.folder().join("data").join(format!("{OLD}-0")))?;
-    let old = old_data(&peer, total)?;
-    let before = process::read_bytes(peer.pid())?;
-    let (measured, meanwhile) = Paced::during(&live, || peer.cpu_of(|| drain::run(&old)))?;
-    let (read, cpu, _) = measured;
-    let from_disk = process::read_bytes(peer.pid())? - before;
-    let mut add = |figure: &str, value: f64| report.add(kind, figure, value);
+    let ((read, from_disk), cpu, _) = target.writing(bytes, || {
+        paced::beside(target, live, ("during the catch-up", report), catch_up)
+    })?;
+    stored::agree(&target.bootstrap, &topic, written.records, read.records)?;
+    let mut add = |figure: &str, value: f64| report.add(target.kind, figure, value);
     let gigabytes = read.bytes as f64 / 1e9;
     add(
         "catch-up, MB/s",
@@ -82,48 +76,6 @@ fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
         "catch-up: broker CPU-s/GB, the producer's included",
         cpu / gigabytes,
     );
-    for (name, latency_us) in [("alone", &alone), ("during the catch-up", &meanwhile)] {
-        for (text, quantile) in [("median", 0.5), ("99th percentile", 0.99)] {
-            let ms = quantile_ms(latency_us, quantile);
-            add(&format!("produce {name}, ms: {text}"), ms);
-        }
-    }
-    peer.stop()?;
-    Ok(())
-}
-
-fn fill(peer: &Peer, total_bytes: u64) -> Result<()> {
-    replay::run(&replay::Load {
-        bootstrap: peer.bootstrap.clone(),
-        topic: OLD.to_owned(),
-        connections: 1,
-        partitions: 1,
-        record_bytes: RECORD_BYTES,
-        batch_bytes: BATCH_BYTES,
-        in_flight: 5,
-        total_bytes,
-        acks: 1,
-        ..replay::Load::default()
-    })?;
-    Ok(())
-}
-
-fn old_data(peer: &Peer, total_bytes: u64) -> Result<drain::Load> {
-    let (batch, batch_records) = replay::batch(BATCH_BYTES, RECORD_BYTES)?;
-    Ok(drain::Load {
-        bootstrap: peer.bootstrap.clone(),
-        topic: OLD.to_owned(),
-        partition: 0,
-        fetch_bytes: 1 << 20,
-        total_bytes,
-        batch_bytes: batch.len(),
-        batch_records,
-        end_offset: peer.client()?.end_offset(OLD, 0)?,
-    })
-}
-
-fn nap(span: Duration) -> Result<()> {
-    std::thread::sleep(span);
     Ok(())
 }
 

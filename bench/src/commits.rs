@@ -1,37 +1,42 @@
-//! Offset commits: one OffsetCommit request per offset, pipelined over many connections.
+//! Offset commits: OffsetCommit requests, pipelined over many connections.
 //!
-//! Each connection speaks for a group of its own (or shares one) and commits growing offsets of one
-//! partition. The request is encoded once; only its numbers change, so that the generator costs
-//! little. At the end the broker is asked what it has, which must be what it acknowledged last.
+//! Each connection speaks for a group of its own (or shares one) and commits growing offsets.
+//! The request is encoded once; only its numbers change, so that the generator costs little.
+//! At the end the broker is asked what it has, which must be what it acknowledged last.
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use bytes::{BufMut as _, BytesMut};
 use hdrhistogram::Histogram;
 use std::collections::VecDeque;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use crate::peer::{Kind, Peer, Places};
+use crate::options::Common;
+use crate::peer::{Kind, Peer};
 use crate::process;
 use crate::report::Report;
+use crate::target::{Durability, Target};
 use crate::wire::Client;
 
 /// OffsetCommit v7 names topics and is not flexible: short, and served since Kafka 2.3.
 const OFFSET_COMMIT: i16 = 8;
 const OFFSET_COMMIT_VERSION: i16 = 7;
-const TOPIC: &str = "committed";
 
 /// What is sent.
 #[derive(Clone, Debug)]
 pub struct Load {
     pub bootstrap: String,
     pub connections: usize,
-    /// Connection i commits for group i modulo this.
-    pub groups: usize,
+    /// Connection i commits for group i modulo their number.
+    pub groups: Vec<String>,
+    pub topic: String,
+    /// In each request.
+    pub partitions: i32,
     /// Requests on the way per connection.
     pub in_flight: usize,
-    /// Of one offset each, over all connections.
+    /// Requests, over all connections.
     pub commits: u64,
     /// The first offset that is committed; every later one is larger.
     pub first_offset: i64,
@@ -46,21 +51,60 @@ pub struct Outcome {
     pub latency_us: Histogram<u64>,
 }
 
-/// Partitions of the topic that is said to be consumed.
-const PARTITIONS: i32 = 100;
+impl Load {
+    /// A topic, and groups whose first commit has worked; one offset in each request.
+    pub fn prepare(target: &Target, connections: usize, groups: usize) -> Result<Load> {
+        ensure!(
+            connections > 0 && groups > 0,
+            "it takes a connection and a group at least"
+        );
+        let topic = target.topic(connections.div_ceil(groups).max(10) as i32, &[])?;
+        let groups: Vec<_> = (0..groups).map(|_| target.group()).collect();
+        let mut client = target.client()?;
+        for group in &groups {
+            client.find_coordinator(group)?;
+            client.commit(group, &topic, 0, 0)?;
+        }
+        Ok(Load {
+            bootstrap: target.bootstrap.clone(),
+            connections,
+            groups,
+            topic,
+            partitions: 1,
+            in_flight: 5,
+            commits: 0,
+            first_offset: 1,
+        })
+    }
 
-fn group(index: usize) -> String {
-    format!("bench-group-{index}")
+    /// Connections that share a group have partitions of their own.
+    fn of_connection(&self, index: usize) -> (&str, Range<i32>) {
+        let first = (index / self.groups.len()) as i32 * self.partitions;
+        (
+            &self.groups[index % self.groups.len()],
+            first..first + self.partitions,
+        )
+    }
+
+    /// Sends so many commits that do not count; returns how many were taken in a second.
+    pub fn warm_up(&mut self, commits: u64) -> Result<f64> {
+        let done = send(&Load {
+            commits,
+            ..self.clone()
+        })?;
+        self.first_offset += done.commits as i64;
+        Ok(done.commits as f64 / done.elapsed.as_secs_f64())
+    }
 }
 
 /// A request whose numbers are filled in before each sending.
 struct Template {
     frame: BytesMut,
-    offset_at: usize,
+    offsets_at: Vec<usize>,
 }
 
 impl Template {
-    fn new(group: &str, topic: &str, partition: i32) -> Template {
+    fn new(group: &str, topic: &str, partitions: Range<i32>) -> Template {
         let client_id = "ottla-bench";
         let mut frame = BytesMut::with_capacity(128);
         let text = |frame: &mut BytesMut, text: &str| {
@@ -78,33 +122,43 @@ impl Template {
         frame.put_i16(-1); // no instance
         frame.put_i32(1);
         text(&mut frame, topic);
-        frame.put_i32(1);
-        frame.put_i32(partition);
-        let offset_at = frame.len();
-        frame.put_i64(0);
-        frame.put_i32(-1); // no leader epoch
-        text(&mut frame, "");
+        frame.put_i32(partitions.len() as i32);
+        let mut offsets_at = Vec::new();
+        for partition in partitions {
+            frame.put_i32(partition);
+            offsets_at.push(frame.len());
+            frame.put_i64(0);
+            frame.put_i32(-1); // no leader epoch
+            text(&mut frame, "");
+        }
         let length = frame.len() as i32 - 4;
         frame[..4].copy_from_slice(&length.to_be_bytes());
-        Template { frame, offset_at }
+        Template { frame, offsets_at }
     }
 
     /// Appends one request to `out`.
     fn write(&mut self, offset: i64, out: &mut Vec<u8>) {
-        let at = self.offset_at;
-        self.frame[at..at + 8].copy_from_slice(&offset.to_be_bytes());
+        for &at in &self.offsets_at {
+            self.frame[at..at + 8].copy_from_slice(&offset.to_be_bytes());
+        }
         let correlation_id = (offset as i32).to_be_bytes();
         self.frame[8..12].copy_from_slice(&correlation_id);
         out.extend_from_slice(&self.frame);
     }
 }
 
-/// The error code of an answer about one offset, without its length.
-fn code(answer: &[u8], topic: &str) -> Result<i16> {
-    // Correlation id, throttle time, one topic with its name, one partition with its index.
-    let at = 4 + 4 + 4 + 2 + topic.len() + 4 + 4;
-    let code = answer.get(at..at + 2).context("a short answer")?;
-    Ok(i16::from_be_bytes([code[0], code[1]]))
+/// Fails on any error code of an answer, which comes without its length.
+fn accepted(answer: &[u8]) -> Result<()> {
+    // Correlation id, throttle time, one topic with its name; index and code of each partition.
+    let name_bytes = usize::from(*answer.get(13).context("a short answer")?);
+    let partitions = answer
+        .get(14 + name_bytes + 4..)
+        .context("a short answer")?;
+    for [.., high, low] in partitions.as_chunks::<6>().0 {
+        let code = i16::from_be_bytes([*high, *low]);
+        ensure!(code == 0, "commit: error {code}");
+    }
+    Ok(())
 }
 
 /// Takes whole answers off the front of `received`; returns how many.
@@ -115,8 +169,7 @@ fn take_answers(received: &mut Vec<u8>) -> Result<usize> {
         let Some(answer) = received.get(at + 4..at + 4 + length) else {
             break;
         };
-        let code = code(answer, TOPIC)?;
-        ensure!(code == 0, "commit: error {code}");
+        accepted(answer)?;
         at += 4 + length;
         count += 1;
     }
@@ -137,10 +190,10 @@ impl Sender {
         let stream = TcpStream::connect(&load.bootstrap)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(60)))?;
-        let partition = index as i32 % PARTITIONS;
+        let (group, partitions) = load.of_connection(index);
         Ok(Sender {
             stream,
-            template: Template::new(&group(index % load.groups), TOPIC, partition),
+            template: Template::new(group, &load.topic, partitions),
             in_flight: load.in_flight,
             sent: VecDeque::with_capacity(load.in_flight),
             latency_us: Histogram::new_with_bounds(1, 60_000_000, 3)?,
@@ -174,21 +227,8 @@ impl Sender {
     }
 }
 
-/// The topic and a coordinator for every group exist, and a first commit of each has worked.
-pub fn prepare(bootstrap: &str, groups: usize) -> Result<()> {
-    let mut client = Client::connect(bootstrap)?;
-    if client.end_offset(TOPIC, 0).is_err() {
-        client.create_topic(TOPIC, PARTITIONS, &[])?;
-    }
-    for index in 0..groups {
-        client.find_coordinator(&group(index))?;
-        client.commit(&group(index), TOPIC, 0, 0)?;
-    }
-    Ok(())
-}
-
-/// Sends the whole load, waits for every answer, and checks what was kept.
-pub fn run(load: &Load) -> Result<Outcome> {
+/// Sends the whole load and waits for every answer.
+fn send(load: &Load) -> Result<Outcome> {
     let each = load.commits.div_ceil(load.connections as u64).max(1);
     let senders = (0..load.connections).map(|index| Sender::connect(load, index));
     let senders = senders.collect::<Result<Vec<_>>>()?;
@@ -196,18 +236,16 @@ pub fn run(load: &Load) -> Result<Outcome> {
     let latencies = std::thread::scope(|scope| {
         let start = |sender: Sender| scope.spawn(move || sender.run(load.first_offset, each));
         let running: Vec<_> = senders.into_iter().map(start).collect();
-        let join = |sender: std::thread::ScopedJoinHandle<'_, _>| match sender.join() {
-            Ok(result) => result,
-            Err(_) => bail!("a sender panicked"),
-        };
-        running.into_iter().map(join).collect::<Result<Vec<_>>>()
+        running
+            .into_iter()
+            .map(crate::joined)
+            .collect::<Result<Vec<_>>>()
     })?;
     let elapsed = started.elapsed();
     let mut latency_us = Histogram::new_with_bounds(1, 60_000_000, 3)?;
     for latency in latencies {
         latency_us.add(latency)?;
     }
-    check(load, load.first_offset + each as i64 - 1)?;
     let commits = each * load.connections as u64;
     Ok(Outcome {
         commits,
@@ -217,9 +255,9 @@ pub fn run(load: &Load) -> Result<Outcome> {
 }
 
 /// Commits one offset for each of so many groups, pipelined over one connection.
-pub fn one_each(bootstrap: &str, groups: usize) -> Result<()> {
-    prepare(bootstrap, 1)?;
-    let mut stream = TcpStream::connect(bootstrap)?;
+pub fn one_each(target: &Target, groups: usize) -> Result<()> {
+    let topic = Load::prepare(target, 1, 1)?.topic;
+    let mut stream = TcpStream::connect(&target.bootstrap)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(Duration::from_secs(60)))?;
     let (mut received, mut chunk) = (Vec::new(), vec![0; 1 << 16]);
@@ -227,7 +265,7 @@ pub fn one_each(bootstrap: &str, groups: usize) -> Result<()> {
     for some in all.chunks(500) {
         let mut out = Vec::new();
         for index in some {
-            Template::new(&group(*index), TOPIC, 0).write(1, &mut out);
+            Template::new(&format!("bench-group-{index}"), &topic, 0..1).write(1, &mut out);
         }
         stream.write_all(&out)?;
         let mut answered = 0;
@@ -245,60 +283,92 @@ pub fn one_each(bootstrap: &str, groups: usize) -> Result<()> {
 fn check(load: &Load, last: i64) -> Result<()> {
     let mut client = Client::connect(&load.bootstrap)?;
     for index in 0..load.connections {
-        let (group, partition) = (group(index % load.groups), index as i32 % PARTITIONS);
-        let committed = client.committed(&group, TOPIC, partition)?;
-        ensure!(
-            committed == last,
-            "{group} has {committed}, and {last} was acknowledged"
-        );
+        let (group, partitions) = load.of_connection(index);
+        for partition in partitions {
+            let committed = client.committed(group, &load.topic, partition)?;
+            ensure!(
+                committed == last,
+                "{group} has {committed}, and {last} was acknowledged"
+            );
+        }
     }
     Ok(())
 }
 
-/// Both brokers from nothing, in turns.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
-    pub places: Places,
-    pub kinds: Vec<Kind>,
-    pub pairs: u32,
-    pub connections: usize,
-    pub groups: usize,
-    pub in_flight: usize,
-    pub commits: u64,
-    /// Settings of the topic `__consumer_offsets` on Ottla and on Kafka.
-    pub ottla_topic: Vec<(String, String)>,
-    pub kafka_topic: Vec<(String, String)>,
+    #[command(flatten)]
+    common: Common,
+    #[arg(long, default_value_t = 3)]
+    pairs: u32,
+    #[arg(long, default_value_t = 32)]
+    connections: usize,
+    /// Groups that the connections speak for, in turns [default: one each]
+    #[arg(long)]
+    groups: Option<usize>,
+    /// Requests on the way per connection
+    #[arg(long, default_value_t = 32)]
+    in_flight: usize,
+    /// Requests of one offset each
+    #[arg(long, default_value_t = 1_000_000)]
+    commits: u64,
+    /// commit: fsync before the answer on both; memory: what Kafka promises by default; default:
+    /// each as it comes
+    #[arg(long, default_value = "default", value_parser = ["default", "memory", "commit"])]
+    durability: String,
+    /// Load a broker that runs already instead
+    #[arg(long)]
+    bootstrap: Option<String>,
+    /// The running broker's process, to count its CPU time
+    #[arg(long, requires = "bootstrap")]
+    pid: Option<u32>,
 }
 
-pub fn compare(plan: &Plan) -> Result<Report> {
-    Report::of_pairs(plan.pairs, &plan.kinds, |kind, report| {
-        turn(plan, kind, report)
+pub fn run(plan: &Plan) -> Result<()> {
+    let turn = |target: &Target, settings: &[(String, String)], report: &mut Report| {
+        let groups = plan.groups.unwrap_or(plan.connections);
+        let mut load = Load::prepare(target, plan.connections, groups)?;
+        (load.in_flight, load.commits) = (plan.in_flight, plan.commits);
+        target.client()?.set_topic("__consumer_offsets", settings)?;
+        load.warm_up(plan.commits / 2)?;
+        measure(target, &load, report)?;
+        for pid in &target.pids {
+            let resident = process::resident_bytes(*pid)? as f64 / 1e6;
+            report.add(target.kind, "resident after it, MB", resident);
+        }
+        Ok(())
+    };
+    if let Some(bootstrap) = &plan.bootstrap {
+        let kind = Client::connect(bootstrap)?.kind()?;
+        let target = Target::running(kind, bootstrap, plan.pid.as_slice(), Durability::Memory);
+        return plan.common.print(|_| {
+            let mut report = Report::default();
+            target.cleaned_after(turn(&target, &[], &mut report))?;
+            Ok(report)
+        });
+    }
+    println!("durability: {}", plan.durability);
+    plan.common.in_turns(plan.pairs, |kind, places, report| {
+        let settings = match (kind, plan.durability.as_str()) {
+            (Kind::Ottla, "memory") => Durability::Memory.of_topic(kind),
+            (Kind::ApacheKafka, "commit") => Durability::Commit.of_topic(kind),
+            _ => Vec::new(),
+        };
+        let peer = Peer::start(kind, places)?;
+        turn(&Target::of(&peer, Durability::Memory), &settings, report)
     })
 }
 
-fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
-    let mut peer = Peer::start(kind, &plan.places)?;
-    prepare(&peer.bootstrap, plan.groups)?;
-    let settings = match kind {
-        Kind::Ottla => &plan.ottla_topic,
-        Kind::ApacheKafka => &plan.kafka_topic,
-    };
-    peer.client()?.set_topic("__consumer_offsets", settings)?;
-    let mut load = Load {
-        bootstrap: peer.bootstrap.clone(),
-        connections: plan.connections,
-        groups: plan.groups,
-        in_flight: plan.in_flight,
-        commits: plan.commits / 2,
-        first_offset: 1,
-    };
-    // A JVM compiles while it warms up.
-    run(&load)?;
-    load.first_offset += plan.commits as i64;
-    load.commits = plan.commits;
-    let (done, cpu, own) = peer.cpu_of(|| run(&load))?;
+pub fn measure(target: &Target, load: &Load, report: &mut Report) -> Result<()> {
+    let own = process::Meter::start(&[std::process::id()])?;
+    let (done, cpu) = target.cpu_of(|| send(load))?;
+    let own = own.seconds()?;
+    check(
+        load,
+        load.first_offset + (done.commits / load.connections as u64) as i64 - 1,
+    )?;
     let millions = done.commits as f64 / 1e6;
-    let mut row = |name: &str, value: f64| report.add(kind, name, value);
+    let mut row = |name: &str, value: f64| report.add(target.kind, name, value);
     row(
         "commits (requests)/s",
         done.commits as f64 / done.elapsed.as_secs_f64(),
@@ -306,15 +376,10 @@ fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
     row("broker CPU-s per million", cpu / millions);
     row("commits/s per broker core", 1e6 / (cpu / millions));
     row("client CPU-s per million", own / millions);
-    for (name, quantile) in [("p50", 0.5), ("p99", 0.99)] {
+    for (name, quantile) in [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)] {
         let ms = done.latency_us.value_at_quantile(quantile) as f64 / 1000.0;
         row(&format!("{name} of an answer, ms"), ms);
     }
-    row(
-        "resident after it, MB",
-        process::resident_bytes(peer.pid())? as f64 / 1e6,
-    );
-    peer.stop()?;
     Ok(())
 }
 
@@ -325,7 +390,7 @@ mod tests {
 
     #[test]
     fn a_request_is_what_its_version_says() {
-        let mut template = Template::new("g", "topic", 7);
+        let mut template = Template::new("g", "topic", 7..8);
         let mut out = Vec::new();
         template.write(42, &mut out);
         template.write(43, &mut out);

@@ -5,85 +5,101 @@
 //! when the broker's `cleaner-offset-checkpoint` (Kafka's file, on both) names the partition.
 
 use anyhow::{Context as _, Result, ensure};
-use bytes::Bytes;
 use ottla_protocol::batch::BatchBuilder;
-use rand::{Rng as _, RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
+use std::collections::HashMap;
 use std::fs;
 use std::io::Write as _;
 use std::net::TcpStream;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::paced::{Load as PacedLoad, Paced, quantile_ms};
-use crate::peer::{Kind, Peer, Places};
-use crate::replay;
+use crate::options::Common;
 use crate::report::Report;
+use crate::target::{Durability, Target};
+use crate::wire::owned;
+use crate::{paced, replay, stored};
 
-/// What to run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
-    pub places: Places,
-    pub kinds: Vec<Kind>,
-    pub pairs: u32,
-    pub gigabytes: f64,
-    /// How often a key is written, on average.
-    pub versions: u64,
-    /// Settings of the topics on Ottla.
-    pub ottla_topic: Vec<(String, String)>,
+    #[command(flatten)]
+    common: Common,
+    #[arg(long, default_value_t = 3)]
+    pairs: u32,
+    #[arg(long, default_value_t = 1.0)]
+    gigabytes: f64,
+    /// How often a key is written, on average
+    #[arg(long, default_value_t = 10)]
+    versions: u64,
+    /// Of both sides
+    #[arg(long, default_value = "memory")]
+    durability: Durability,
 }
 
-const TOPIC: &str = "compacted";
-const LIVE: &str = "live";
 const RECORD_BYTES: usize = 1000;
-const BATCH_RECORDS: usize = 16;
+const BATCH_RECORDS: u64 = 16;
 const IN_FLIGHT: usize = 5;
-const SEGMENT_BYTES: &str = "67108864";
-const SETTINGS: [&str; 2] = [
-    "log.cleaner.backoff.ms=100",
+const SEGMENT_BYTES: u64 = 64 << 20;
+pub const SETTINGS: [&str; 2] = [
+    "log.cleaner.backoff.ms=20",
     "replica.high.watermark.checkpoint.interval.ms=100",
 ];
 const ALONE: Duration = Duration::from_secs(5);
 const LIMIT: Duration = Duration::from_secs(180);
 
-pub fn run(plan: &Plan) -> Result<Report> {
-    Report::of_pairs(plan.pairs, &plan.kinds, |kind, report| {
-        turn(plan, kind, report)
-    })
+pub fn run(plan: &Plan) -> Result<()> {
+    let log = ((plan.gigabytes * 1e9) as u64, plan.versions);
+    plan.common
+        .loading(plan.pairs, &SETTINGS, plan.durability, |target, report| {
+            measure(target, log, ALONE, report).map(drop)
+        })
 }
 
-fn owned(settings: &[(&str, &str)]) -> Vec<(String, String)> {
-    let pair = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-    settings.iter().map(pair).collect()
-}
-
-fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
-    let mut peer = Peer::start_with(kind, &plan.places, &SETTINGS)?;
-    create(plan, &peer)?;
-    fill(plan, &peer)?;
-    let live = PacedLoad {
-        bootstrap: peer.bootstrap.clone(),
-        topic: LIVE.to_owned(),
-        record_bytes: RECORD_BYTES,
-        batch_bytes: 16_384,
-        bytes_per_second: 5e6,
-    };
-    // Not counted: code that runs for the first time.
-    Paced::during(&live, || nap(ALONE / 2))?;
-    let (((), base_cpu, _), alone) = Paced::during(&live, || peer.cpu_of(|| nap(ALONE)))?;
-    let before = log_bytes(&peer)?;
+/// Returns the topic, and for each key the number of its last record, with which its value begins.
+pub fn measure(
+    target: &Target,
+    (bytes, versions): (u64, u64),
+    alone: Duration,
+    report: &mut Report,
+) -> Result<(String, HashMap<u64, u64>)> {
+    // The last segment is never compacted, so a small log needs small ones.
+    let segment_bytes = (bytes / 8).clamp(1 << 20, SEGMENT_BYTES);
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("segment.bytes", &segment_bytes.to_string()),
+        ("min.compaction.lag.ms", "86400000"),
+    ];
+    let topic = &target.topic(1, &settings)?;
+    let records =
+        (bytes.max(2 * segment_bytes) / RECORD_BYTES as u64).next_multiple_of(BATCH_RECORDS);
+    let last = fill(target, topic, records, (records / versions.max(1)).max(1))?;
+    stored::check(&target.bootstrap, topic, records)?;
+    let before = log_bytes(target, topic)?;
     let now = owned(&[
         ("min.compaction.lag.ms", "0"),
         ("min.cleanable.dirty.ratio", "0.01"),
     ]);
     let work = || {
         let began = Instant::now();
-        peer.client()?.set_topic(TOPIC, &now)?;
-        wait_until_compacted(&peer)?;
+        target.client()?.set_topic(topic, &now)?;
+        wait_until_compacted(target, topic)?;
         Ok(began.elapsed())
     };
-    let ((took, cpu, _), meanwhile) = Paced::during(&live, || peer.cpu_of(work))?;
-    let cpu = cpu - base_cpu * took.as_secs_f64() / ALONE.as_secs_f64();
+    let (took, cpu, of_producer) = target.writing(bytes / 4, || {
+        paced::beside(
+            target,
+            (5e6, alone),
+            ("during the compaction", report),
+            work,
+        )
+    })?;
+    // A log so small that its cost drowns in the producer's gives no figure.
+    let cpu = if cpu > of_producer {
+        cpu - of_producer
+    } else {
+        f64::NAN
+    };
     let gigabytes = before as f64 / 1e9;
-    let mut add = |figure: &str, value: f64| report.add(kind, figure, value);
+    let mut add = |figure: &str, value: f64| report.add(target.kind, figure, value);
     add(
         "compaction, MB/s of input",
         gigabytes * 1000.0 / took.as_secs_f64(),
@@ -94,95 +110,62 @@ fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
     );
     add(
         "compaction: what is left, %",
-        log_bytes(&peer)? as f64 / before as f64 * 100.0,
+        log_bytes(target, topic)? as f64 / before as f64 * 100.0,
     );
-    for (name, latency_us) in [("alone", &alone), ("during the compaction", &meanwhile)] {
-        for (text, quantile) in [("median", 0.5), ("99th percentile", 0.99)] {
-            add(
-                &format!("produce {name}, ms: {text}"),
-                quantile_ms(latency_us, quantile),
-            );
-        }
-    }
-    peer.stop()?;
-    Ok(())
-}
-
-fn create(plan: &Plan, peer: &Peer) -> Result<()> {
-    let own = match peer.kind {
-        Kind::Ottla => plan.ottla_topic.clone(),
-        Kind::ApacheKafka => Vec::new(),
-    };
-    let mut compacted = owned(&[
-        ("cleanup.policy", "compact"),
-        ("segment.bytes", SEGMENT_BYTES),
-        ("min.compaction.lag.ms", "86400000"),
-    ]);
-    compacted.extend(own.clone());
-    peer.client()?.create_topic(TOPIC, 1, &compacted)?;
-    peer.client()?.create_topic(LIVE, 1, &own)
-}
-
-fn nap(span: Duration) -> Result<()> {
-    std::thread::sleep(span);
-    Ok(())
+    Ok((topic.clone(), last))
 }
 
 /// Random keys, so that most records have a later one of their key.
-fn fill(plan: &Plan, peer: &Peer) -> Result<()> {
-    let records = (plan.gigabytes * 1e9) as u64 / RECORD_BYTES as u64;
-    let keys = (records / plan.versions).max(1);
+fn fill(target: &Target, topic: &str, records: u64, keys: u64) -> Result<HashMap<u64, u64>> {
+    let mut last = HashMap::new();
     let mut rng = rand::rngs::StdRng::seed_from_u64(1);
     let mut value = vec![0; RECORD_BYTES];
-    let mut stream = TcpStream::connect(&peer.bootstrap)?;
+    let mut stream = TcpStream::connect(&target.bootstrap)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(Duration::from_secs(60)))?;
     let (mut answer, mut on_the_way) = (Vec::new(), 0);
-    for _ in 0..records.div_ceil(BATCH_RECORDS as u64) {
-        let batch = batch(&mut rng, keys, &mut value)?;
+    for first in (0..records).step_by(BATCH_RECORDS as usize) {
+        let now_ms = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?;
+        let mut builder = BatchBuilder::new();
+        for number in first..first + BATCH_RECORDS {
+            let key = rng.random_range(0..keys);
+            last.insert(key, number);
+            value[..8].copy_from_slice(&number.to_be_bytes());
+            builder.append(now_ms, Some(&key.to_be_bytes()), Some(&value), &[]);
+        }
+        let batch = builder.build()?.freeze();
         if on_the_way == IN_FLIGHT {
-            replay::receive(&mut stream, TOPIC, &mut answer)?;
+            replay::receive(&mut stream, topic, &mut answer)?;
             on_the_way -= 1;
         }
-        stream.write_all(&replay::frame(TOPIC, 0, 1, &batch)?)?;
+        stream.write_all(&replay::frame(topic, 0, 1, &batch)?)?;
         on_the_way += 1;
     }
     for _ in 0..on_the_way {
-        replay::receive(&mut stream, TOPIC, &mut answer)?;
+        replay::receive(&mut stream, topic, &mut answer)?;
     }
-    Ok(())
+    Ok(last)
 }
 
-fn batch(rng: &mut rand::rngs::StdRng, keys: u64, value: &mut [u8]) -> Result<Bytes> {
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
-    let mut builder = BatchBuilder::new();
-    for _ in 0..BATCH_RECORDS {
-        let key = rng.random_range(0..keys).to_be_bytes();
-        rng.fill_bytes(&mut value[..64]);
-        builder.append(i64::try_from(now_ms)?, Some(&key), Some(value), &[]);
-    }
-    Ok(builder.build()?.freeze())
-}
-
-fn wait_until_compacted(peer: &Peer) -> Result<()> {
-    let file = peer.folder().join("data/cleaner-offset-checkpoint");
+fn wait_until_compacted(target: &Target, topic: &str) -> Result<()> {
+    let file = target.log_dir()?.join("cleaner-offset-checkpoint");
     let began = Instant::now();
     loop {
         let text = fs::read_to_string(&file).unwrap_or_default();
-        let line = text.lines().find_map(|line| line.strip_prefix(TOPIC));
+        let line = text.lines().find_map(|line| line.strip_prefix(topic));
         let offset = line.and_then(|rest| rest.split(' ').nth(2)?.parse::<i64>().ok());
         // Ottla names a log as soon as its first segments are rewritten, with the offset 1.
         if offset.is_some_and(|offset| offset > 1) {
             return Ok(());
         }
-        ensure!(began.elapsed() < LIMIT, "{TOPIC} is not compacted: {text}");
-        std::thread::sleep(Duration::from_millis(20));
+        ensure!(began.elapsed() < LIMIT, "{topic} is not compacted: {text}");
+        std::thread::sleep(Duration::from_millis(5));
     }
 }
 
 /// Segments that are part of the log.
-fn log_bytes(peer: &Peer) -> Result<u64> {
-    let folder = peer.folder().join("data").join(format!("{TOPIC}-0"));
+fn log_bytes(target: &Target, topic: &str) -> Result<u64> {
+    let folder = target.log_dir()?.join(format!("{topic}-0"));
     let mut sum = 0;
     for entry in fs::read_dir(&folder).with_context(|| folder.display().to_string())? {
         let entry = entry?;

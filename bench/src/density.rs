@@ -4,20 +4,42 @@
 //! The broker writes its checkpoints every few seconds here, on both sides, so that the idle
 //! figures are those of a broker that was left alone for minutes.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use std::time::{Duration, Instant};
 
+use crate::options::Common;
 use crate::peer::{Kind, Peer, Places};
 use crate::report::Report;
 use crate::spread::{self, Topics};
+use crate::target::Durability;
 use crate::watcher::Watcher;
-use crate::{process, replay};
+use crate::{process, replay, stored};
 
-/// What to run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
-    pub places: Places,
-    pub kinds: Vec<Kind>,
+    #[command(flatten)]
+    common: Common,
+    #[arg(long, default_value_t = 100)]
+    topics: i32,
+    /// Of each topic
+    #[arg(long, default_value_t = 100)]
+    partitions: i32,
+    /// Writes to each partition after the first
+    #[arg(long, default_value_t = 2)]
+    rounds: u32,
+    /// Seconds that a broker is left alone before it is looked at
+    #[arg(long, default_value_t = 45)]
+    settle: u64,
+    /// Seconds of idleness that are counted, without and with a consumer
+    #[arg(long, default_value_t = 20)]
+    idle: u64,
+    /// Of both sides
+    #[arg(long, default_value = "memory")]
+    durability: Durability,
+}
+
+/// What one broker is put through.
+pub struct Load {
     pub topics: Topics,
     /// Passes of one batch to each partition, after the first.
     pub rounds: u32,
@@ -25,40 +47,48 @@ pub struct Plan {
     pub settle: Duration,
     /// How long its idle CPU time is counted.
     pub idle: Duration,
-    /// Settings of the topics on Ottla.
-    pub ottla_topic: Vec<(String, String)>,
+    pub durability: Durability,
+    /// Also a consumer of all partitions and a `kill -9`, which take Kafka minutes.
+    pub thorough: bool,
 }
 
 const RECORD_BYTES: usize = 100;
 const SETTINGS: [&str; 1] = ["log.flush.offset.checkpoint.interval.ms=10000"];
 const MB: f64 = 1e6;
 
-pub fn run(plan: &Plan) -> Result<Report> {
-    let mut report = Report::default();
-    for kind in &plan.kinds {
-        let count = plan.topics.topics * plan.topics.partitions;
-        eprintln!("-- {}: {count} partitions", kind.name());
-        // What was measured before it is worth having.
-        if let Err(error) = turn(plan, *kind, &mut report) {
-            eprintln!("{} ends here: {error:#}", kind.name());
-        }
-    }
-    Ok(report)
+pub fn run(plan: &Plan) -> Result<()> {
+    let load = Load {
+        topics: Topics {
+            name: "many".to_owned(),
+            topics: plan.topics,
+            partitions: plan.partitions,
+        },
+        rounds: plan.rounds,
+        settle: Duration::from_secs(plan.settle),
+        idle: Duration::from_secs(plan.idle),
+        durability: plan.durability,
+        thorough: true,
+    };
+    plan.common.say(plan.durability);
+    plan.common.in_turns(1, |kind, places, report| {
+        turn(&load, kind, places, report).map(drop)
+    })
 }
 
 /// What one broker is asked for, and the figures of it.
 struct Turn<'a> {
-    plan: &'a Plan,
+    load: &'a Load,
     peer: Peer,
     report: &'a mut Report,
     /// Passes that were written to each partition so far: its log end.
     written: i64,
 }
 
-fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
+/// Returns the broker, ended, with its files.
+pub fn turn(load: &Load, kind: Kind, places: &Places, report: &mut Report) -> Result<Peer> {
     let mut turn = Turn {
-        plan,
-        peer: Peer::start_with(kind, &plan.places, &SETTINGS)?,
+        load,
+        peer: Peer::start_with(kind, places, &SETTINGS)?,
         report,
         written: 0,
     };
@@ -68,10 +98,21 @@ fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
     turn.create()?;
     turn.write()?;
     turn.idle(base)?;
+    // The restarts are worth having, whatever comes of this.
+    let watched = load.thorough.then(|| turn.watched());
     turn.clean_restart()?;
-    turn.killed()?;
-    turn.peer.stop()?;
-    Ok(())
+    if load.thorough {
+        turn.killed()?;
+    }
+    let records = turn.written as u64 * load.topics.partitions as u64;
+    // All ends were checked. To read every partition would take Kafka another minute or more.
+    let step = if kind == Kind::Ottla { 1 } else { 10 };
+    for topic in load.topics.names().into_iter().step_by(step) {
+        stored::check(&turn.peer.bootstrap, &topic, records)?;
+    }
+    turn.peer.kill()?;
+    watched.transpose()?;
+    Ok(turn.peer)
 }
 
 impl Turn<'_> {
@@ -85,13 +126,10 @@ impl Turn<'_> {
 
     /// In one request if the broker takes it, else in as few as halving finds.
     fn create(&mut self) -> Result<()> {
-        let configs = match self.peer.kind {
-            Kind::Ottla => self.plan.ottla_topic.clone(),
-            Kind::ApacheKafka => Vec::new(),
-        };
+        let configs = self.load.durability.of_topic(self.peer.kind);
         let mut client = self.peer.client()?;
-        let partitions = self.plan.topics.partitions;
-        let mut batches = vec![self.plan.topics.names()];
+        let partitions = self.load.topics.partitions;
+        let mut batches = vec![self.load.topics.names()];
         let (mut requests, began) = (0, Instant::now());
         while let Some(names) = batches.pop() {
             let refused = client.create_topics(&names, partitions, &configs)?;
@@ -120,11 +158,11 @@ impl Turn<'_> {
         self.add("first write to each: refused at first", first.1);
         self.add("first write to each: broker CPU, s", first.2);
         let mut sums = (0.0, 0.0);
-        for _ in 0..self.plan.rounds {
+        for _ in 0..self.load.rounds {
             let (seconds, _, cpu) = self.pass()?;
             sums = (sums.0 + seconds, sums.1 + cpu);
         }
-        let rounds = f64::from(self.plan.rounds);
+        let rounds = f64::from(self.load.rounds);
         self.add("a later write to each, s", sums.0 / rounds);
         self.add("a later write to each: broker CPU, s", sums.1 / rounds);
         let resident = self.resident()?;
@@ -135,14 +173,14 @@ impl Turn<'_> {
     /// Seconds, refusals, CPU-seconds of the broker.
     fn pass(&mut self) -> Result<(f64, f64, f64)> {
         let (batch, _) = replay::batch(RECORD_BYTES, RECORD_BYTES)?;
-        let work = || spread::write_each(&self.peer.bootstrap, &self.plan.topics, &batch);
+        let work = || spread::write_each(&self.peer.bootstrap, &self.load.topics, &batch);
         let (outcome, cpu, _) = self.peer.cpu_of(work)?;
         self.written += 1;
         Ok((outcome.elapsed.as_secs_f64(), outcome.refused as f64, cpu))
     }
 
     fn idle(&mut self, base: f64) -> Result<()> {
-        std::thread::sleep(self.plan.settle);
+        std::thread::sleep(self.load.settle);
         let pid = self.peer.pid();
         let resident = self.resident()?;
         self.add("idle: resident, MB", resident);
@@ -152,21 +190,21 @@ impl Turn<'_> {
         self.add("idle: threads", process::threads(pid)? as f64);
         let data = process::allocated_bytes(&self.peer.folder().join("data"))?;
         self.add("idle: disk space, MB", data as f64 / MB);
-        let span = self.plan.idle;
+        let span = self.load.idle;
         let (_, cpu, _) = self.peer.cpu_of(|| {
             std::thread::sleep(span);
             Ok(())
         })?;
         let percent = 100.0 / span.as_secs_f64();
         self.add("idle: CPU, % of a core", cpu * percent);
-        let opened = Watcher::open(&self.peer.bootstrap, &self.plan.topics, self.written);
-        let mut watcher = match opened {
-            Ok(watcher) => watcher,
-            Err(error) => {
-                eprintln!("no fetch session over all of them: {error:#}");
-                return Ok(());
-            }
-        };
+        Ok(())
+    }
+
+    fn watched(&mut self) -> Result<()> {
+        let span = self.load.idle;
+        let percent = 100.0 / span.as_secs_f64();
+        let watcher = Watcher::open(&self.peer.bootstrap, &self.load.topics, self.written);
+        let mut watcher = watcher.context("no fetch session over all partitions")?;
         let until = Instant::now() + span;
         let (polls, cpu, _) = self.peer.cpu_of(|| {
             let mut polls = 0;
@@ -205,7 +243,7 @@ impl Turn<'_> {
         let began = Instant::now();
         let ready = self.peer.start_again()?.as_secs_f64();
         let mut client = self.peer.client()?;
-        let (names, partitions) = (self.plan.topics.names(), self.plan.topics.partitions);
+        let (names, partitions) = (self.load.topics.names(), self.load.topics.partitions);
         let mut ends = Vec::new();
         for topic in &names {
             ends.push(client.wait_for_ends(topic, partitions)?);

@@ -12,7 +12,7 @@ use rustix::net::{RecvFlags, recv};
 use std::io::{Read as _, Write as _};
 use std::time::{Duration, Instant};
 
-use crate::replay::connect;
+use crate::replay::{self, connect};
 
 /// Fetch v11 names topics and is not flexible.
 const FETCH: i16 = 1;
@@ -33,6 +33,23 @@ pub struct Load {
     pub batch_bytes: usize,
     pub batch_records: u32,
     pub end_offset: i64,
+}
+
+impl Load {
+    /// All that the replayer has written to an empty partition, once, in fetches of 1 MB.
+    pub fn of(load: &replay::Load, written: &replay::Outcome) -> Result<Load> {
+        let (batch, batch_records) = replay::batch(load.batch_bytes, load.record_bytes)?;
+        Ok(Load {
+            bootstrap: load.bootstrap.clone(),
+            topic: load.topic.clone(),
+            partition: 0,
+            fetch_bytes: 1 << 20,
+            total_bytes: written.bytes,
+            batch_bytes: batch.len(),
+            batch_records,
+            end_offset: i64::try_from(written.records)?,
+        })
+    }
 }
 
 /// What came of it.

@@ -2,60 +2,62 @@
 
 use anyhow::Result;
 
+use crate::options::Common;
 use crate::paced::quantile_ms;
-use crate::peer::{Kind, Peer, Places};
 use crate::replay::{self, Load};
 use crate::report::Report;
+use crate::stored;
+use crate::target::{Durability, Target};
 
-/// What to run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
-    pub places: Places,
-    pub kinds: Vec<Kind>,
-    pub pairs: u32,
-    pub producers: usize,
-    pub partitions: i32,
-    /// How long the measured part lasts, about.
-    pub seconds: f64,
+    #[command(flatten)]
+    common: Common,
+    #[arg(long, default_value_t = 3)]
+    pairs: u32,
+    /// One connection each, one record on the way
+    #[arg(long, default_value_t = 50)]
+    producers: usize,
+    #[arg(long, default_value_t = 4)]
+    partitions: i32,
+    /// How long each turn is measured, about
+    #[arg(long, default_value_t = 10.0)]
+    seconds: f64,
 }
 
-const TOPIC: &str = "synced";
 const RECORD_BYTES: usize = 1000;
-/// Records of each producer before anything is counted.
-const WARM_UP: u64 = 100;
+/// Records of each producer that tell how many fit into the time.
+const TRIAL: u64 = 50;
 
-pub fn run(plan: &Plan) -> Result<Report> {
-    Report::of_pairs(plan.pairs, &plan.kinds, |kind, report| {
-        turn(plan, kind, report)
-    })
+pub fn run(plan: &Plan) -> Result<()> {
+    let shape = (plan.producers, plan.partitions);
+    plan.common
+        .loading(plan.pairs, &[], Durability::Commit, |target, report| {
+            // A JVM compiles while it warms up.
+            measure(target, shape, plan.seconds, &mut Report::default())?;
+            measure(target, shape, plan.seconds, report)
+        })
 }
 
-fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
-    let mut peer = Peer::start(kind, &plan.places)?;
-    let (key, value) = match kind {
-        Kind::Ottla => ("ottla.durability", "commit"),
-        Kind::ApacheKafka => ("flush.messages", "1"),
-    };
-    let settings = [(key.to_owned(), value.to_owned())];
-    peer.client()?
-        .create_topic(TOPIC, plan.partitions, &settings)?;
-    let load = |per_producer: u64| Load {
-        bootstrap: peer.bootstrap.clone(),
-        topic: TOPIC.to_owned(),
-        connections: plan.producers,
-        partitions: plan.partitions,
-        record_bytes: RECORD_BYTES,
-        batch_bytes: RECORD_BYTES,
+pub fn measure(
+    target: &Target,
+    (producers, partitions): (usize, i32),
+    seconds: f64,
+    report: &mut Report,
+) -> Result<()> {
+    let topic = target.topic(partitions, &[])?;
+    let load = |bytes: u64| Load {
+        connections: producers,
+        partitions,
         in_flight: 1,
-        total_bytes: per_producer * (RECORD_BYTES * plan.producers) as u64,
         acks: -1,
-        ..Load::default()
+        ..Load::new(&target.bootstrap, &topic, RECORD_BYTES, bytes)
     };
-    let warm = replay::run(&load(WARM_UP))?;
-    let per_second = warm.records as f64 / plan.producers as f64 / warm.elapsed.as_secs_f64();
-    let wanted = (per_second * plan.seconds) as u64;
-    let (done, cpu, _) = peer.cpu_of(|| replay::run(&load(wanted.max(WARM_UP))))?;
-    let mut add = |figure: &str, value: f64| report.add(kind, figure, value);
+    let trial = replay::run(&load(TRIAL * (RECORD_BYTES * producers) as u64))?;
+    let bytes = (trial.bytes as f64 / trial.elapsed.as_secs_f64() * seconds) as u64;
+    let (done, cpu) = target.writing(bytes, || target.cpu_of(|| replay::run(&load(bytes))))?;
+    stored::check(&target.bootstrap, &topic, trial.records + done.records)?;
+    let mut add = |figure: &str, value: f64| report.add(target.kind, figure, value);
     let rate = done.records as f64 / done.elapsed.as_secs_f64();
     add("acknowledgements/s", rate);
     add("answers in, ms: median", quantile_ms(&done.latency_us, 0.5));
@@ -67,6 +69,5 @@ fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
         "broker CPU, s per 1,000 records",
         cpu / done.records as f64 * 1000.0,
     );
-    peer.stop()?;
     Ok(())
 }

@@ -1,171 +1,222 @@
 //! Large groups and many of them: how long until a thousand members are stable, again after a tenth
 //! of them left, and what a hundred thousand groups cost.
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
-use crate::member::{self, Membership, Standing, Wish};
-use crate::peer::{Kind, Peer, Places};
+use crate::member::{self, Connection, Membership, Standing, Wish};
+use crate::options::Common;
 use crate::report::Report;
+use crate::target::{Durability, Target};
 use crate::{commits, process};
 
-/// Both brokers from nothing, in turns.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
-    pub places: Places,
-    pub kinds: Vec<Kind>,
-    pub pairs: u32,
-    pub members: usize,
-    pub partitions: i32,
-    pub heartbeat_every: Duration,
-    /// Groups with one committed offset each.
-    pub groups: usize,
+    #[command(flatten)]
+    common: Common,
+    #[arg(long, default_value_t = 3)]
+    pairs: u32,
+    #[arg(long, default_value_t = 1000)]
+    members: usize,
+    #[arg(long, default_value_t = 1000)]
+    partitions: i32,
+    /// How often members ask whether they must rejoin
+    #[arg(long, default_value_t = 500)]
+    heartbeat_ms: u64,
+    /// Groups with one committed offset each
+    #[arg(long, default_value_t = 100_000)]
+    groups: usize,
 }
 
 /// What Kafka waits by default for more members of a new group.
 const SETTINGS: &[&str] = &["group.initial.rebalance.delay.ms=3000"];
-const TOPIC: &str = "grouped";
+/// Kafka's listen queue holds 50.
+const CONNECTING: usize = 32;
 /// A rebalance that takes longer than this does not end.
 const LIMIT: Duration = Duration::from_secs(180);
 
-pub fn compare(plan: &Plan) -> Result<Report> {
-    Report::of_pairs(plan.pairs, &plan.kinds, |kind, report| {
-        turn(plan, kind, report)
-    })
+pub fn run(plan: &Plan) -> Result<()> {
+    process::allow_all_descriptors()?;
+    plan.common.loading(
+        plan.pairs,
+        SETTINGS,
+        Durability::Memory,
+        |target, report| {
+            let topic = target.topic(plan.partitions, &[])?;
+            // A JVM compiles while it warms up: a first group is not counted.
+            large_group(
+                plan,
+                target,
+                &topic,
+                plan.members / 5,
+                &mut Report::default(),
+            )?;
+            large_group(plan, target, &topic, plan.members, report)?;
+            many_groups(plan, target, report)
+        },
+    )
 }
 
-fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
-    let mut peer = Peer::start_with(kind, &plan.places, SETTINGS)?;
-    peer.client()?.create_topic(TOPIC, plan.partitions, &[])?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()?;
-    // A JVM compiles while it warms up: a first group is not counted.
-    peer.client()?.find_coordinator("warm-up")?;
-    runtime.block_on(large_group(plan, &peer, "warm-up", plan.members / 5))?;
-    peer.client()?.find_coordinator("measured")?;
-    let (times, cpu, _) =
-        peer.cpu_of(|| runtime.block_on(large_group(plan, &peer, "measured", plan.members)))?;
-    let members = plan.members;
-    let mut row = |name: &str, value: f64| report.add(kind, name, value);
-    row(
-        &format!("{members} members until stable, s"),
-        times.0.as_secs_f64(),
-    );
-    row("a tenth leaves, until stable, s", times.1.as_secs_f64());
-    row("broker CPU-s of both", cpu);
-    many_groups(plan, &peer, report)?;
-    peer.stop()?;
-    Ok(())
-}
-
-/// Members that run, and how to talk to them.
-struct Crowd {
-    standing: Vec<watch::Receiver<Standing>>,
-    wishes: Vec<watch::Sender<Wish>>,
-    tasks: JoinSet<Result<()>>,
-}
-
-/// The times until all are stable, and until those that stay are after a tenth has left.
-async fn large_group(
+fn large_group(
     plan: &Plan,
-    peer: &Peer,
-    group: &str,
+    target: &Target,
+    topic: &str,
     members: usize,
-) -> Result<(Duration, Duration)> {
-    let membership = Membership {
-        bootstrap: peer.bootstrap.clone(),
-        group: group.to_owned(),
-        topic: TOPIC.to_owned(),
-        partitions: plan.partitions,
-        heartbeat_every: plan.heartbeat_every,
-    };
-    let started = Instant::now();
-    let mut crowd = Crowd {
-        standing: Vec::new(),
-        wishes: Vec::new(),
-        tasks: JoinSet::new(),
-    };
-    for _ in 0..members {
-        let (standing, told) = watch::channel(Standing::Joining);
-        let (wish, wished) = watch::channel(Wish::Stay);
-        crowd.standing.push(told);
-        crowd.wishes.push(wish);
-        crowd
-            .tasks
-            .spawn(member::run(membership.clone(), standing, wished));
-    }
-    let generation = crowd.stable(plan.partitions, 0).await?;
-    let stable = started.elapsed();
-    let left = Instant::now();
-    let leaving = (members / 10).max(1);
-    for wish in &crowd.wishes[..leaving] {
-        wish.send_replace(Wish::Leave);
-    }
-    crowd.standing.drain(..leaving);
-    crowd.stable(plan.partitions, generation).await?;
-    let stable_again = left.elapsed();
-    for wish in &crowd.wishes {
-        wish.send_replace(Wish::End);
-    }
-    while let Some(ended) = crowd.tasks.join_next().await {
-        ended??;
-    }
-    Ok((stable, stable_again))
+    report: &mut Report,
+) -> Result<()> {
+    let members = members.max(2);
+    let mut crowd = Crowd::connect(target, topic, plan.partitions, members)?;
+    crowd.membership.heartbeat_every = Duration::from_millis(plan.heartbeat_ms);
+    let ((all, fewer), cpu) = target.cpu_of(|| {
+        let all = crowd.join(members).stable()?;
+        Ok((all, crowd.end(members.div_ceil(10), Wish::Leave).stable()?))
+    })?;
+    let mut row = |name: &str, value: f64| report.add(target.kind, name, value);
+    row(&format!("{members} members until stable, s"), all.seconds);
+    row("a tenth leaves, until stable, s", fewer.seconds);
+    row("broker CPU-s of both", cpu);
+    crowd.disperse()
+}
+
+/// The members of one group, oldest first.
+pub struct Crowd {
+    /// Of those that join next.
+    pub membership: Membership,
+    connections: Vec<Connection>,
+    members: Vec<(watch::Receiver<Standing>, watch::Sender<Wish>)>,
+    generation: i32,
+    /// When the first member came or went since the group was stable.
+    changed: Option<Instant>,
+    tasks: JoinSet<Result<()>>,
+    runtime: Runtime,
+}
+
+#[derive(Default)]
+pub struct Rebalance {
+    pub seconds: f64,
+    /// How long a partition had no owner, on average.
+    pub paused_seconds: f64,
 }
 
 impl Crowd {
-    /// Waits until all are in one generation after `after` and share all partitions.
-    async fn stable(&mut self, partitions: i32, after: i32) -> Result<i32> {
-        let deadline = Instant::now() + LIMIT;
+    /// Connects for all who will ever join, a few at a time: all at once would overflow the
+    /// listen queue, and the kernel's retries would pass for a slow coordinator.
+    pub fn connect(target: &Target, topic: &str, partitions: i32, members: usize) -> Result<Crowd> {
+        let (runtime, group) = (Runtime::new()?, target.group());
+        target.client()?.find_coordinator(&group)?;
+        let mut connections = Vec::new();
+        while connections.len() < members {
+            let mut opening = JoinSet::new();
+            for _ in 0..CONNECTING.min(members - connections.len()) {
+                let address = target.bootstrap.clone();
+                let open = async move { timeout(LIMIT, Connection::open(&address)).await? };
+                opening.spawn_on(open, runtime.handle());
+            }
+            for opened in runtime.block_on(opening.join_all()) {
+                connections.push(opened?);
+            }
+        }
+        Ok(Crowd {
+            membership: Membership {
+                group,
+                topic: topic.to_owned(),
+                partitions,
+                classic: true,
+                heartbeat_every: Duration::from_millis(500),
+                session_timeout_ms: 45_000,
+            },
+            connections,
+            members: Vec::new(),
+            generation: 0,
+            changed: None,
+            tasks: JoinSet::new(),
+            runtime,
+        })
+    }
+
+    pub fn join(&mut self, members: usize) -> &mut Crowd {
+        self.changed.get_or_insert_with(Instant::now);
+        for connection in self.connections.drain(..members) {
+            let (standing, told) = watch::channel(Standing::Joining);
+            let (wish, wished) = watch::channel(Wish::Stay);
+            self.members.push((told, wish));
+            let life = member::run(connection, self.membership.clone(), standing, wished);
+            self.tasks.spawn_on(life, self.runtime.handle());
+        }
+        self
+    }
+
+    /// Of the oldest.
+    pub fn end(&mut self, members: usize, how: Wish) -> &mut Crowd {
+        self.changed.get_or_insert_with(Instant::now);
+        for (_, wish) in self.members.drain(..members) {
+            wish.send_replace(how);
+        }
+        self
+    }
+
+    /// Waits until all are in one new generation and share all partitions evenly.
+    pub fn stable(&mut self) -> Result<Rebalance> {
+        let began = self.changed.take().context("nobody came or went")?;
+        let (all, mut rebalance) = (self.membership.partitions as usize, Rebalance::default());
         loop {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-            if let Some(generation) = self.generation(partitions)
-                && generation > after
+            std::thread::sleep(Duration::from_millis(5));
+            let assigned = self.members.iter().filter_map(|one| match *one.0.borrow() {
+                Standing::Assigned {
+                    generation,
+                    partitions,
+                } => Some((generation, partitions)),
+                Standing::Joining => None,
+            });
+            let assigned: Vec<_> = assigned.collect();
+            let owned: usize = assigned.iter().map(|(_, partitions)| partitions).sum();
+            let step = began.elapsed().as_secs_f64() - rebalance.seconds;
+            rebalance.seconds += step;
+            rebalance.paused_seconds += step * all.saturating_sub(owned) as f64 / all as f64;
+            if let (Some(least), Some(most)) = (assigned.iter().min(), assigned.iter().max())
+                && (assigned.len(), owned) == (self.members.len(), all)
+                && least.0 == most.0
+                && least.0 > self.generation
+                && most.1 <= least.1 + 1
             {
-                return Ok(generation);
+                self.generation = least.0;
+                return Ok(rebalance);
             }
             while let Some(ended) = self.tasks.try_join_next() {
                 ended?.context("a member")?;
             }
-            if Instant::now() > deadline {
-                bail!("the group is not stable after {LIMIT:?}");
-            }
+            ensure!(
+                began.elapsed() < LIMIT,
+                "the group is not stable after {LIMIT:?}"
+            );
         }
     }
 
-    fn generation(&self, partitions: i32) -> Option<i32> {
-        let (mut common, mut total) = (None, 0);
-        for standing in &self.standing {
-            let Standing::Assigned {
-                generation,
-                partitions,
-            } = *standing.borrow()
-            else {
-                return None;
-            };
-            if common.is_some_and(|common| common != generation) {
-                return None;
-            }
-            common = Some(generation);
-            total += partitions;
-        }
-        common.filter(|_| i32::try_from(total) == Ok(partitions))
+    /// All leave, so that the group can be deleted.
+    pub fn disperse(mut self) -> Result<()> {
+        self.end(self.members.len(), Wish::Leave);
+        let all = async { timeout(LIMIT, self.tasks.join_all()).await };
+        self.runtime
+            .block_on(all)
+            .context("members cannot leave")?
+            .into_iter()
+            .collect()
     }
 }
 
 /// One offset for each of many groups, and then all of them are listed.
-fn many_groups(plan: &Plan, peer: &Peer, report: &mut Report) -> Result<()> {
+fn many_groups(plan: &Plan, target: &Target, report: &mut Report) -> Result<()> {
     if plan.groups == 0 {
         return Ok(());
     }
-    let before = process::resident_bytes(peer.pid())?;
-    commits::one_each(&peer.bootstrap, plan.groups)?;
-    let after = process::resident_bytes(peer.pid())?;
-    let mut client = peer.client()?;
+    let before = process::resident_bytes(target.pids[0])?;
+    commits::one_each(target, plan.groups)?;
+    let after = process::resident_bytes(target.pids[0])?;
+    let mut client = target.client()?;
     // Once for whoever compiles; the second is counted.
     client.list_groups()?;
     let started = Instant::now();
@@ -177,7 +228,7 @@ fn many_groups(plan: &Plan, peer: &Peer, report: &mut Report) -> Result<()> {
         plan.groups
     );
     let groups = plan.groups;
-    let mut row = |name: &str, value: f64| report.add(peer.kind, name, value);
+    let mut row = |name: &str, value: f64| report.add(target.kind, name, value);
     row(
         &format!("{groups} groups: listed in, ms"),
         took.as_secs_f64() * 1000.0,

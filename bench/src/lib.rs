@@ -7,17 +7,22 @@
 //! [`commits`] and [`groups`] are the load of consumer groups, [`spread`] and [`watcher`] that of
 //! many partitions, [`paced`] that of a producer with a schedule. The others are rows of the
 //! comparison with Apache Kafka: they start brokers from nothing and end those that they started.
+//! `scenarios` runs them from one table, holds their figures against aims, and writes the pages.
 
 pub mod backup;
+pub mod ballast;
 pub mod cold;
 pub mod commits;
 pub mod compaction;
+pub mod control;
 pub mod density;
 pub mod drain;
 pub mod fsync;
 pub mod groups;
 pub mod http;
+pub mod instructions;
 pub mod member;
+pub mod options;
 pub mod paced;
 pub mod peer;
 pub mod process;
@@ -27,14 +32,35 @@ pub mod recovery;
 pub mod replay;
 pub mod replicas;
 pub mod report;
+pub mod scale;
+#[cfg(feature = "librdkafka")]
+pub mod scenarios;
 pub mod schemas;
 pub mod side_by_side;
+pub mod single;
 pub mod spread;
 #[cfg(feature = "librdkafka")]
 pub mod state;
+pub mod stored;
 pub mod sync;
+pub mod target;
 pub mod tls;
+#[cfg(feature = "librdkafka")]
+pub mod traffic;
 pub mod transactions;
 pub mod views;
 pub mod watcher;
 pub mod wire;
+
+/// What a thread has returned.
+fn joined<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
+    thread
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Doing nothing, as work to be measured.
+fn nap(span: std::time::Duration) -> anyhow::Result<()> {
+    std::thread::sleep(span);
+    Ok(())
+}

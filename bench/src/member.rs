@@ -1,17 +1,19 @@
-//! One member of a consumer group in the classic protocol, as little of a client as takes part:
-//! it joins, assigns if it is the leader, syncs, and heartbeats until it is told to rejoin.
+//! One member of a consumer group, as little of a client as takes part. In the classic protocol it
+//! joins, assigns if it is the leader, syncs, and heartbeats until it is told to rejoin; in that of
+//! KIP-848 it heartbeats, and confirms each assignment at once.
 //!
 //! Many of them run in one tokio runtime, each with a connection of its own.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use ottla_protocol::messages::leave_group_request::MemberIdentity;
 use ottla_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use ottla_protocol::messages::{
-    self, GroupId, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse,
-    LeaveGroupRequest, LeaveGroupResponse, Request, Response, StrBytes, SyncGroupRequest,
-    SyncGroupResponse,
+    self, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId, HeartbeatRequest,
+    HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
+    Request, Response, StrBytes, SyncGroupRequest, SyncGroupResponse, TopicName,
 };
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -24,16 +26,19 @@ const REBALANCE_IN_PROGRESS: i16 = 27;
 const MEMBER_ID_REQUIRED: i16 = 79;
 const ILLEGAL_GENERATION: i16 = 22;
 const UNKNOWN_MEMBER_ID: i16 = 25;
+const FENCED_MEMBER_EPOCH: i16 = 110;
 const PROTOCOL: &str = "range";
 
 /// What all members of a group have in common.
 #[derive(Clone, Debug)]
 pub struct Membership {
-    pub bootstrap: String,
     pub group: String,
     pub topic: String,
     pub partitions: i32,
+    /// Otherwise the broker assigns, and sets the two times.
+    pub classic: bool,
     pub heartbeat_every: Duration,
+    pub session_timeout_ms: i32,
 }
 
 /// Where a member stands; the generation is that of its last assignment.
@@ -41,7 +46,6 @@ pub struct Membership {
 pub enum Standing {
     Joining,
     Assigned { generation: i32, partitions: usize },
-    Left,
 }
 
 /// What a member is told to do next.
@@ -49,15 +53,26 @@ pub enum Standing {
 pub enum Wish {
     Stay,
     Leave,
-    /// The measurement is over.
-    End,
+    /// End without a word.
+    Die,
 }
 
-struct Connection {
+pub struct Connection {
     stream: TcpStream,
 }
 
 impl Connection {
+    /// Returns once the broker has accepted it.
+    pub async fn open(bootstrap: &str) -> Result<Connection> {
+        let stream = TcpStream::connect(bootstrap).await?;
+        stream.set_nodelay(true)?;
+        let mut connection = Connection { stream };
+        let _: messages::ApiVersionsResponse = connection
+            .call(0, &messages::ApiVersionsRequest::default())
+            .await?;
+        Ok(connection)
+    }
+
     async fn call<Q: Request, A: Response>(&mut self, version: i16, request: &Q) -> Result<A> {
         let frame = messages::encode_request(1, "ottla-bench", version, request)?;
         self.stream.write_all(&frame).await?;
@@ -68,20 +83,22 @@ impl Connection {
     }
 }
 
-/// One member from its first connection to its end.
+/// One member from its first request to its end.
 pub async fn run(
+    connection: Connection,
     membership: Membership,
     standing: watch::Sender<Standing>,
     mut wish: watch::Receiver<Wish>,
 ) -> Result<()> {
-    let stream = TcpStream::connect(&membership.bootstrap).await?;
-    stream.set_nodelay(true)?;
     let mut member = Member {
         membership,
-        connection: Connection { stream },
+        connection,
         id: StrBytes::default(),
         generation: -1,
     };
+    if !member.membership.classic {
+        return member.follow(standing, wish).await;
+    }
     loop {
         let partitions = member.join().await?;
         let generation = member.generation;
@@ -99,12 +116,8 @@ pub async fn run(
             let wanted = *wish.borrow_and_update();
             match wanted {
                 Wish::Stay => {}
-                Wish::Leave => {
-                    member.leave().await?;
-                    standing.send_replace(Standing::Left);
-                    return Ok(());
-                }
-                Wish::End => return Ok(()),
+                Wish::Leave => return member.leave().await,
+                Wish::Die => return Ok(()),
             }
             match member.heartbeat().await? {
                 0 => {}
@@ -126,6 +139,64 @@ struct Member {
 impl Member {
     fn group(&self) -> GroupId {
         GroupId(text(&self.membership.group))
+    }
+
+    /// Its whole life in the protocol of KIP-848, where the generation is its epoch.
+    async fn follow(
+        &mut self,
+        standing: watch::Sender<Standing>,
+        mut wish: watch::Receiver<Wish>,
+    ) -> Result<()> {
+        let plain = ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(self.group())
+            .with_member_id(text(&crate::target::unique_name()));
+        let join = plain
+            .clone()
+            .with_rebalance_timeout_ms(300_000)
+            .with_subscribed_topic_names(Some(vec![TopicName(text(&self.membership.topic))]))
+            .with_topic_partitions(Some(Vec::new()));
+        let (mut request, mut partitions) = (join.clone(), 0);
+        loop {
+            let answer: ConsumerGroupHeartbeatResponse = self.connection.call(1, &request).await?;
+            match answer.error_code {
+                0 | UNKNOWN_MEMBER_ID if request.member_epoch < 0 => return Ok(()),
+                0 => {}
+                UNKNOWN_MEMBER_ID | FENCED_MEMBER_EPOCH => {
+                    standing.send_replace(Standing::Joining);
+                    (request, partitions) = (join.clone(), 0);
+                    continue;
+                }
+                14..=16 => {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                    continue;
+                }
+                code => bail!("heartbeat: error {code}"),
+            }
+            let generation = answer.member_epoch;
+            request = plain.clone().with_member_epoch(generation);
+            if let Some(assignment) = answer.assignment {
+                let topics = assignment.topic_partitions;
+                partitions = topics.iter().map(|one| one.partitions.len()).sum();
+                let owned = topics.into_iter().map(|one| {
+                    TopicPartitions::default()
+                        .with_topic_id(one.topic_id)
+                        .with_partitions(one.partitions)
+                });
+                request.topic_partitions = Some(owned.collect());
+                continue;
+            }
+            standing.send_replace(Standing::Assigned {
+                generation,
+                partitions,
+            });
+            let interval = Duration::from_millis(u64::try_from(answer.heartbeat_interval_ms)?);
+            let _ = tokio::time::timeout(interval, wish.changed()).await;
+            match *wish.borrow_and_update() {
+                Wish::Stay => {}
+                Wish::Leave => request.member_epoch = -1,
+                Wish::Die => return Ok(()),
+            }
+        }
     }
 
     /// Joins and syncs until a generation is complete; how many partitions it got.
@@ -167,7 +238,7 @@ impl Member {
             .with_metadata(subscription(&self.membership.topic));
         let request = JoinGroupRequest::default()
             .with_group_id(self.group())
-            .with_session_timeout_ms(45_000)
+            .with_session_timeout_ms(self.membership.session_timeout_ms)
             .with_rebalance_timeout_ms(300_000)
             .with_member_id(self.id.clone())
             .with_protocol_type(text("consumer"))

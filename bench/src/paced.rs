@@ -5,12 +5,13 @@ use anyhow::{Result, anyhow};
 use hdrhistogram::Histogram;
 use std::io::Write as _;
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::replay;
+use crate::report::Report;
+use crate::target::Target;
+use crate::{nap, replay, stored};
 
 /// What is sent, to partition 0.
 #[derive(Clone, Debug)]
@@ -24,7 +25,7 @@ pub struct Load {
 
 /// A producer that runs until it is told to end.
 pub struct Paced {
-    stop: Arc<AtomicBool>,
+    stop: Arc<OnceLock<Instant>>,
     sender: JoinHandle<Result<()>>,
     receiver: JoinHandle<Result<Histogram<u64>>>,
 }
@@ -39,11 +40,12 @@ impl Paced {
         let mut answers = stream.try_clone()?;
         answers.set_read_timeout(Some(Duration::from_secs(60)))?;
         let (due, sent) = mpsc::channel::<Instant>();
-        let stop = Arc::new(AtomicBool::new(false));
+        let stop = Arc::new(OnceLock::new());
         let stopped = Arc::clone(&stop);
+        let mut next = Instant::now();
         let sender = std::thread::spawn(move || -> Result<()> {
-            let mut next = Instant::now();
-            while !stopped.load(Ordering::Relaxed) {
+            // What was due before the end is still sent: it has waited longest.
+            while stopped.get().is_none_or(|end| next <= *end) {
                 std::thread::sleep(next.saturating_duration_since(Instant::now()));
                 stream.write_all(&frame)?;
                 due.send(next)?;
@@ -57,7 +59,7 @@ impl Paced {
             let mut answer = Vec::new();
             for due in sent {
                 replay::receive(&mut answers, &topic, &mut answer)?;
-                let _ = latency_us.record(due.elapsed().as_micros() as u64);
+                latency_us.saturating_record(due.elapsed().as_micros() as u64);
             }
             Ok(latency_us)
         });
@@ -70,7 +72,7 @@ impl Paced {
 
     /// Microseconds from when each batch was due to its answer.
     pub fn finish(self) -> Result<Histogram<u64>> {
-        self.stop.store(true, Ordering::Relaxed);
+        self.stop.get_or_init(Instant::now);
         let panicked = |_| anyhow!("the paced producer panicked");
         self.sender.join().map_err(panicked)??;
         self.receiver.join().map_err(panicked)?
@@ -83,6 +85,44 @@ impl Paced {
         let latency_us = paced.finish()?;
         Ok((result?, latency_us))
     }
+}
+
+/// Runs `work` beside a producer on a topic of its own, and reports what that notices. Returns the
+/// brokers' CPU-seconds meanwhile, and how many of them the producer would have taken alone.
+pub(crate) fn beside<T>(
+    target: &Target,
+    (bytes_per_second, span): (f64, Duration),
+    (name, report): (&str, &mut Report),
+    work: impl FnOnce() -> Result<T>,
+) -> Result<(T, f64, f64)> {
+    let live = Load {
+        bootstrap: target.bootstrap.clone(),
+        topic: target.topic(1, &[])?,
+        record_bytes: 1000,
+        batch_bytes: 16_384,
+        bytes_per_second,
+    };
+    // Not counted: code that runs for the first time.
+    let ((), first) = Paced::during(&live, || nap(span / 2))?;
+    let (percent, alone) = Paced::during(&live, || target.idle_percent(span))?;
+    let began = Instant::now();
+    let ((result, cpu), meanwhile) = Paced::during(&live, || target.cpu_of(work))?;
+    let its_share = percent / 100.0 * began.elapsed().as_secs_f64();
+    let (_, records) = replay::batch(live.batch_bytes, live.record_bytes)?;
+    let batches = first.len() + alone.len() + meanwhile.len();
+    stored::check(&live.bootstrap, &live.topic, batches * u64::from(records))?;
+    let mut add = |figure: &str, value| report.add(target.kind, figure, value);
+    for (name, latency_us) in [("alone", &alone), (name, &meanwhile)] {
+        for (text, quantile) in [("median", 0.5), ("99th percentile", 0.99)] {
+            add(
+                &format!("produce {name}, ms: {text}"),
+                quantile_ms(latency_us, quantile),
+            );
+        }
+    }
+    let times = quantile_ms(&meanwhile, 0.99) / quantile_ms(&alone, 0.99);
+    add("the producer's 99th percentile, times that alone", times);
+    Ok((result, cpu, its_share))
 }
 
 /// A quantile in milliseconds.

@@ -1,6 +1,6 @@
 //! Brokers that are started for a measurement, from nothing, and ended after it.
 
-use crate::process;
+use crate::process::Meter;
 use crate::wire::Client;
 use anyhow::{Context as _, Result, bail, ensure};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
@@ -13,9 +13,10 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Whom to start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Kind {
     Ottla,
+    #[value(name = "kafka")]
     ApacheKafka,
 }
 
@@ -37,6 +38,31 @@ pub struct Places {
     pub kafka_server: PathBuf,
     /// Folders of the brokers are made here; it should be on a real disk.
     pub data: PathBuf,
+}
+
+impl Places {
+    /// By the name of its jar.
+    pub fn kafka_version(&self) -> Result<String> {
+        let script = self.kafka_server.with_file_name("kafka-jars");
+        let said = Command::new(script)
+            .output()
+            .context("scripts/kafka-jars")?;
+        ensure!(
+            said.status.success(),
+            "{}",
+            String::from_utf8_lossy(&said.stderr)
+        );
+        let jars = fs::read_dir(String::from_utf8(said.stdout)?.trim())?;
+        let version = jars.flatten().find_map(|jar| {
+            let name = jar.file_name().into_string().ok()?;
+            Some(
+                name.strip_prefix("kafka_2.13-")?
+                    .strip_suffix(".jar")?
+                    .to_owned(),
+            )
+        });
+        version.context("scripts/kafka-jars names a folder without Apache Kafka")
+    }
 }
 
 /// A running broker.
@@ -91,10 +117,6 @@ impl Peer {
     ) -> Result<Peer> {
         fs::create_dir_all(&places.data)?;
         let folder = TempDir::with_prefix_in("bench-", &places.data)?;
-        if kind == Kind::ApacheKafka {
-            // Formatting is a step of its own there, and not part of the start.
-            fs::create_dir_all(folder.path())?;
-        }
         let started = Instant::now();
         let ports = (port, second_port);
         let child = spawn(kind, places, (folder.path(), ports), &settings)?;
@@ -127,9 +149,15 @@ impl Peer {
         Ok(self.ready)
     }
 
-    fn wait_until_ready(&mut self, started: Instant) -> Result<Duration> {
+    fn wait_until_ready(&mut self, mut started: Instant) -> Result<Duration> {
         let deadline = started + Duration::from_secs(300);
         loop {
+            // Kafka's script formats the folder and then becomes the JVM: its start begins there.
+            if self.kind == Kind::ApacheKafka
+                && fs::read(format!("/proc/{}/comm", self.pid()))? != b"java\n"
+            {
+                started = Instant::now();
+            }
             let answered = Client::connect(&self.bootstrap).and_then(|mut c| c.api_versions());
             if answered.is_ok() && self.serves_everything() {
                 return Ok(started.elapsed());
@@ -142,7 +170,8 @@ impl Peer {
                 );
             }
             ensure!(Instant::now() < deadline, "not ready:\n{}", self.log_tail());
-            std::thread::sleep(Duration::from_millis(1));
+            // To ask takes time from a broker that starts for seconds.
+            std::thread::sleep(Duration::from_millis(1).max(started.elapsed() / 200));
         }
     }
 
@@ -193,7 +222,7 @@ impl Peer {
         rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
         while self.child.try_wait()?.is_none() {
             ensure!(
-                started.elapsed() < Duration::from_secs(120),
+                started.elapsed() < Duration::from_secs(300),
                 "it does not shut down"
             );
             std::thread::sleep(Duration::from_millis(1));
@@ -203,20 +232,13 @@ impl Peer {
 
     /// CPU-seconds that the broker uses while `work` runs, and that this process uses.
     pub fn cpu_of<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, f64, f64)> {
-        let own = std::process::id();
-        let before = (
-            process::cpu_seconds(self.pid())?,
-            process::cpu_seconds(own)?,
-        );
+        let broker = Meter::start(&[self.pid()])?;
+        let own = Meter::start(&[std::process::id()])?;
         let result = work().with_context(|| self.log_tail())?;
-        let after = (
-            process::cpu_seconds(self.pid())?,
-            process::cpu_seconds(own)?,
-        );
-        Ok((result, after.0 - before.0, after.1 - before.1))
+        Ok((result, broker.seconds()?, own.seconds()?))
     }
 
-    fn log_tail(&self) -> String {
+    pub(crate) fn log_tail(&self) -> String {
         let text = fs::read(self.folder.path().join("log")).unwrap_or_default();
         let text = String::from_utf8_lossy(&text).into_owned();
         let lines: Vec<&str> = text.lines().collect();

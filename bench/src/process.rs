@@ -1,9 +1,10 @@
 //! What a process has used, from `/proc`.
 
 use anyhow::{Context as _, Result};
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Ticks per second of the times in `/proc/PID/stat`; fixed on Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -23,6 +24,94 @@ pub fn cpu_seconds(pid: u32) -> Result<f64> {
     Ok((user + system) / TICKS_PER_SECOND)
 }
 
+/// CPU time of processes from a moment on, by the scheduler's nanoseconds for each thread. A JVM's
+/// compiler threads are left out: a broker that has run for days no longer pays for them.
+pub struct Meter {
+    pids: Vec<u32>,
+    by_thread: BTreeMap<PathBuf, f64>,
+    by_ticks: f64,
+}
+
+impl Meter {
+    pub fn start(pids: &[u32]) -> Result<Meter> {
+        let (mut by_thread, mut by_ticks) = (BTreeMap::new(), 0.0);
+        for pid in pids {
+            by_ticks += cpu_seconds(*pid).with_context(|| format!("there is no process {pid}"))?;
+            for thread in fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
+                // A thread may end while it is looked at.
+                if let Ok(seconds) = scheduled_seconds(&thread.path()) {
+                    by_thread.insert(thread.path(), seconds);
+                }
+            }
+        }
+        Ok(Meter {
+            pids: pids.to_vec(),
+            by_thread,
+            by_ticks,
+        })
+    }
+
+    /// Not a number without a process.
+    pub fn seconds(&self) -> Result<f64> {
+        if self.pids.is_empty() {
+            return Ok(f64::NAN);
+        }
+        let now = Meter::start(&self.pids)?;
+        let since = |(thread, seconds)| seconds - self.by_thread.get(thread).unwrap_or(&0.0);
+        let exact: f64 = now.by_thread.iter().map(since).sum();
+        // Only the ticks have the time of threads that ended. User and system time are each
+        // rounded down, so a difference of more than two ticks is the work of such threads.
+        let coarse = now.by_ticks - self.by_ticks;
+        let rounding = 2.0 * self.pids.len() as f64 / TICKS_PER_SECOND;
+        let all = if coarse > exact + rounding {
+            coarse
+        } else {
+            exact
+        };
+        let compiles = |thread: &Path| {
+            fs::read(thread.join("comm")).is_ok_and(|name| name.ends_with(b" CompilerThre\n"))
+        };
+        let compilers = now.by_thread.iter().filter(|(thread, _)| compiles(thread));
+        Ok(all - compilers.map(since).sum::<f64>())
+    }
+}
+
+fn scheduled_seconds(thread: &Path) -> Result<f64> {
+    let text = fs::read_to_string(thread.join("schedstat"))?;
+    Ok(text.split(' ').next().context("a time")?.parse::<f64>()? / 1e9)
+}
+
+/// CPU time of the calling thread so far.
+pub fn thread_cpu_seconds() -> Result<f64> {
+    // The scheduler adds up a thread's time when it leaves the core.
+    std::thread::sleep(std::time::Duration::from_micros(1));
+    scheduled_seconds(Path::new("/proc/thread-self"))
+}
+
+/// Processors, memory and kernel, in words.
+pub fn machine() -> Result<String> {
+    let processors = fs::read_to_string("/proc/cpuinfo")?;
+    let model = processors
+        .lines()
+        .find_map(|line| line.strip_prefix("model name\t: "));
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease")?;
+    Ok(format!(
+        "{} CPUs ({}), {:.0} GB of memory, Linux {}",
+        std::thread::available_parallelism()?,
+        model.unwrap_or(std::env::consts::ARCH),
+        machine_bytes("MemTotal:")? as f64 / 1e9,
+        release.split('.').take(2).collect::<Vec<_>>().join("."),
+    ))
+}
+
+/// Thousands of members have a connection each, and shells often allow 1,024.
+pub fn allow_all_descriptors() -> Result<()> {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    Ok(setrlimit(Resource::Nofile, limit)?)
+}
+
 /// Resident memory now, in bytes.
 pub fn resident_bytes(pid: u32) -> Result<u64> {
     status_bytes(pid, "VmRSS:")
@@ -34,7 +123,16 @@ pub fn peak_resident_bytes(pid: u32) -> Result<u64> {
 }
 
 fn status_bytes(pid: u32, key: &str) -> Result<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+    bytes_in(&format!("/proc/{pid}/status"), key)
+}
+
+/// A line of `/proc/meminfo`.
+pub fn machine_bytes(key: &str) -> Result<u64> {
+    bytes_in("/proc/meminfo", key)
+}
+
+fn bytes_in(file: &str, key: &str) -> Result<u64> {
+    let status = fs::read_to_string(file)?;
     let line = status
         .lines()
         .find(|line| line.starts_with(key))

@@ -88,20 +88,7 @@ pub fn consume(
     partitions: i32,
     mut visit: impl FnMut(&[u8], &[u8]),
 ) -> Result<()> {
-    let consumer: BaseConsumer = ClientConfig::new()
-        .set("bootstrap.servers", bootstrap)
-        .set("group.id", "bench")
-        .set("enable.auto.commit", "false")
-        .set("enable.auto.offset.store", "false")
-        .set("enable.partition.eof", "true")
-        // By default it sleeps for a second whenever its queue is full.
-        .set("fetch.queue.backoff.ms", "5")
-        .create()?;
-    let mut all = TopicPartitionList::new();
-    for partition in 0..partitions {
-        all.add_partition_offset(topic, partition, Offset::Beginning)?;
-    }
-    consumer.assign(&all)?;
+    let consumer = consumer(bootstrap, topic, partitions, true)?;
     let mut left = partitions;
     while left > 0 {
         match consumer
@@ -117,4 +104,87 @@ pub fn consume(
         }
     }
     Ok(())
+}
+
+/// A consumer of all partitions from their beginning, which commits nothing.
+pub(crate) fn consumer(
+    bootstrap: &str,
+    topic: &str,
+    partitions: i32,
+    tells_ends: bool,
+) -> Result<BaseConsumer> {
+    let consumer: BaseConsumer = ClientConfig::new()
+        .set("bootstrap.servers", bootstrap)
+        .set("group.id", "bench")
+        .set("enable.auto.commit", "false")
+        .set("enable.auto.offset.store", "false")
+        .set("enable.partition.eof", tells_ends.to_string())
+        .set("socket.nagle.disable", "true")
+        // By default it sleeps for a second whenever its queue is full.
+        .set("fetch.queue.backoff.ms", "5")
+        .create()?;
+    let mut all = TopicPartitionList::new();
+    for partition in 0..partitions {
+        all.add_partition_offset(topic, partition, Offset::Beginning)?;
+    }
+    consumer.assign(&all)?;
+    Ok(consumer)
+}
+
+/// Consumers in one group, polled by the calling thread.
+pub struct Group(Vec<BaseConsumer>);
+
+impl Group {
+    /// Returns once each member has one partition of the topic, which is still empty.
+    pub fn join(bootstrap: &str, group: &str, topic: &str, members: usize) -> Result<Group> {
+        let member = |_| {
+            let consumer: BaseConsumer = ClientConfig::new()
+                .set("bootstrap.servers", bootstrap)
+                .set("group.id", group)
+                .set("auto.offset.reset", "earliest")
+                .set("heartbeat.interval.ms", "500")
+                .create()?;
+            consumer.subscribe(&[topic])?;
+            Ok(consumer)
+        };
+        let group = Group((0..members).map(member).collect::<Result<_>>()?);
+        crate::wire::patiently(|| {
+            let mut served = 0;
+            for member in &group.0 {
+                member.poll(Duration::ZERO).transpose()?;
+                served += usize::from(member.assignment()?.count() == 1);
+            }
+            anyhow::ensure!(
+                served == members,
+                "{served} of {members} members have a partition"
+            );
+            Ok(())
+        })?;
+        Ok(group)
+    }
+
+    /// How many of so many records each member got.
+    pub fn read(self, records: u64) -> Result<Vec<u64>> {
+        let mut read = vec![0; self.0.len()];
+        crate::wire::patiently(|| {
+            for (member, count) in self.0.iter().zip(&mut read) {
+                while member.poll(Duration::ZERO).transpose()?.is_some() {
+                    *count += 1;
+                }
+            }
+            let sum: u64 = read.iter().sum();
+            anyhow::ensure!(
+                sum >= records,
+                "incomplete: {sum} of {records} records were read"
+            );
+            Ok(())
+        })?;
+        // Each takes a while to leave, and those who stay would rebalance meanwhile.
+        std::thread::scope(|scope| {
+            for member in self.0 {
+                scope.spawn(move || drop(member));
+            }
+        });
+        Ok(read)
+    }
 }

@@ -3,7 +3,7 @@
 //! It costs about a tenth of a CPU-second per GB, so that a broker reaches its limit first. Without
 //! idempotence nothing in the request changes from one to the next; the broker gives the offsets.
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use hdrhistogram::Histogram;
 use ottla_client::blocking::Access;
@@ -42,6 +42,24 @@ pub struct Load {
     pub codec: Compression,
     /// The software, and its version, that each connection says it is.
     pub software: Option<(String, String)>,
+}
+
+impl Load {
+    /// Records of 1,000 bytes to partition 0 with `acks=1`, five requests on the way.
+    pub fn new(bootstrap: &str, topic: &str, batch_bytes: usize, total_bytes: u64) -> Load {
+        Load {
+            bootstrap: bootstrap.to_owned(),
+            topic: topic.to_owned(),
+            connections: 1,
+            partitions: 1,
+            record_bytes: 1000,
+            batch_bytes,
+            in_flight: 5,
+            total_bytes,
+            acks: 1,
+            ..Load::default()
+        }
+    }
 }
 
 /// What came of it.
@@ -146,13 +164,9 @@ pub fn run_with(load: &Load, access: &Access) -> Result<Outcome> {
                 scope.spawn(move || send((load, access), partition, batch, requests))
             })
             .collect();
-        let join = |sender: std::thread::ScopedJoinHandle<'_, _>| match sender.join() {
-            Ok(result) => result,
-            Err(_) => bail!("a sender panicked"),
-        };
         senders
             .into_iter()
-            .map(join)
+            .map(crate::joined)
             .collect::<Result<Vec<Histogram<u64>>>>()
     })?;
     let elapsed = started.elapsed();

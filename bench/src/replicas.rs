@@ -1,27 +1,28 @@
 //! Three brokers on this machine that copy a topic among them, and one producer that waits for all:
 //! what a gigabyte costs the cluster. Each turn starts a cluster from nothing and warms it up.
 
+use crate::options::Common;
 use crate::peer::{Kind, Peer, Places, free_port};
-use crate::process;
-use crate::replay;
 use crate::report::Report;
-use anyhow::{Result, ensure};
-use std::time::{Duration, Instant};
+use crate::target::{Durability, Target};
+use crate::{replay, stored};
+use anyhow::Result;
 
-/// What to run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
-    pub places: Places,
-    pub kinds: Vec<Kind>,
-    pub pairs: u32,
-    /// How much each measured row moves; half of it is moved before and not counted.
-    pub gigabytes: f64,
-    /// Settings of the topic on Ottla, for example the durability class.
-    pub ottla_topic: Vec<(String, String)>,
+    #[command(flatten)]
+    common: Common,
+    #[arg(long, default_value_t = 3)]
+    pairs: u32,
+    /// GB that each measured row moves
+    #[arg(long, default_value_t = 1.0)]
+    gigabytes: f64,
+    /// Of both sides
+    #[arg(long, default_value = "memory")]
+    durability: Durability,
 }
 
 const GB: f64 = 1e9;
-const RECORD_BYTES: usize = 1000;
 
 /// What producers send: batches of a size on so many connections, and the part of the gigabytes.
 const LOADS: [(&str, usize, usize, f64); 3] = [
@@ -30,9 +31,11 @@ const LOADS: [(&str, usize, usize, f64); 3] = [
     ("1 MB", 1_000_000, 1, 1.0),
 ];
 
-pub fn run(plan: &Plan) -> Result<Report> {
-    Report::of_pairs(plan.pairs, &plan.kinds, |kind, report| {
-        turn(plan, kind, report)
+pub fn run(plan: &Plan) -> Result<()> {
+    plan.common.say(plan.durability);
+    plan.common.in_turns(plan.pairs, |kind, places, report| {
+        let peers = start(kind, places)?;
+        measure(plan, &Target::of_all(&peers, plan.durability), report)
     })
 }
 
@@ -70,43 +73,38 @@ fn settings(kind: Kind) -> Result<Vec<Settings>> {
     Ok(settings.collect())
 }
 
-fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
+/// A cluster of three, from nothing.
+pub fn start(kind: Kind, places: &Places) -> Result<Vec<Peer>> {
     // None is ready before a majority runs.
-    let peers = std::thread::scope(|scope| {
-        let start = |(ports, lines)| Peer::start_at(kind, &plan.places, ports, lines);
+    std::thread::scope(|scope| {
+        let start = |(ports, lines)| Peer::start_at(kind, places, ports, lines);
         let starting = settings(kind)?.into_iter();
         let starting: Vec<_> = starting
             .map(|one| scope.spawn(move || start(one)))
             .collect();
-        let peers = starting
-            .into_iter()
-            .map(|one| one.join().expect("a start does not panic"));
-        peers.collect::<Result<Vec<Peer>>>()
-    })?;
+        starting.into_iter().map(crate::joined).collect()
+    })
+}
+
+fn measure(plan: &Plan, target: &Target, report: &mut Report) -> Result<()> {
+    let kind = target.kind;
     for (name, batch_bytes, connections, share) in LOADS {
-        let topic = format!("replicated-{batch_bytes}");
-        let configs: &[_] = match kind {
-            Kind::Ottla => &plan.ottla_topic,
-            Kind::ApacheKafka => &[],
-        };
-        let leader = create(&peers, &topic, configs)?;
-        let load = |gigabytes: f64| replay::Load {
-            bootstrap: leader.bootstrap.clone(),
-            topic: topic.clone(),
+        let bytes = (plan.gigabytes * share * GB) as u64;
+        let mut load = replay::Load {
             connections,
-            partitions: 1,
-            record_bytes: RECORD_BYTES,
-            batch_bytes,
-            in_flight: 5,
-            total_bytes: (gigabytes * share * GB) as u64,
             acks: -1,
-            ..replay::Load::default()
+            ..target.replay(batch_bytes, bytes / 2)?
         };
-        replay::run(&load(plan.gigabytes / 2.0))?;
-        let before = cpu_seconds(&peers)?;
-        let written = replay::run(&load(plan.gigabytes))?;
+        let warm_up = replay::run(&load)?;
+        load.total_bytes = bytes;
+        let (written, cpu) = target.writing(bytes, || target.cpu_of(|| replay::run(&load)))?;
+        stored::check(
+            &load.bootstrap,
+            &load.topic,
+            warm_up.records + written.records,
+        )?;
         let gigabytes = written.bytes as f64 / GB;
-        let used = (cpu_seconds(&peers)? - before) / gigabytes;
+        let used = cpu / gigabytes;
         let rate = gigabytes * 1000.0 / written.elapsed.as_secs_f64();
         let p99_ms = written.latency_us.value_at_quantile(0.99) as f64 / 1000.0;
         report.add(kind, &format!("{name}: CPU-s/GB of all brokers"), used);
@@ -114,39 +112,4 @@ fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
         report.add(kind, &format!("{name}: p99 of an answer, ms"), p99_ms);
     }
     Ok(())
-}
-
-fn cpu_seconds(peers: &[Peer]) -> Result<f64> {
-    peers
-        .iter()
-        .map(|peer| process::cpu_seconds(peer.pid()))
-        .sum()
-}
-
-/// Creates a topic with three replicas; returns who leads it.
-fn create<'a>(peers: &'a [Peer], topic: &str, configs: &[(String, String)]) -> Result<&'a Peer> {
-    let names = [topic.to_owned()];
-    let give_up_at = Instant::now() + Duration::from_secs(60);
-    // Each broker is ready a moment before all know of each other.
-    while !peers[0]
-        .client()?
-        .create_replicated(&names, (1, 3), configs)?
-        .is_empty()
-    {
-        ensure!(Instant::now() < give_up_at, "{topic} cannot be created");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    let leads = |peer: &&Peer| {
-        let end = peer
-            .client()
-            .and_then(|mut client| client.end_offset(topic, 0));
-        end.is_ok()
-    };
-    loop {
-        if let Some(leader) = peers.iter().find(leads) {
-            return Ok(leader);
-        }
-        ensure!(Instant::now() < give_up_at, "nobody leads {topic}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }

@@ -1,6 +1,5 @@
 //! Figures by row and broker: medians, ratios, and a table for people.
 
-use anyhow::Result;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -32,22 +31,6 @@ pub struct Report {
 }
 
 impl Report {
-    /// Runs each kind in turn, so many times, and says on standard error where it is.
-    pub fn of_pairs(
-        pairs: u32,
-        kinds: &[Kind],
-        turn: impl Fn(Kind, &mut Report) -> Result<()>,
-    ) -> Result<Report> {
-        let mut report = Report::default();
-        for pair in 1..=pairs {
-            for kind in kinds {
-                eprintln!("-- pair {pair}/{pairs}: {}", kind.name());
-                turn(*kind, &mut report)?;
-            }
-        }
-        Ok(report)
-    }
-
     fn samples(&mut self, figure: &str) -> &mut Samples {
         if !self.samples.contains_key(figure) {
             self.order.push(figure.to_owned());
@@ -101,9 +84,9 @@ impl Report {
 }
 
 /// Three significant digits are more than these figures are good for.
-fn short(value: f64) -> String {
+pub(crate) fn short(value: f64) -> String {
     match value.abs() {
-        size if size >= 1000.0 => format!("{value:.0}"),
+        size if size >= 100.0 || size.fract() == 0.0 => format!("{value:.0}"),
         size if size >= 10.0 => format!("{value:.1}"),
         size if size >= 0.1 => format!("{value:.2}"),
         _ => format!("{value:.4}"),

@@ -9,27 +9,31 @@ use ottla_client::blocking::Access;
 use ottla_protocol::batch::{Compression, RecordBatchView};
 use ottla_protocol::record::{RecordLimits, inspect};
 
+use crate::options::Common;
 use crate::peer::{Kind, Peer, Places};
 use crate::report::Report;
-use crate::{drain, process, replay};
+use crate::target::Durability;
+use crate::{ballast, drain, process, replay, stored};
 use anyhow::Result;
 use std::time::Duration;
 
-/// What to run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
-    pub places: Places,
+    #[command(flatten)]
+    pub common: Common,
+    #[arg(long, default_value_t = 3)]
     pub pairs: u32,
-    /// How much each measured row moves.
+    /// GB that each measured row moves
+    #[arg(long, default_value_t = 2.0)]
     pub gigabytes: f64,
-    /// How much is moved before anything is counted.
-    pub warm_up_gigabytes: f64,
-    /// Settings of the topic on Ottla, for example the durability class.
-    pub ottla_topic: Vec<(String, String)>,
-    /// Settings of the topic on Kafka that make the same promise.
-    pub kafka_topic: Vec<(String, String)>,
-    pub kinds: Vec<Kind>,
-    /// Messages of 100 bytes through librdkafka, if this program was built with it.
+    /// GB moved before each row, not counted
+    #[arg(long, default_value_t = 0.5)]
+    pub warm_up: f64,
+    /// Of both sides
+    #[arg(long, default_value = "memory")]
+    pub durability: Durability,
+    /// Messages of 100 bytes through librdkafka
+    #[arg(long, default_value_t = 2_000_000)]
     pub messages: u64,
 }
 
@@ -59,9 +63,10 @@ const WALKED_SECONDS: f64 = 0.3;
 /// The two sizes of batches: what a client sends when hurried, and when allowed to wait.
 const BATCHES: [(&str, usize); 2] = [("16 KB", 16_384), ("1 MB", 1_000_000)];
 
-pub fn run(plan: &Plan) -> Result<Report> {
-    Report::of_pairs(plan.pairs, &plan.kinds, |kind, report| {
-        turn(plan, kind, report)?;
+pub fn run(plan: &Plan) -> Result<()> {
+    plan.common.say(plan.durability);
+    plan.common.in_turns(plan.pairs, |kind, places, report| {
+        turn(plan, kind, places, report)?;
         match kind {
             Kind::Ottla => walk(report),
             Kind::ApacheKafka => Ok(()),
@@ -99,8 +104,8 @@ fn walk(report: &mut Report) -> Result<()> {
 }
 
 /// One broker's turn: start, idle figures, warm-up, every row, end.
-fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
-    let mut peer = Peer::start(kind, &plan.places)?;
+fn turn(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Result<()> {
+    let mut peer = Peer::start(kind, places)?;
     report.add(
         kind,
         "ready on an empty folder, ms",
@@ -127,7 +132,7 @@ pub(crate) fn both_sizes(plan: &Plan, to: (&Peer, &Way), report: &mut Report) ->
     for (size, batch_bytes) in BATCHES {
         let name = format!("{size}{}", to.1.name);
         let topic = format!("warm-{}", name.replace(' ', "-"));
-        let warm_up = plan.warm_up_gigabytes * GB;
+        let warm_up = plan.warm_up * GB;
         produce(plan, to, &topic, batch_bytes, warm_up)?;
         fetch(to, &topic, batch_bytes, warm_up)?;
         batches(plan, to, (&name, batch_bytes), report)?;
@@ -160,10 +165,12 @@ fn batches(
         let rate = gigabytes * 1000.0 / elapsed.as_secs_f64();
         report.add(peer.kind, &format!("{row}: MB/s"), rate);
     };
-    let (written, cpu, own) = peer.cpu_of(|| produce(plan, to, &topic, batch_bytes, total))?;
+    let write = || peer.cpu_of(|| produce(plan, to, &topic, batch_bytes, total));
+    let (written, cpu, own) = ballast::during(peer.folder(), total as u64, write)?;
     rows("produce", written.bytes, written.elapsed, cpu, own);
     let (read, cpu, own) = peer.cpu_of(|| fetch(to, &topic, batch_bytes, total))?;
     rows("fetch", read.bytes, read.elapsed, cpu, own);
+    stored::check(&peer.bootstrap, &topic, written.records)?;
     let p99_ms = written.latency_us.value_at_quantile(0.99) as f64 / 1000.0;
     report.add(
         peer.kind,
@@ -189,7 +196,7 @@ fn compressed(plan: &Plan, peer: &Peer, report: &mut Report) -> Result<()> {
                 software: software.clone(),
                 ..load(peer, topic, BATCHES[0].1, gigabytes * GB)
             };
-            replay::run(&load(plan.warm_up_gigabytes))?;
+            replay::run(&load(plan.warm_up))?;
             let (written, cpu, _) = peer.cpu_of(|| replay::run(&load(plan.gigabytes)))?;
             let row = format!("produce 16 KB {topic}{whose}: broker CPU-s/GB of text");
             report.add(peer.kind, &row, cpu * GB / written.bytes as f64);
@@ -199,10 +206,7 @@ fn compressed(plan: &Plan, peer: &Peer, report: &mut Report) -> Result<()> {
 }
 
 fn create(plan: &Plan, peer: &Peer, topic: &str) -> Result<()> {
-    let configs = match peer.kind {
-        Kind::Ottla => &plan.ottla_topic,
-        Kind::ApacheKafka => &plan.kafka_topic,
-    };
+    let configs = &plan.durability.of_topic(peer.kind);
     peer.client()?.create_topic(topic, 1, configs)
 }
 
@@ -220,18 +224,7 @@ fn produce(
 }
 
 fn load(peer: &Peer, topic: &str, batch_bytes: usize, total_bytes: f64) -> replay::Load {
-    replay::Load {
-        bootstrap: peer.bootstrap.clone(),
-        topic: topic.to_owned(),
-        connections: 1,
-        partitions: 1,
-        record_bytes: RECORD_BYTES,
-        batch_bytes,
-        in_flight: 5,
-        total_bytes: total_bytes as u64,
-        acks: 1,
-        ..replay::Load::default()
-    }
+    replay::Load::new(&peer.bootstrap, topic, batch_bytes, total_bytes as u64)
 }
 
 /// Reads back what [`produce`] has written.

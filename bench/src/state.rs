@@ -37,7 +37,7 @@ struct Run {
     report: Report,
 }
 
-pub fn run(places: &Places, keys: u64, versions: u64) -> Result<Report> {
+pub fn run(places: &Places, keys: u64, versions: u64, log_only: bool) -> Result<Report> {
     let peer = Peer::start_with(Kind::Ottla, places, &["ottla.durability=memory"])?;
     peer.client()?.create_topic(TOPIC, PARTITIONS, &[])?;
     peer.client()?.create_topic(LIVE, 1, &[])?;
@@ -52,6 +52,10 @@ pub fn run(places: &Places, keys: u64, versions: u64) -> Result<Report> {
     let plain = run.plain_consumer()?;
     run.whole_state("from the log", places, plain)?;
     run.one_key("from the log", 3)?;
+    if log_only {
+        run.peer.stop()?;
+        return Ok(run.report);
+    }
     run.beside_a_producer()?;
     run.timed("a snapshot is taken", |brokers| {
         take_snapshots(brokers, TOPIC)

@@ -8,11 +8,32 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_client::blocking::Access;
 use ottla_security::tls::Settings;
 
-use crate::peer::{Kind, Peer, free_port};
-use crate::report::Report;
-use crate::side_by_side::{Plan, Way, both_sizes};
+use crate::options::Common;
+use crate::peer::{Kind, Peer, Places, free_port};
+use crate::side_by_side::{self, Way, both_sizes};
+use crate::target::Durability;
 
-pub fn run(plan: &Plan) -> Result<Report> {
+#[derive(Clone, Debug, clap::Args)]
+pub struct Plan {
+    #[command(flatten)]
+    common: Common,
+    #[arg(long, default_value_t = 1)]
+    pairs: u32,
+    /// GB that each measured row moves, after as much that is not counted
+    #[arg(long, default_value_t = 0.5)]
+    gigabytes: f64,
+}
+
+pub fn run(plan: &Plan) -> Result<()> {
+    let plan = &side_by_side::Plan {
+        common: plan.common.clone(),
+        pairs: plan.pairs,
+        gigabytes: plan.gigabytes,
+        warm_up: plan.gigabytes,
+        durability: Durability::Memory,
+        messages: 0,
+    };
+    plan.common.say(plan.durability);
     let folder = tempfile::tempdir()?;
     let store = folder.path().join("broker.pem");
     let pem = self_signed()?;
@@ -22,13 +43,13 @@ pub fn run(plan: &Plan) -> Result<Report> {
         tls: Some(settings.with_files(|path| Err(path.to_owned()))?.client()?),
         ..Access::default()
     };
-    Report::of_pairs(plan.pairs, &plan.kinds, |kind, report| {
+    plan.common.in_turns(plan.pairs, |kind, places, report| {
         let secure = Way {
             name: " over TLS",
             address: format!("127.0.0.1:{}", free_port()?),
             access: access.clone(),
         };
-        let mut peer = start(plan, kind, &secure.address, &store)?;
+        let mut peer = start(places, kind, &secure.address, &store)?;
         both_sizes(plan, (&peer, &Way::plain(&peer)), report)?;
         both_sizes(plan, (&peer, &secure), report)?;
         peer.stop().map(drop)
@@ -45,7 +66,7 @@ fn self_signed() -> Result<String> {
     Ok(String::from_utf8(made.stdout)?)
 }
 
-fn start(plan: &Plan, kind: Kind, secure: &str, store: &Path) -> Result<Peer> {
+fn start(places: &Places, kind: Kind, secure: &str, store: &Path) -> Result<Peer> {
     let (port, second_port) = (free_port()?, free_port()?);
     let clients = format!("PLAINTEXT://127.0.0.1:{port},SSL://{secure}");
     let settings = vec![
@@ -61,5 +82,5 @@ fn start(plan: &Plan, kind: Kind, secure: &str, store: &Path) -> Result<Peer> {
         "ssl.keystore.type=PEM".into(),
         format!("ssl.keystore.location={}", store.display()),
     ];
-    Peer::start_at(kind, &plan.places, (port, second_port), settings)
+    Peer::start_at(kind, places, (port, second_port), settings)
 }

@@ -18,14 +18,13 @@ use ottla_protocol::messages::{
 use ottla_protocol::types::ProducerId;
 use std::time::{Duration, Instant};
 
-use crate::peer::{Kind, Peer, Places};
+use crate::options::Common;
 use crate::report::Report;
-use crate::wire::text;
+use crate::stored;
+use crate::target::{Durability, Target, unique_name};
+use crate::wire::{LIMIT, patiently, text};
 
-const TOPIC: &str = "transactions";
-/// The topic that is read has so many transactions, and one in so many is aborted.
-const READ_TOPIC: &str = "partly-aborted";
-const READ_TRANSACTIONS: usize = 3_000;
+/// Of the transactions in the topic that is read, one in so many is aborted.
 const ABORT_EVERY: usize = 10;
 const PARTITIONS: i32 = 3;
 const RECORDS: i32 = 10;
@@ -35,7 +34,6 @@ const END_VERSION: i16 = 5;
 const AGAIN: [i16; 6] = [14, 15, 16, 19, 51, 3];
 /// Less than any client waits before it does.
 const PAUSE: Duration = Duration::from_millis(1);
-const LIMIT: Duration = Duration::from_secs(60);
 
 struct Producer {
     client: Client,
@@ -58,9 +56,9 @@ fn settled<T>(mut ask: impl FnMut() -> Result<(i16, T)>) -> Result<T> {
 }
 
 impl Producer {
-    fn start(bootstrap: &str, number: usize) -> Result<Producer> {
+    fn start(bootstrap: &str) -> Result<Producer> {
         let mut client = Client::connect(bootstrap, "ottla-bench", LIMIT)?;
-        let id = TransactionalId(text(&format!("bench-{number}")));
+        let id = TransactionalId(text(&unique_name()));
         let find = FindCoordinatorRequest::default()
             .with_key(id.0.clone())
             .with_key_type(1);
@@ -135,13 +133,17 @@ impl Producer {
 }
 
 /// Transactions of all producers, and how long each took.
-fn run(producers: &mut [Producer], duration: Duration) -> Result<Histogram<u64>> {
+fn commit_for(
+    producers: &mut [Producer],
+    topic: &str,
+    duration: Duration,
+) -> Result<Histogram<u64>> {
     let until = Instant::now() + duration;
     let work = |producer: &mut Producer| -> Result<Histogram<u64>> {
         let mut took_us = Histogram::new_with_bounds(1, 60_000_000, 3)?;
         while Instant::now() < until {
             let began = Instant::now();
-            producer.transaction(TOPIC, true)?;
+            producer.transaction(topic, true)?;
             let _ = took_us.record(began.elapsed().as_micros() as u64);
         }
         Ok(took_us)
@@ -151,80 +153,85 @@ fn run(producers: &mut [Producer], duration: Duration) -> Result<Histogram<u64>>
         let running: Vec<_> = running.collect();
         let mut all = Histogram::new_with_bounds(1, 60_000_000, 3)?;
         for one in running {
-            match one.join() {
-                Ok(took_us) => all.add(took_us?)?,
-                Err(_) => bail!("a producer panicked"),
-            }
+            all.add(crate::joined(one)?)?;
         }
         Ok(all)
     })
 }
 
-/// Both brokers from nothing, in turns.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
-    pub places: Places,
-    pub kinds: Vec<Kind>,
-    pub pairs: u32,
-    pub producers: usize,
-    pub seconds: u64,
-    /// Settings of the topic that is written to, on Ottla.
-    pub ottla_topic: Vec<(String, String)>,
+    #[command(flatten)]
+    common: Common,
+    #[arg(long, default_value_t = 3)]
+    pairs: u32,
+    #[arg(long, default_value_t = 8)]
+    producers: usize,
+    /// How long each turn is measured
+    #[arg(long, default_value_t = 10)]
+    seconds: u64,
+    /// Of the records, on both sides
+    #[arg(long, default_value = "memory")]
+    durability: Durability,
 }
 
-pub fn compare(plan: &Plan) -> Result<Report> {
-    Report::of_pairs(plan.pairs, &plan.kinds, |kind, report| {
-        turn(plan, kind, report)
-    })
+pub fn run(plan: &Plan) -> Result<()> {
+    let span = Duration::from_secs(plan.seconds);
+    plan.common
+        .loading(plan.pairs, &[], plan.durability, |target, report| {
+            measure(target, plan.producers, span, 3_000, report)
+        })
 }
 
-fn turn(plan: &Plan, kind: Kind, report: &mut Report) -> Result<()> {
-    let mut peer = Peer::start(kind, &plan.places)?;
-    let settings = match kind {
-        Kind::Ottla => &plan.ottla_topic[..],
-        Kind::ApacheKafka => &[],
-    };
-    peer.client()?.create_topic(TOPIC, PARTITIONS, settings)?;
-    let bootstrap = peer.bootstrap.clone();
-    let producers = (0..plan.producers).map(|number| Producer::start(&bootstrap, number));
+/// Commits for so long; then a log of `to_read` transactions is read.
+pub fn measure(
+    target: &Target,
+    producers: usize,
+    duration: Duration,
+    to_read: usize,
+    report: &mut Report,
+) -> Result<()> {
+    // The records carry a time long ago.
+    let new_topic = || target.topic(PARTITIONS, &[("retention.ms", "-1")]);
+    let topic = new_topic()?;
+    let producers = (0..producers).map(|_| Producer::start(&target.bootstrap));
     let mut producers = producers.collect::<Result<Vec<_>>>()?;
-    let duration = Duration::from_secs(plan.seconds);
     // A JVM compiles while it warms up.
-    let before = run(&mut producers, duration / 2)?.len();
+    let before = commit_for(&mut producers, &topic, duration / 2)?.len();
     let began = Instant::now();
-    let (took_us, cpu, _) = peer.cpu_of(|| run(&mut producers, duration))?;
+    let (took_us, cpu) = target.cpu_of(|| commit_for(&mut producers, &topic, duration))?;
     let (count, elapsed) = (took_us.len(), began.elapsed());
-    let mut row = |name: &str, value: f64| report.add(kind, name, value);
+    let mut row = |name: &str, value: f64| report.add(target.kind, name, value);
     row("transactions/s", count as f64 / elapsed.as_secs_f64());
     row("broker CPU, ms each", cpu * 1e3 / count as f64);
     for (name, quantile) in [("median", 0.5), ("99th percentile", 0.99)] {
         let ms = took_us.value_at_quantile(quantile) as f64 / 1e3;
         row(&format!("a transaction takes, ms: {name}"), ms);
     }
-    check(&peer, TOPIC, before + count)?;
-    // The records carry a time long ago.
-    let kept = [settings, &[("retention.ms".to_owned(), "-1".to_owned())]].concat();
-    peer.client()?.create_topic(READ_TOPIC, PARTITIONS, &kept)?;
-    let written = write_with_aborts(&mut producers)?;
-    check(&peer, READ_TOPIC, READ_TRANSACTIONS as u64)?;
-    for (name, value) in reading::measure(&peer, &written, duration / 2)? {
+    check(target, &topic, before + count)?;
+    let written = write_with_aborts(&mut producers, &new_topic()?, to_read)?;
+    check(target, &written.topic, to_read as u64)?;
+    for (name, value) in reading::measure(target, &written, duration / 8)? {
         row(&name, value);
     }
-    peer.stop()?;
     Ok(())
 }
 
-fn write_with_aborts(producers: &mut [Producer]) -> Result<reading::Written> {
+fn write_with_aborts(
+    producers: &mut [Producer],
+    topic: &str,
+    transactions: usize,
+) -> Result<reading::Written> {
     ensure!(!producers.is_empty(), "it takes one producer at least");
     let each = (0..RECORDS).step_by(PARTITIONS as usize).count() as u64;
     let mut written = reading::Written {
-        topic: READ_TOPIC,
+        topic: topic.to_owned(),
         records: 0,
         committed: 0,
     };
-    for number in 0..READ_TRANSACTIONS {
+    for number in 0..transactions {
         let commits = !number.is_multiple_of(ABORT_EVERY);
-        producers[number % producers.len()].transaction(READ_TOPIC, commits)?;
+        producers[number % producers.len()].transaction(topic, commits)?;
         written.records += each;
         written.committed += each * u64::from(commits);
     }
@@ -232,23 +239,10 @@ fn write_with_aborts(producers: &mut [Producer]) -> Result<reading::Written> {
 }
 
 /// Each transaction left its records and one marker in every partition.
-fn check(peer: &Peer, topic: &str, transactions: u64) -> Result<()> {
-    let mut client = peer.client()?;
-    let expected = transactions as i64 * i64::from(RECORDS + PARTITIONS);
-    let deadline = Instant::now() + LIMIT;
-    loop {
-        let mut offsets = 0;
-        for partition in 0..PARTITIONS {
-            offsets += client.end_offset(topic, partition)?;
-        }
-        // Kafka answers before the last markers are written.
-        if offsets == expected {
-            return Ok(());
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "{offsets} offsets after {transactions} transactions, not {expected}"
-        );
-        std::thread::sleep(Duration::from_millis(20));
-    }
+fn check(target: &Target, topic: &str, transactions: u64) -> Result<()> {
+    let markers = transactions * PARTITIONS as u64;
+    let offsets = transactions * RECORDS as u64 + markers;
+    let read = stored::count(&target.bootstrap, topic)?.records;
+    // Kafka answers before the last markers are written.
+    patiently(|| stored::agree(&target.bootstrap, topic, offsets, read + markers))
 }

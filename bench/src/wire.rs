@@ -10,12 +10,17 @@ use ottla_protocol::messages::{
     OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, Request, Response, StrBytes,
     TopicName,
 };
-use std::ops::Range;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+
+use crate::peer::Kind;
 
 const CLIENT_ID: &str = "ottla-bench";
 /// Nothing takes longer than this on a broker that works.
-const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+/// The times that stand for the end and the start of a log.
+pub(crate) const LATEST: i64 = -1;
+pub(crate) const EARLIEST: i64 = -2;
 
 /// A connection for single calls.
 pub struct Client(blocking::Client);
@@ -27,7 +32,7 @@ impl Client {
         )?))
     }
 
-    fn call<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response>
+    pub(crate) fn call<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response>
     where
         Q::Response: Response,
     {
@@ -48,7 +53,9 @@ impl Client {
     ) -> Result<()> {
         let refused = self.create_topics(&[topic.to_owned()], partitions, configs)?;
         ensure!(refused.is_empty(), "create {}", refused.join(", "));
-        self.wait_for_leaders(topic, partitions)
+        patiently(|| self.leaders(topic, 1))?;
+        // A broker may know that it is the leader a moment before it acts as one.
+        self.wait_for_ends(topic, partitions).map(drop)
     }
 
     /// Asks for topics of one shape in one request; which were refused, and why.
@@ -104,39 +111,86 @@ impl Client {
         Ok(why.collect())
     }
 
-    fn wait_for_leaders(&mut self, topic: &str, partitions: i32) -> Result<()> {
+    /// The ids of the cluster's brokers.
+    pub fn brokers(&mut self) -> Result<Vec<i32>> {
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        let response: MetadataResponse = self.call(4, &request)?;
+        Ok(response.brokers.iter().map(|one| one.node_id.0).collect())
+    }
+
+    /// Ottla is known by a key that only it has.
+    pub fn kind(&mut self) -> Result<Kind> {
+        const KEY: &str = "ottla.durability";
+        let broker = |id: i32| {
+            messages::describe_configs_request::DescribeConfigsResource::default()
+                .with_resource_type(BROKER_RESOURCE)
+                .with_resource_name(text(&id.to_string()))
+                .with_configuration_keys(Some(vec![text(KEY)]))
+        };
+        let brokers = self.brokers()?.into_iter().map(broker).collect();
+        let request = messages::DescribeConfigsRequest::default().with_resources(brokers);
+        let results = self.call(2, &request)?.results;
+        let mut keys = results.iter().flat_map(|one| &one.configs);
+        Ok(match keys.any(|key| key.name.as_str() == KEY) {
+            true => Kind::Ottla,
+            false => Kind::ApacheKafka,
+        })
+    }
+
+    /// Partitions by their leader's address; fails unless each has so many replicas in sync.
+    pub fn leaders(&mut self, topic: &str, in_sync: usize) -> Result<BTreeMap<String, Vec<i32>>> {
         let wanted = messages::metadata_request::MetadataRequestTopic::default()
             .with_name(Some(topic_name(topic)));
         let request = MetadataRequest::default()
             .with_topics(Some(vec![wanted]))
             .with_allow_auto_topic_creation(false);
-        let deadline = Instant::now() + LIMIT;
-        loop {
-            let response: MetadataResponse = self.call(4, &request)?;
-            let found = response.topics.first();
-            let led = found.map_or(0, |topic| {
-                topic
-                    .partitions
-                    .iter()
-                    .filter(|partition| partition.leader_id.0 >= 0)
-                    .count()
-            });
-            // A broker may know that it is the leader a moment before it acts as one.
-            let all_led = led == usize::try_from(partitions)?;
-            if all_led && self.end_offsets(topic, 0..partitions).is_ok() {
-                return Ok(());
-            }
+        let response: MetadataResponse = self.call(4, &request)?;
+        let mut leaders = BTreeMap::<_, Vec<_>>::new();
+        for partition in response.topics.iter().flat_map(|one| &one.partitions) {
+            let index = partition.partition_index;
+            let leader = response
+                .brokers
+                .iter()
+                .find(|one| one.node_id == partition.leader_id);
+            let leader = leader.with_context(|| format!("nobody leads {topic}-{index}"))?;
             ensure!(
-                Instant::now() < deadline,
-                "{topic}: {led} of {partitions} have a leader"
+                partition.isr_nodes.len() >= in_sync,
+                "{topic}-{index} lacks a replica"
             );
-            std::thread::sleep(Duration::from_millis(20));
+            let address = format!("{}:{}", leader.host.as_str(), leader.port);
+            leaders.entry(address).or_default().push(index);
         }
+        ensure!(!leaders.is_empty(), "{topic} is not known");
+        Ok(leaders)
+    }
+
+    /// A group that is refused, because it still has members, expires by itself.
+    pub fn delete(&mut self, topics: &[String], groups: &[String]) -> Result<()> {
+        if !groups.is_empty() {
+            let mut request = messages::DeleteGroupsRequest::default();
+            request
+                .groups_names
+                .extend(groups.iter().map(|name| GroupId(text(name))));
+            self.call(1, &request)?;
+        }
+        for topic in topics {
+            let request = messages::DeleteTopicsRequest::default()
+                .with_topic_names(vec![topic_name(topic)])
+                .with_timeout_ms(60_000);
+            let answers = self.call(3, &request)?.responses;
+            let code = answers.first().context("an empty answer")?.error_code;
+            ensure!(code == 0, "delete {topic}: error {code}");
+        }
+        Ok(())
     }
 
     /// The end of a partition's log.
     pub fn end_offset(&mut self, topic: &str, partition: i32) -> Result<i64> {
-        self.end_offsets(topic, partition..partition + 1)?
+        self.offset(topic, partition, LATEST)
+    }
+
+    pub(crate) fn offset(&mut self, topic: &str, partition: i32, time: i64) -> Result<i64> {
+        self.offsets(topic, [partition], time)?
             .pop()
             .context("an empty answer")
     }
@@ -145,7 +199,7 @@ impl Client {
     pub fn wait_for_ends(&mut self, topic: &str, partitions: i32) -> Result<Vec<i64>> {
         let deadline = Instant::now() + 5 * LIMIT;
         loop {
-            match self.end_offsets(topic, 0..partitions) {
+            match self.offsets(topic, 0..partitions, LATEST) {
                 Err(_) if Instant::now() < deadline => {
                     std::thread::sleep(Duration::from_millis(5));
                 }
@@ -154,12 +208,17 @@ impl Client {
         }
     }
 
-    /// The ends of several partitions; fails when one of them is not served.
-    fn end_offsets(&mut self, topic: &str, partitions: Range<i32>) -> Result<Vec<i64>> {
-        let wanted = partitions.map(|partition| {
+    /// Offsets of several partitions; fails when one of them is not served.
+    pub(crate) fn offsets(
+        &mut self,
+        topic: &str,
+        partitions: impl IntoIterator<Item = i32>,
+        time: i64,
+    ) -> Result<Vec<i64>> {
+        let wanted = partitions.into_iter().map(|partition| {
             messages::list_offsets_request::ListOffsetsPartition::default()
                 .with_partition_index(partition)
-                .with_timestamp(-1)
+                .with_timestamp(time)
         });
         let wanted = messages::list_offsets_request::ListOffsetsTopic::default()
             .with_name(topic_name(topic))
@@ -261,6 +320,24 @@ impl Client {
 
 /// The kind of a topic among the things that are configured.
 const TOPIC_RESOURCE: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
+
+/// Tries until it works, for as long as a broker that works may take.
+pub(crate) fn patiently<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let began = Instant::now();
+    loop {
+        match attempt() {
+            // Short waits are measured, and long ones must not keep the broker busy.
+            Err(_) if began.elapsed() < LIMIT => std::thread::sleep(began.elapsed() / 10),
+            other => return other,
+        }
+    }
+}
+
+pub(crate) fn owned(settings: &[(&str, &str)]) -> Vec<(String, String)> {
+    let pair = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+    settings.iter().map(pair).collect()
+}
 
 /// Calls until the answer is no longer that coordinators are on their way.
 fn until_ready(mut call: impl FnMut() -> Result<i16>) -> Result<()> {

@@ -40,6 +40,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(500);
 /// How often a fenced broker asks to be let back in.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// A node without others has nobody to send heartbeats to.
+const REST: Duration = Duration::from_secs(1);
 
 /// What became of a command that was passed on.
 pub enum Passed {
@@ -578,7 +580,9 @@ impl ControllerDriver {
 
     /// When [`ControllerDriver::turn`] has something to do without a post.
     pub fn next_tick(&self) -> Instant {
-        self.controller.next_tick()
+        let is_idle = self.owed.is_empty() && self.leaderless.is_empty();
+        let rests = is_idle && self.company.is_none() && self.controller.is_leader();
+        self.controller.next_tick() + if rests { REST } else { Duration::ZERO }
     }
 
     /// The disk takes nothing for the metadata log: for who does not want to wait for it.

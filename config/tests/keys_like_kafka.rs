@@ -24,13 +24,29 @@ const MEASURED_NODE: &[(&str, &str)] = &[
 ];
 
 /// Differences we want: resource, key, column, our value, why.
-const WANTED: &[(&str, &str, &str, &str, &str)] = &[(
-    "BROKER",
-    "log.dir",
-    "value",
-    "/var/lib/ottla",
-    "the data directory is never a temporary one",
-)];
+const WANTED: &[(&str, &str, &str, &str, &str)] = &[
+    (
+        "BROKER",
+        "log.dir",
+        "value",
+        "/var/lib/ottla",
+        "the data directory is never a temporary one",
+    ),
+    (
+        "BROKER",
+        "socket.receive.buffer.bytes",
+        "value",
+        "-1",
+        "a large batch is read in one go",
+    ),
+    (
+        "BROKER",
+        "socket.send.buffer.bytes",
+        "value",
+        "-1",
+        "a large answer is sent in one go",
+    ),
+];
 
 /// Keys that Apache Kafka lacks.
 fn is_our_own(name: &str) -> bool {

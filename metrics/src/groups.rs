@@ -13,6 +13,7 @@ use ottla_coordinator::turn::{GroupEvent, RebalanceCause, RemovalCause};
 use parking_lot::Mutex;
 
 use super::histogram::{Histogram, HistogramSnapshot};
+use super::striped::Striped;
 
 /// Groups whose last rebalance is remembered.
 const REMEMBERED_MAX: usize = 10_000;
@@ -32,7 +33,7 @@ pub struct LastRebalance {
 pub struct GroupCounters {
     rebalances: [AtomicU64; RebalanceCause::ALL.len()],
     removals: [AtomicU64; RemovalCause::ALL.len()],
-    commits: AtomicU64,
+    commits: Striped<AtomicU64>,
     expired: AtomicU64,
     loads: Histogram,
     remembered: Mutex<Remembered>,
@@ -95,7 +96,7 @@ impl GroupCounters {
 
     /// So many offsets were committed.
     pub fn committed(&self, offsets: usize) {
-        self.commits.fetch_add(offsets as u64, Ordering::Relaxed);
+        self.commits.add(offsets as u64);
     }
 
     /// A coordinator was loaded.
@@ -132,7 +133,7 @@ impl GroupCounters {
         GroupCounts {
             rebalances: RebalanceCause::ALL.map(|cause| read(&self.rebalances[cause as usize])),
             removals: RemovalCause::ALL.map(|cause| read(&self.removals[cause as usize])),
-            commits: read(&self.commits),
+            commits: self.commits.sum(),
             expired: read(&self.expired),
             loads: self.loads.snapshot(),
         }

@@ -7,6 +7,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::striped::Striped;
+
 /// Upper limits of the buckets; whatever is longer falls into one more.
 pub const LIMITS_MICROS: [u64; 20] = [
     10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 200_000,
@@ -16,7 +18,10 @@ pub const LIMITS_MICROS: [u64; 20] = [
 const BUCKETS: usize = LIMITS_MICROS.len() + 1;
 
 #[derive(Debug, Default)]
-pub struct Histogram {
+pub struct Histogram(Striped<Stripe>);
+
+#[derive(Debug, Default)]
+struct Stripe {
     buckets: [AtomicU64; BUCKETS],
     sum_micros: AtomicU64,
 }
@@ -25,19 +30,21 @@ impl Histogram {
     pub fn record(&self, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let index = LIMITS_MICROS.partition_point(|limit| *limit < micros);
-        self.buckets[index].fetch_add(1, Ordering::Relaxed);
-        self.sum_micros.fetch_add(micros, Ordering::Relaxed);
+        let stripe = self.0.own();
+        stripe.buckets[index].fetch_add(1, Ordering::Relaxed);
+        stripe.sum_micros.fetch_add(micros, Ordering::Relaxed);
     }
 
     pub fn snapshot(&self) -> HistogramSnapshot {
-        let mut counts = [0; BUCKETS];
-        for (count, bucket) in counts.iter_mut().zip(&self.buckets) {
-            *count = bucket.load(Ordering::Relaxed);
+        let mut all = HistogramSnapshot::default();
+        for stripe in self.0.all() {
+            for (count, bucket) in all.counts.iter_mut().zip(&stripe.buckets) {
+                *count += bucket.load(Ordering::Relaxed);
+            }
+            let micros = stripe.sum_micros.load(Ordering::Relaxed);
+            all.sum_micros = all.sum_micros.wrapping_add(micros);
         }
-        HistogramSnapshot {
-            counts,
-            sum_micros: self.sum_micros.load(Ordering::Relaxed),
-        }
+        all
     }
 }
 

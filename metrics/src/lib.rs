@@ -2,6 +2,7 @@
 //! from), and `/metrics`, the reference page and the dashboards' check derive from it.
 //!
 //! Owns the counters that the data path bumps: plain relaxed atomics, no lock, no lookup by label.
+//! Those of the whole broker that every request writes are kept per thread (`striped.rs`).
 //! Everything else (sizes, offsets, brokers) is looked at when somebody asks. A number that appears
 //! under several names (ours, kafka_exporter's, the JMX exporter's) is read once per answer, so the
 //! families always agree. Deliberately absent: clocks, sockets and HTTP; durations are arguments.
@@ -13,6 +14,7 @@ pub mod groups;
 pub mod histogram;
 mod observation;
 mod recent;
+mod striped;
 mod table;
 
 pub use exposition::{Detail, TextFormat, plain, render};
@@ -33,6 +35,7 @@ use parking_lot::Mutex;
 use groups::{GroupCounters, GroupCounts};
 use histogram::{Histogram, HistogramSnapshot};
 use recent::{Latencies, Recent};
+use striped::Striped;
 
 /// API keys are small numbers; a key beyond is counted with its connection's close reason only.
 const API_KEYS_MAX: usize = 128;
@@ -55,8 +58,8 @@ pub struct Metrics {
     request_errors: Mutex<BTreeMap<(i16, i16), u64>>,
     connections_opened: AtomicU64,
     connections_closed: Mutex<BTreeMap<&'static str, u64>>,
-    received_bytes: AtomicU64,
-    sent_bytes: AtomicU64,
+    received_bytes: Striped<AtomicU64>,
+    sent_bytes: Striped<AtomicU64>,
     flushes: Histogram,
     flush_failures: AtomicU64,
     cold_reads: Histogram,
@@ -65,7 +68,7 @@ pub struct Metrics {
     opened: Histogram,
     slowed: AtomicU64,
     throttled: [AtomicU64; QUOTAS.len()],
-    replicated_bytes: AtomicU64,
+    replicated_bytes: Striped<AtomicU64>,
     isr_shrinks: AtomicU64,
     isr_expands: AtomicU64,
     spans_sent: AtomicU64,
@@ -84,8 +87,8 @@ impl Default for Metrics {
             request_errors: Mutex::default(),
             connections_opened: AtomicU64::new(0),
             connections_closed: Mutex::default(),
-            received_bytes: AtomicU64::new(0),
-            sent_bytes: AtomicU64::new(0),
+            received_bytes: Striped::default(),
+            sent_bytes: Striped::default(),
             flushes: Histogram::default(),
             flush_failures: AtomicU64::new(0),
             cold_reads: Histogram::default(),
@@ -94,7 +97,7 @@ impl Default for Metrics {
             opened: Histogram::default(),
             slowed: AtomicU64::new(0),
             throttled: Default::default(),
-            replicated_bytes: AtomicU64::new(0),
+            replicated_bytes: Striped::default(),
             isr_shrinks: AtomicU64::new(0),
             isr_expands: AtomicU64::new(0),
             spans_sent: AtomicU64::new(0),
@@ -141,12 +144,11 @@ impl Metrics {
     }
 
     pub fn received_bytes(&self, bytes: usize) {
-        self.received_bytes
-            .fetch_add(bytes as u64, Ordering::Relaxed);
+        self.received_bytes.add(bytes as u64);
     }
 
     pub fn sent_bytes(&self, bytes: usize) {
-        self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.sent_bytes.add(bytes as u64);
     }
 
     /// A log was synced, or failed to be.
@@ -199,7 +201,7 @@ impl Metrics {
 
     /// Batches were handed to a follower.
     pub fn replicated_bytes(&self, bytes: u64) {
-        add(&self.replicated_bytes, bytes);
+        self.replicated_bytes.add(bytes);
     }
 
     /// A partition that is led here has lost replicas in sync, or gained some.
@@ -240,8 +242,8 @@ impl Metrics {
             request_errors: self.request_errors.lock().clone(),
             connections_closed,
             connections_opened: self.connections_opened.load(Ordering::Relaxed),
-            received_bytes: self.received_bytes.load(Ordering::Relaxed),
-            sent_bytes: self.sent_bytes.load(Ordering::Relaxed),
+            received_bytes: self.received_bytes.sum(),
+            sent_bytes: self.sent_bytes.sum(),
             flushes: self.flushes.snapshot(),
             flush_failures: self.flush_failures.load(Ordering::Relaxed),
             cold_reads: self.cold_reads.snapshot(),
@@ -250,7 +252,7 @@ impl Metrics {
             opened: self.opened.snapshot(),
             slowed: self.slowed.load(Ordering::Relaxed),
             throttled: self.throttled.each_ref().map(|n| n.load(Ordering::Relaxed)),
-            replicated_bytes: self.replicated_bytes.load(Ordering::Relaxed),
+            replicated_bytes: self.replicated_bytes.sum(),
             isr_shrinks: self.isr_shrinks.load(Ordering::Relaxed),
             isr_expands: self.isr_expands.load(Ordering::Relaxed),
             spans_sent: self.spans_sent.load(Ordering::Relaxed),

@@ -190,6 +190,7 @@ impl BatchHeader {
         Compression::from_attributes(self.attributes)
     }
 
+    #[inline]
     pub fn timestamp_type(&self) -> TimestampType {
         if self.attributes & LOG_APPEND_TIME_BIT != 0 {
             TimestampType::LogAppendTime

@@ -90,6 +90,7 @@ pub struct RecordRef<'r> {
     pub offset_delta: i32,
     pub timestamp: i64,
     body: &'r [u8],
+    fields_at: usize,
     key: Option<Range<usize>>,
     value: Option<Range<usize>>,
     headers_at: usize,
@@ -97,10 +98,12 @@ pub struct RecordRef<'r> {
 }
 
 impl<'r> RecordRef<'r> {
+    #[inline]
     pub fn key(&self) -> Option<&'r [u8]> {
         self.key.clone().map(|range| &self.body[range])
     }
 
+    #[inline]
     pub fn value(&self) -> Option<&'r [u8]> {
         self.value.clone().map(|range| &self.body[range])
     }
@@ -110,12 +113,19 @@ impl<'r> RecordRef<'r> {
         self.body
     }
 
+    /// Key, value and headers as they are encoded, which is the same in every batch.
+    pub(crate) fn fields(&self) -> &'r [u8] {
+        &self.body[self.fields_at..]
+    }
+
     /// The size without its length prefix.
+    #[inline]
     pub fn size_bytes(&self) -> usize {
         self.body.len()
     }
 
     /// The headers in order.
+    #[inline]
     pub fn headers(&self) -> impl Iterator<Item = (&'r [u8], Option<&'r [u8]>)> + use<'r> {
         let body = self.body;
         self.header_ranges()
@@ -123,6 +133,7 @@ impl<'r> RecordRef<'r> {
     }
 
     // They were walked once when the record was parsed, so nothing can fail here.
+    #[inline]
     fn header_ranges(
         &self,
     ) -> impl Iterator<Item = (Range<usize>, Option<Range<usize>>)> + use<'r> {
@@ -195,6 +206,7 @@ impl<'a> Records<'a> {
     }
 
     /// The next record, borrowed until the next call.
+    #[inline(always)]
     pub fn next_ref(&mut self) -> Option<Result<RecordRef<'_>, RecordError>> {
         if self.ended {
             return None;
@@ -206,7 +218,9 @@ impl<'a> Records<'a> {
         self.left -= 1;
         // Set on every way out but the last: an error is reported once.
         self.ended = true;
-        if let Err(error) = self.read_body() {
+        if self.codec != Compression::None
+            && let Err(error) = self.read_body()
+        {
             return Some(Err(error));
         }
         let body = match &mut self.source {
@@ -219,6 +233,25 @@ impl<'a> Records<'a> {
         let parsed = parse_body(&self.header, body);
         self.ended = parsed.is_err();
         Some(parsed)
+    }
+
+    /// Passes over records before `offset` without looking at their fields. It may stop early: at
+    /// a malformed record, and at once in a compressed batch.
+    #[inline]
+    pub fn skip_towards(&mut self, offset: Offset) {
+        let Source::Plain(reader) = &mut self.source else {
+            return;
+        };
+        let wanted_delta = offset.0.saturating_sub(self.header.base_offset.0);
+        let mut ahead = reader.clone();
+        while self.left > 0
+            && let Ok(body) = plain_body(&mut ahead)
+            && let Ok((_, offset_delta)) = deltas(&mut Reader::new(body))
+            && (0..wanted_delta).contains(&i64::from(offset_delta))
+        {
+            *reader = ahead.clone();
+            self.left -= 1;
+        }
     }
 
     /// Brings the next record of a stream into the buffer.
@@ -278,21 +311,29 @@ fn record_len(reader: &mut Reader<'_>) -> Result<usize, DecodeError> {
     usize::try_from(reader.varint()?).map_err(|_| DecodeError::NegativeLength)
 }
 
+#[inline(always)]
 fn plain_body<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], DecodeError> {
     let len = record_len(reader)?;
     reader.take(len)
 }
 
+/// Of timestamp and offset, with which a record begins.
+#[inline(always)]
+fn deltas(reader: &mut Reader<'_>) -> Result<(i64, i32), DecodeError> {
+    let _attributes = reader.u8()?;
+    Ok((reader.varlong()?, reader.varint()?))
+}
+
+#[inline(always)]
 fn parse_body<'r>(header: &BatchHeader, body: &'r [u8]) -> Result<RecordRef<'r>, RecordError> {
     let mut reader = Reader::new(body);
-    let _attributes = reader.i8()?;
-    let timestamp_delta = reader.varlong()?;
-    let offset_delta = reader.varint()?;
+    let (timestamp_delta, offset_delta) = deltas(&mut reader)?;
     let offset = header.base_offset.checked_add(i64::from(offset_delta));
     let offset = offset
         .filter(|_| offset_delta >= 0)
         .ok_or(RecordError::OffsetRange)?;
     let timestamp = timestamp(header, timestamp_delta);
+    let fields_at = reader.position();
     let key = nullable_field(&mut reader)?;
     let value = nullable_field(&mut reader)?;
     let header_count = record_len(&mut reader)?;
@@ -316,6 +357,7 @@ fn parse_body<'r>(header: &BatchHeader, body: &'r [u8]) -> Result<RecordRef<'r>,
         offset_delta,
         timestamp,
         body,
+        fields_at,
         key,
         value,
         headers_at,
@@ -323,6 +365,7 @@ fn parse_body<'r>(header: &BatchHeader, body: &'r [u8]) -> Result<RecordRef<'r>,
     })
 }
 
+#[inline]
 fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
     match header.timestamp_type() {
         TimestampType::LogAppendTime => header.max_timestamp,
@@ -330,6 +373,7 @@ fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
     }
 }
 
+#[inline(always)]
 fn field(reader: &mut Reader<'_>, len: usize) -> Result<Range<usize>, DecodeError> {
     let start = reader.position();
     reader.take(len)?;
@@ -347,6 +391,7 @@ fn nullable_field(reader: &mut Reader<'_>) -> Result<Option<Range<usize>>, Decod
     }
 }
 
+#[inline(always)]
 fn header(reader: &mut Reader<'_>) -> Result<(Range<usize>, Option<Range<usize>>), DecodeError> {
     let key_len = record_len(reader)?;
     Ok((field(reader, key_len)?, nullable_field(reader)?))

@@ -23,6 +23,7 @@ impl Offset {
     pub const ZERO: Offset = Offset(0);
 
     /// The offset `delta` further, or `None` on overflow: for offsets that came from outside.
+    #[inline]
     pub fn checked_add(self, delta: i64) -> Option<Offset> {
         self.0.checked_add(delta).map(Offset)
     }

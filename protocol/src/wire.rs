@@ -18,10 +18,12 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
         Reader { bytes, position: 0 }
     }
 
+    #[inline]
     pub fn at(bytes: &'a [u8], position: usize) -> Self {
         Reader {
             bytes,
@@ -29,10 +31,12 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline]
     pub fn position(&self) -> usize {
         self.position
     }
 
+    #[inline]
     pub fn remaining(&self) -> usize {
         self.bytes.len() - self.position
     }
@@ -114,7 +118,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A zigzag varint of at most 64 bits.
-    #[inline]
+    #[inline(always)]
     pub fn varlong(&mut self) -> Result<i64, DecodeError> {
         let mut zigzag = 0u64;
         for shift in (0..63).step_by(7) {
@@ -248,10 +252,10 @@ fn plain_len(len: i64) -> Result<Option<usize>, DecodeError> {
 #[inline]
 pub fn put_unsigned_varint(buf: &mut BytesMut, mut value: u32) {
     while value >= 0x80 {
-        buf.put_u8(value as u8 | 0x80);
+        buf.extend_from_slice(&[value as u8 | 0x80]);
         value >>= 7;
     }
-    buf.put_u8(value as u8);
+    buf.extend_from_slice(&[value as u8]);
 }
 
 #[inline]
@@ -263,18 +267,20 @@ pub fn put_varint(buf: &mut BytesMut, value: i32) {
 pub fn put_varlong(buf: &mut BytesMut, value: i64) {
     let mut zigzag = ((value << 1) ^ (value >> 63)) as u64;
     while zigzag >= 0x80 {
-        buf.put_u8(zigzag as u8 | 0x80);
+        buf.extend_from_slice(&[zigzag as u8 | 0x80]);
         zigzag >>= 7;
     }
-    buf.put_u8(zigzag as u8);
+    buf.extend_from_slice(&[zigzag as u8]);
 }
 
 /// How many bytes `put_varint` writes.
+#[inline]
 pub fn varint_size(value: i32) -> usize {
     varlong_size(i64::from(value))
 }
 
 /// How many bytes `put_varlong` writes.
+#[inline]
 pub fn varlong_size(value: i64) -> usize {
     let zigzag = ((value << 1) ^ (value >> 63)) as u64;
     (64 - (zigzag | 1).leading_zeros() as usize).div_ceil(7)

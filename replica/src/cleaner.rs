@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use ottla_metrics::CleanerSample;
 use ottla_protocol::types::TopicId;
+use ottla_storage::log::OldFiles;
 use ottla_storage::log::compact::{
     Cleanable, CompactionError, CompactionLimits, CompactionStats, compact,
 };
@@ -124,7 +125,12 @@ impl Cleaner {
                 self.compact_fully(replicas, &candidate.partition, pause);
             }
         }
-        for partition in scope.partitions(replicas) {
+        let begins_later = scope.take(replicas, |dir| &dir.log_start_moved);
+        let thinned = match begins_later {
+            true => scope.partitions(replicas),
+            false => compacted(replicas, scope),
+        };
+        for partition in thinned {
             partition.shrink_history(&|| !self.is_stopping());
         }
         replicas.clock.now() + Duration::from_millis(config.log_cleaner.backoff_ms)
@@ -143,9 +149,8 @@ impl Cleaner {
     /// What was asked for here; what is gone is forgotten.
     fn take_asked(&self, replicas: &ReplicaManager, scope: &Scope) -> Vec<Arc<Partition>> {
         let mut taken = Vec::new();
-        self.asked.lock().retain(|(topic, index)| {
-            let topic = replicas.partitions.topic_by_id(*topic);
-            let partition = topic.and_then(|topic| topic.partition(*index).cloned());
+        self.asked.lock().retain(|id| {
+            let partition = hosted(replicas, *id);
             let stays = partition.as_ref().is_some_and(|one| !scope.includes(one));
             taken.extend(partition.filter(|_| !stays));
             stays
@@ -157,12 +162,7 @@ impl Cleaner {
     fn candidates(&self, replicas: &ReplicaManager, scope: &Scope) -> Vec<Candidate> {
         let now_ms = replicas.clock.wall_ms();
         let (mut due, mut dirtiest) = (Vec::new(), 0.0f64);
-        let mut hosted = BTreeSet::new();
-        for partition in replicas.partitions.all() {
-            hosted.insert(id(&partition));
-            if !scope.includes(&partition) {
-                continue;
-            }
+        for partition in compacted(replicas, scope) {
             let Some(cleanable) = self.look(replicas, &partition, now_ms) else {
                 continue;
             };
@@ -172,7 +172,9 @@ impl Cleaner {
                 due.push(Candidate { partition, ratio });
             }
         }
-        self.uncleanable.lock().retain(|id, _| hosted.contains(id));
+        self.uncleanable
+            .lock()
+            .retain(|id, _| hosted(replicas, *id).is_some());
         let percent = (dirtiest * 100.0) as u64;
         let mut all = self.counters.max_dirty_percent.lock();
         all.insert(scope.path(), percent);
@@ -268,7 +270,10 @@ impl Cleaner {
             (wait.is_zero() || pause(wait)) && !self.is_stopping()
         };
         let delay = Duration::from_millis(topic.file_delete_delay_ms.unsigned_abs());
-        let mut old_files = |old| {
+        let mut old_files = |old: OldFiles| {
+            if old.replaced.is_some() {
+                return replicas.flush.push(Job::RemoveFiles(old));
+            }
             let at = replicas.clock.now().checked_add(delay);
             replicas.retention.discard(old, at);
         };
@@ -351,6 +356,28 @@ impl Cleaner {
 /// Those that share what the configuration allows.
 fn threads(replicas: &ReplicaManager) -> usize {
     replicas.log_dirs.iter().len().max(1)
+}
+
+/// Goes by topic: ten thousand partitions that are not compacted are not even looked at.
+fn compacted(replicas: &ReplicaManager, scope: &Scope) -> Vec<Arc<Partition>> {
+    let topics = replicas.partitions.topics();
+    let partitions = topics.iter().flat_map(|topic| {
+        let here = topic
+            .partitions
+            .iter()
+            .flatten()
+            .filter(|one| scope.includes(one));
+        here.take_while(|one| one.config().cleanup_policy.compact)
+    });
+    partitions.cloned().collect()
+}
+
+fn hosted(replicas: &ReplicaManager, (topic, index): Id) -> Option<Arc<Partition>> {
+    replicas
+        .partitions
+        .topic_by_id(topic)?
+        .partition(index)
+        .cloned()
 }
 
 fn id(partition: &Partition) -> Id {

@@ -396,17 +396,10 @@ fn batches(records: Bytes) -> Result<Vec<RecordBatch>, Refused> {
         sizes.push(view.size_bytes());
         rest = &rest[view.size_bytes()..];
     }
-    // A large batch that came alone stays where it is. Others are copied: the log keeps some of
-    // them for its readers, and each would keep the whole answer.
-    let mut rest = match sizes.len() {
-        1 => match records.try_into_mut() {
-            Ok(whole) => return Ok(vec![batch(whole)?]),
-            Err(shared) => shared,
-        },
-        _ => records,
-    };
-    let copy = |size: usize| batch(BytesMut::from(&rest.split_to(size)[..]));
-    sizes.into_iter().map(copy).collect()
+    // No copy where the answer has records of one partition alone.
+    let mut rest = BytesMut::from(records);
+    let cut = |size: usize| batch(rest.split_to(size));
+    sizes.into_iter().map(cut).collect()
 }
 
 fn batch(bytes: BytesMut) -> Result<RecordBatch, Refused> {

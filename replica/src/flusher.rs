@@ -268,15 +268,12 @@ impl FlushQueue {
     }
 
     /// Takes one job of a line and carries it out; false when there was none. Blocks as long as the
-    /// disk does.
+    /// disk does. After true it must be called again: nobody else is woken for the next flush.
     pub fn run_one_of(&self, line: usize) -> bool {
-        let mut round = self.take_round(line);
-        match round.len() {
-            0 => return false,
-            1 => round.drain(..).for_each(|job| self.run(job)),
-            _ => self.run_round(round),
-        }
-        true
+        let round = self.take_round(line);
+        let any = !round.is_empty();
+        self.run_round(round, line);
+        any
     }
 
     /// This thread's share of the flushes that are due, or one other job.
@@ -289,7 +286,7 @@ impl FlushQueue {
         queue.jobs.drain(..taken).collect()
     }
 
-    fn run_round(&self, round: Vec<Job>) {
+    fn run_round(&self, round: Vec<Job>, line: usize) {
         let begun: Vec<(Arc<Partition>, Flush)> = round
             .into_iter()
             .filter_map(|job| match job {
@@ -303,11 +300,12 @@ impl FlushQueue {
                 }
             })
             .collect();
-        for (_, flush) in &begun {
-            flush.start();
+        if begun.len() > 1 {
+            begun.iter().for_each(|(_, flush)| flush.start());
         }
-        for (partition, flush) in begun {
-            self.flush(partition, flush);
+        let count = begun.len();
+        for (done, (partition, flush)) in (1..).zip(begun) {
+            self.flush(partition, flush, (done == count).then_some(line));
         }
     }
 
@@ -326,17 +324,17 @@ impl FlushQueue {
         match job {
             Job::Flush(partition) => {
                 if let Some(flush) = partition.begin_flush() {
-                    self.flush(partition, flush);
+                    self.flush(partition, flush, None);
                 }
             }
             Job::Checkpoint(partition) => {
                 if let Some(flush) = partition.begin_checkpoint() {
-                    self.flush(partition, flush);
+                    self.flush(partition, flush, None);
                 }
             }
             Job::IdleCheckpoint(partition) => {
                 if let Some(flush) = partition.begin_idle_checkpoint() {
-                    self.flush(partition, flush);
+                    self.flush(partition, flush, None);
                 }
             }
             Job::LogStarts(replicas, dir) => log_starts::write_for_waiting(&replicas, &dir),
@@ -375,7 +373,8 @@ impl FlushQueue {
         }
     }
 
-    fn flush(&self, partition: Arc<Partition>, flush: Flush) {
+    /// `returns_to`: the line that this thread looks at next.
+    fn flush(&self, partition: Arc<Partition>, flush: Flush, returns_to: Option<usize>) {
         let began = self.clock.now();
         let result = flush.run();
         let took = self.clock.now().saturating_duration_since(began);
@@ -387,7 +386,13 @@ impl FlushQueue {
             tracing::warn!(partition = ?partition, %error, "a checkpoint was not written");
         }
         let due = partition.finish_flush(flush, result, self.clock.now());
-        self.arrange(&partition, due);
+        let line = self.line_of(&partition.log_dir());
+        if due == FlushDue::Now && returns_to == Some(line) {
+            let again = Job::Flush(Arc::clone(&partition));
+            self.lines[line].queue.lock().jobs.push_back(again);
+        } else {
+            self.arrange(&partition, due);
+        }
         self.write_zeros_ahead(&partition);
     }
 

@@ -15,7 +15,7 @@ use ottla_storage::checkpoint::{self, CheckpointError, PartitionOffsets};
 use ottla_storage::layout::{self, LayoutError};
 
 use crate::flusher::Job;
-use crate::log_dirs::{LogDir, Room};
+use crate::log_dirs::{Flag, LogDir, Room};
 use crate::log_starts;
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
@@ -58,6 +58,12 @@ impl Scope {
         }
     }
 
+    /// Whether that flag was up in one of them; it is down in all afterwards.
+    pub(crate) fn take(&self, replicas: &ReplicaManager, flag: fn(&LogDir) -> &Flag) -> bool {
+        let dirs = self.online(replicas);
+        dirs.iter().fold(false, |any, dir| flag(dir).take() | any)
+    }
+
     /// Of the one directory.
     pub fn path(&self) -> Option<Arc<str>> {
         match self {
@@ -86,7 +92,9 @@ impl Scope {
     /// The partitions in them; those of other directories are not touched.
     pub fn partitions(&self, replicas: &ReplicaManager) -> Vec<Arc<Partition>> {
         let mut partitions = replicas.partitions.all();
-        partitions.retain(|partition| self.includes(partition));
+        if replicas.log_dirs.are_several() {
+            partitions.retain(|partition| self.includes(partition));
+        }
         partitions
     }
 }
@@ -181,9 +189,7 @@ impl Housekeeper {
         }
         if now >= self.next_files {
             self.next_files = now + self.files_every;
-            // Windows move without appends, too.
-            write_histories(replicas, &self.scope);
-            self.write_changed_files(replicas);
+            self.write_moved_marks(replicas);
         }
         if now >= self.next_idle {
             self.next_idle = now + IDLE_EVERY;
@@ -204,6 +210,14 @@ impl Housekeeper {
             .min(self.next_idle)
             .min(self.next_space)
             .min(self.next_history)
+    }
+
+    fn write_moved_marks(&mut self, replicas: &ReplicaManager) {
+        if self.scope.take(replicas, |dir| &dir.marks_moved) || self.files_written.is_none() {
+            // Windows move without appends, too.
+            write_histories(replicas, &self.scope);
+            self.write_changed_files(replicas);
+        }
     }
 
     fn write_new_times(&mut self, replicas: &ReplicaManager, now: Instant) {

@@ -7,6 +7,7 @@
 //! Deliberately absent: files (`ottla_storage`), opening directories (`crate::start`).
 
 mod errands;
+mod flag;
 mod hang;
 mod space;
 
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 use crate::dirty::DirtyBudget;
 use crate::sync;
 use errands::{Errands, Late};
+pub(crate) use flag::Flag;
 use hang::{Hang, Inside};
 use space::Space;
 pub use space::{NoRoom, Room};
@@ -49,6 +51,11 @@ pub struct LogDir {
     has_metadata: AtomicBool,
     /// It gets no new partitions.
     cordoned: AtomicBool,
+    /// The checkpoint files or the windows of its partitions may have to be written.
+    pub(crate) marks_moved: Flag,
+    pub(crate) log_start_moved: Flag,
+    /// A read in one of its partitions has.
+    pub(crate) met_damage: Flag,
     pub space: Space,
     pub hang: Hang,
     pub errands: Errands,
@@ -80,6 +87,9 @@ impl LogDir {
             under_examination: AtomicBool::new(false),
             has_metadata: AtomicBool::new(false),
             cordoned: AtomicBool::new(false),
+            marks_moved: Flag::default(),
+            log_start_moved: Flag::default(),
+            met_damage: Flag::default(),
             space: Space::default(),
             hang: Hang::default(),
             errands: Errands::default(),
@@ -264,6 +274,7 @@ impl LogDir {
     /// A place for one partition, counted as long as it lives.
     pub fn seat(self: &Arc<Self>) -> Seat {
         self.replicas.fetch_add(1, Ordering::Relaxed);
+        self.marks_moved.raise();
         Seat(Arc::clone(self))
     }
 }
@@ -314,6 +325,7 @@ impl Deref for Seat {
 impl Drop for Seat {
     fn drop(&mut self) {
         self.0.replicas.fetch_sub(1, Ordering::Relaxed);
+        self.0.marks_moved.raise();
     }
 }
 

@@ -377,11 +377,18 @@ impl Partition {
         f: impl FnOnce(&mut Inner, &mut Effects) -> T,
     ) -> T {
         let mut effects = Effects::default();
+        let before = (inner.checkpoint_marks(), inner.log_start_offset());
         if std::mem::replace(&mut inner.busy, true) {
             tracing::error!(partition = ?self, "offline after a defect of the broker");
             self.leave(&mut inner, LogSlot::Offline, &mut effects);
         }
         let result = f(&mut inner, &mut effects);
+        if inner.checkpoint_marks() != before.0 {
+            inner.seat.marks_moved.raise();
+        }
+        if inner.log_start_offset() != before.1 {
+            inner.seat.log_start_moved.raise();
+        }
         inner.busy = false;
         drop(inner);
         effects.carry_out();
@@ -740,6 +747,13 @@ impl Inner {
             }
             LogSlot::Closed(marks) => *marks,
             LogSlot::Offline => None,
+        }
+    }
+
+    fn log_start_offset(&self) -> Option<Offset> {
+        match &self.slot {
+            LogSlot::Open(log) => Some(log.log_start_offset()),
+            _ => None,
         }
     }
 

@@ -87,6 +87,9 @@ impl Scrubber {
 
     /// Logs in which a client met damage: readers are served around it once its end is known.
     fn look_at_suspects(&self, replicas: &Arc<ReplicaManager>, scope: &Scope, pause: Pause<'_>) {
+        if !scope.take(replicas, |dir| &dir.met_damage) {
+            return;
+        }
         let mut throttle = Throttle::new(rate_max(replicas), replicas.clock.now());
         for partition in scope.partitions(replicas) {
             if partition.take_suspicion() {

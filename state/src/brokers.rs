@@ -78,6 +78,35 @@ pub(crate) fn go_on(brokers: &mut dyn Brokers, done: u64, total: u64) -> Result<
 /// A question for one replica, or for whoever leads.
 pub(crate) type Addressed = (Option<BrokerId>, Question);
 
+/// A question that a broker works on while who asked does something else.
+pub(crate) struct Begun(BrokerId, Reply);
+
+impl Begun {
+    /// `None` whatever went wrong: [`Leaders::ask`] gets over it, or names it.
+    pub(crate) fn answer<T: Expected>(self, brokers: &mut dyn Brokers) -> Option<T> {
+        let Begun(broker, mut reply) = self;
+        loop {
+            let work = match reply {
+                Reply::Working { ticket, .. } => Work::Ticket(ticket),
+                Reply::Done(mut all) => return T::of(all.pop()?.ok()?).ok(),
+                Reply::Refused(_) => return None,
+            };
+            reply = brokers
+                .call(
+                    broker,
+                    Request {
+                        work,
+                        wait_ms: ROUND_MS as u16,
+                    },
+                )
+                .ok()?;
+            if let Reply::Working { done, .. } = reply {
+                go_on(brokers, done.min(1000), 1000).ok()?;
+            }
+        }
+    }
+}
+
 /// Who leads the partitions of one topic, or of all, as last heard.
 #[derive(Debug)]
 pub(crate) struct Leaders {
@@ -124,6 +153,20 @@ impl Leaders {
         answers
             .map(|(answer, (_, question))| answer.map_err(|why| self.refused(question, why)))
             .collect()
+    }
+
+    /// One attempt, which does not wait for the answer.
+    pub(crate) fn begin(
+        &self,
+        brokers: &mut dyn Brokers,
+        (to, question): Addressed,
+    ) -> Option<Begun> {
+        let to = to.or_else(|| self.leader(&question))?;
+        let work = Work::New(vec![question]);
+        Some(Begun(
+            to,
+            brokers.call(to, Request { work, wait_ms: 0 }).ok()?,
+        ))
     }
 
     pub(crate) fn refused(&self, question: &Question, refusal: Refusal) -> StateError {

@@ -9,6 +9,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct Offsets(RoaringTreemap);
 
 impl Offsets {
+    /// Quicker than `collect`.
+    pub(crate) fn ascending(offsets: impl Iterator<Item = i64>) -> Offsets {
+        let set = RoaringTreemap::from_sorted_iter(offsets.map(|offset| offset as u64));
+        Offsets(set.expect("the offsets ascend"))
+    }
+
     pub fn len(&self) -> u64 {
         self.0.len()
     }
@@ -33,6 +39,11 @@ impl Offsets {
         let mut offsets = self.0.iter();
         offsets.advance_to(first.max(0) as u64);
         offsets.map(|offset| offset as i64)
+    }
+
+    pub(crate) fn count_in(&self, range: Range<i64>) -> u64 {
+        self.0
+            .range_cardinality(range.start as u64..range.end as u64)
     }
 
     /// In memory and on the wire, about.

@@ -4,6 +4,7 @@
 
 mod footing;
 mod index;
+mod newest;
 mod page;
 mod rebuild;
 mod replay;

@@ -1,5 +1,7 @@
 //! Which partition a key belongs to, as the families of clients have it.
 
+use std::sync::LazyLock;
+
 use serde::{Deserialize, Serialize};
 
 /// Java's, librdkafka's and sarama's.
@@ -50,9 +52,23 @@ impl Placements {
 }
 
 fn by_crc32(key: &[u8], partition_count: i32) -> i32 {
-    let mut crc = flate2::Crc::new();
-    crc.update(key);
-    (crc.sum() % partition_count as u32) as i32
+    (crc32(key) % partition_count as u32) as i32
+}
+
+/// The library takes as long for a short key as a table does for a hundred bytes.
+fn crc32(key: &[u8]) -> u32 {
+    static OF_BYTE: LazyLock<[u32; 256]> = LazyLock::new(|| {
+        let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * 0xedb8_8320);
+        std::array::from_fn(|byte| (0..8).fold(byte as u32, shift))
+    });
+    if key.len() > 100 {
+        let mut crc = flate2::Crc::new();
+        crc.update(key);
+        return crc.sum();
+    }
+    let of_byte = &*OF_BYTE;
+    let step = |crc: u32, byte: &u8| (crc >> 8) ^ of_byte[usize::from(crc as u8 ^ byte)];
+    !key.iter().fold(!0, step)
 }
 
 fn by_fnv1a(key: &[u8], partition_count: i32) -> i32 {
@@ -91,6 +107,16 @@ fn murmur2(data: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_of_any_length_have_the_checksum_of_zlib() {
+        let bytes: Vec<u8> = (0..=255).rev().collect();
+        for key in (0..=128).flat_map(|len| [&bytes[..len], &bytes[128..][..len]]) {
+            let mut crc = flate2::Crc::new();
+            crc.update(key);
+            assert_eq!(crc32(key), crc.sum());
+        }
+    }
 
     #[test]
     fn keys_go_where_the_java_client_sends_them() {

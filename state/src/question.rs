@@ -79,6 +79,9 @@ impl Ask {
             return 0;
         };
         let part = (offset as f64 - basis.start as f64) / (basis.end as f64 - basis.start as f64);
+        // From a log, a digest begins at the newest record.
+        let is_backwards = matches!(self, Ask::State(_, Via::Best | Via::Log, Want::Digest));
+        let part = if is_backwards { 1.0 - part } else { part };
         (part.clamp(0.0, 1.0) * 900.0) as u64
     }
 

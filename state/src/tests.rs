@@ -161,6 +161,23 @@ fn a_broker_that_is_away_is_waited_for_but_not_for_ever() {
 }
 
 #[test]
+fn the_next_page_is_packed_ahead_and_asked_for_again_if_it_is_lost() {
+    for (outage, is_forgotten, reads) in [(0, false, 0), (0, true, 1), (3, false, 1)] {
+        let world = &mut World::new(2);
+        world.write(0, None, &[(Some("a"), Some("1"))]);
+        world.write(1, None, &[(Some("b"), Some("2"))]);
+        let mut pages = world.latest().state(world, b"").unwrap().records();
+        assert_eq!(pages.next(world).unwrap().unwrap().partition, 0);
+        world.outage = outage;
+        world.held.retain(|_, _| !is_forgotten);
+        world.logs[1].read.set(0);
+        let expected = world.map(&world.ends()).remove(&b"b"[..]).unwrap();
+        assert_eq!(all(pages.entries(), world), [expected]);
+        assert_eq!(world.logs[1].read.get(), reads);
+    }
+}
+
+#[test]
 fn a_snapshot_or_the_index_spares_the_log() {
     for has_snapshot in [true, false] {
         let world = &mut with_keys(100);

@@ -23,6 +23,8 @@ const READ_BYTES_MAX: usize = 256 * 1024;
 const FREE_BYTES: usize = 8 * 1024;
 /// What a large frame gets before more of it has arrived.
 const LARGE_FIRST_BYTES: usize = 1024 * 1024;
+/// The buffer of a large frame up to this size serves the next one: a new one costs a fault a page.
+const SPARE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The least room offered to a read.
 const ROOM_BYTES_MIN: usize = 512;
 
@@ -31,6 +33,8 @@ const ROOM_BYTES_MIN: usize = 512;
 struct Large {
     frame: BytesMut,
     len: usize,
+    /// Of the buffer when the frame began; a used one may be larger than the frame.
+    buffer_bytes: usize,
     _claim: Claim,
 }
 
@@ -38,6 +42,8 @@ struct Large {
 pub(super) struct Input {
     small: BytesMut,
     large: Option<Large>,
+    /// The empty end of the last large frame: all of its buffer once the request is done with it.
+    spare: Option<(BytesMut, Claim)>,
     read_bytes: usize,
     /// How much `small` holds once the read that is under way fills it.
     full_bytes: Option<usize>,
@@ -56,6 +62,7 @@ impl Input {
         Input {
             small: BytesMut::new(),
             large: None,
+            spare: None,
             read_bytes: READ_BYTES_MIN,
             full_bytes: None,
             frame_bytes_max,
@@ -126,15 +133,16 @@ impl Input {
         };
         let whole = FRAME_LEN_BYTES + len;
         if self.small.len() >= whole {
-            self.frame = None;
+            (self.frame, self.spare) = (None, None);
             self.small.advance(FRAME_LEN_BYTES);
             return Ok(Some(self.small.split_to(len)));
         }
         if len > SMALL_FRAME_BYTES_MAX {
+            let spare = self.spare.take().map(|(buffer, _)| buffer);
             let claim = self.memory.claim(len);
             self.starved = claim.is_none();
             if let Some(claim) = claim {
-                self.start_large(len, claim);
+                self.start_large(len, claim, spare.unwrap_or_default());
             }
             return Ok(None);
         }
@@ -156,15 +164,25 @@ impl Input {
         }
     }
 
-    fn start_large(&mut self, len: usize, claim: Claim) {
+    fn start_large(&mut self, len: usize, claim: Claim, mut frame: BytesMut) {
         self.small.advance(FRAME_LEN_BYTES);
-        let capacity = len.min(LARGE_FIRST_BYTES.max(2 * self.small.len()));
-        let mut frame = BytesMut::with_capacity(capacity);
+        if !frame.try_reclaim(len) || frame.capacity() > 2 * len {
+            frame = BytesMut::with_capacity(len.min(LARGE_FIRST_BYTES.max(2 * self.small.len())));
+        }
+        let buffer_bytes = frame.capacity();
+        if buffer_bytes > len {
+            drop(frame.split_off(len));
+        }
         frame.extend_from_slice(&self.small);
         self.small.clear();
+        if len > READ_BYTES_MAX {
+            // The next frame will be as large, and what is read of it here has to be copied.
+            self.release();
+        }
         self.large = Some(Large {
             frame,
             len,
+            buffer_bytes,
             _claim: claim,
         });
     }
@@ -172,10 +190,16 @@ impl Input {
     fn finish_large(&mut self) -> Option<BytesMut> {
         let large = self.large.take_if(|large| large.frame.len() >= large.len)?;
         let mut frame = large.frame;
+        let buffer_bytes = large.buffer_bytes.max(frame.capacity());
         if frame.len() > large.len {
             // The buffer had grown beyond the frame: what follows are the next requests.
             let rest = frame.split_off(large.len);
             self.small.extend_from_slice(&rest);
+        }
+        if buffer_bytes <= SPARE_BYTES_MAX
+            && let Some(claim) = self.memory.claim_spare(buffer_bytes)
+        {
+            self.spare = Some((frame.split_off(frame.capacity()), claim));
         }
         Some(frame)
     }
@@ -210,7 +234,7 @@ impl Input {
     /// Nothing arrived for a while: give back what holds nothing.
     pub(super) fn release(&mut self) {
         self.read_bytes = READ_BYTES_MIN;
-        self.reads = None;
+        (self.reads, self.spare) = (None, None);
         self.full_bytes = None;
         if self.small.capacity() > 2 * self.small.len() {
             self.small = BytesMut::from(&self.small[..]);
@@ -219,7 +243,9 @@ impl Input {
 
     /// True while there is something that [`Input::release`] could give back.
     pub(super) fn is_releasable(&self) -> bool {
-        self.read_bytes > READ_BYTES_MIN || self.small.capacity() > 2 * self.small.len()
+        self.spare.is_some()
+            || self.read_bytes > READ_BYTES_MIN
+            || self.small.capacity() > 2 * self.small.len()
     }
 }
 
@@ -360,6 +386,26 @@ mod tests {
             "{held:?}"
         );
         assert!(held[20] <= 2 * READ_BYTES_MAX, "{held:?}");
+    }
+
+    #[test]
+    fn a_large_frame_gets_the_buffer_of_the_last_one_when_that_is_free() {
+        let memory = RequestMemory::new(None);
+        let mut input = Input::new(1 << 20, Arc::clone(&memory));
+        let mut receive = |len: usize, byte: u8| {
+            feed(&mut input, &(len as i32).to_be_bytes());
+            assert_eq!(input.next_frame(), Ok(None));
+            feed(&mut input, &vec![byte; len]);
+            input.next_frame().unwrap().unwrap()
+        };
+        let first = receive(500_000, 1).as_ptr();
+        let second = receive(400_000, 2);
+        assert_eq!((second.as_ptr(), memory.claimed_bytes()), (first, 500_000));
+        let third = receive(400_000, 3);
+        assert!(second == vec![2; 400_000] && third == vec![3; 400_000]);
+        assert!(input.is_releasable());
+        input.release();
+        assert_eq!(memory.claimed_bytes(), 0);
     }
 
     proptest! {

@@ -361,6 +361,8 @@ fn large_requests_wait_for_memory_that_others_hold() {
     wire.send_bytes(&frame[5_000..]);
     let response: ProduceResponse = wire.answer(1, 9);
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    assert!(wire.connection.holds_buffers(), "for the next request");
+    wire.connection.release_buffers();
     assert_eq!(memory.claimed_bytes(), 0);
 }
 

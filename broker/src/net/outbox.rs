@@ -1,5 +1,5 @@
 //! What is on its way to a client: pieces in order, sent without copying. Memory goes out by
-//! `writev`, resident ranges of files by `sendfile`. A range that is not in the page cache is
+//! `sendmsg`, resident ranges of files by `sendfile`. A range that is not in the page cache is
 //! read on an I/O thread first, a bounded part at a time, so that no worker ever waits for a
 //! disk. With TLS both kinds pass through `tls.rs` instead.
 
@@ -9,7 +9,7 @@ use std::io::{self, IoSlice};
 use bytes::{Buf, Bytes};
 use ottla_protocol::frame::Piece;
 use ottla_storage::disk::{FileRange, RecordData};
-use rustix::net::SendFlags;
+use rustix::net::{SendAncillaryBuffer, SendFlags};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
@@ -121,7 +121,7 @@ impl Outbox {
     fn send_memory(&self, socket: &TcpStream, tls: Option<&mut Tls>) -> io::Result<usize> {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let mut count = 0;
-        let mut more = false;
+        let mut flags = SendFlags::empty();
         for part in &self.parts {
             match part {
                 Part::Memory(bytes) if count < SLICES_MAX => {
@@ -130,7 +130,7 @@ impl Outbox {
                 }
                 Part::Memory(_) => break,
                 Part::File { .. } => {
-                    more = true;
+                    flags = SendFlags::MORE;
                     break;
                 }
             }
@@ -139,10 +139,8 @@ impl Outbox {
             return tls.send(socket, &slices[..count]);
         }
         socket.try_io(Interest::WRITABLE, || {
-            if more && count == 1 {
-                return Ok(rustix::net::send(socket, &slices[0], SendFlags::MORE)?);
-            }
-            Ok(rustix::io::writev(socket, &slices[..count])?)
+            let none = &mut SendAncillaryBuffer::default();
+            Ok(rustix::net::sendmsg(socket, &slices[..count], none, flags)?)
         })
     }
 

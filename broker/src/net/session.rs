@@ -126,6 +126,12 @@ enum Event {
     Failed,
 }
 
+impl Event {
+    fn if_ok(self, result: io::Result<()>) -> Event {
+        result.map_or(Event::Failed, |()| self)
+    }
+}
+
 impl Session {
     async fn run(
         mut self,
@@ -137,6 +143,7 @@ impl Session {
         let (mut reader, writer) = socket.split();
         let writer: &TcpStream = writer.as_ref();
         let mut sleep = pin!(tokio::time::sleep(FAR));
+        let mut stop = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
         loop {
             let now = self.broker.clock.now();
             let again = self.process(now);
@@ -164,20 +171,13 @@ impl Session {
                     Ok(_) => Event::Received,
                     Err(_) => Event::Failed,
                 },
-                ended = client_ended(writer), if self.connection.is_full() => match ended {
-                    Ok(()) => Event::Ended,
-                    Err(_) => Event::Failed,
-                },
-                ready = writer.writable(), if sent == Sent::Blocked => match ready {
-                    Ok(()) => Event::Writable,
-                    Err(_) => Event::Failed,
-                },
-                read = self.outbox.cold_part(), if sent == Sent::Cold => match read {
-                    Ok(()) => Event::ColdPart,
-                    Err(_) => Event::Failed,
-                },
+                end = client_ended(writer), if self.connection.is_full() => Event::Ended.if_ok(end),
+                ready = writer.writable(), if sent == Sent::Blocked => Event::Writable.if_ok(ready),
+                read = self.outbox.cold_part(), if sent == Sent::Cold => {
+                    Event::ColdPart.if_ok(read)
+                }
                 () = sleep.as_mut() => Event::Deadline,
-                _ = shutdown.wait_for(|stop| *stop), if !draining => Event::Shutdown,
+                () = stop.as_mut(), if !draining => Event::Shutdown,
             };
             match event {
                 Event::Received => self.connection.note_received(self.broker.clock.now()),

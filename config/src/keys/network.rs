@@ -165,8 +165,8 @@ pub(super) const KEYS: &[Key] = &[
     .sets(|c, v| c.socket_listen_backlog_size = v.u32()),
     int(
         "socket.receive.buffer.bytes",
-        "102400",
-        "Receive buffer of a client's socket; -1 for the system's default.",
+        "-1",
+        "Receive buffer of a client's socket; -1 lets the system fit it to the connection.",
     )
     .at_least(-1)
     .sets(|c, v| c.socket_receive_buffer_bytes = buffer_size(v.integer())),
@@ -179,8 +179,8 @@ pub(super) const KEYS: &[Key] = &[
     .sets(|c, v| c.socket_request_max_bytes = v.u32()),
     int(
         "socket.send.buffer.bytes",
-        "102400",
-        "Send buffer of a client's socket; -1 for the system's default.",
+        "-1",
+        "Send buffer of a client's socket; -1 lets the system fit it to the connection.",
     )
     .at_least(-1)
     .sets(|c, v| c.socket_send_buffer_bytes = buffer_size(v.integer())),

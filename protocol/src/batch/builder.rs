@@ -9,7 +9,7 @@ use super::{
     COMPRESSION_MASK, CONTROL_BIT, CRC_AT, Compression, DELETE_HORIZON_BIT, LOG_APPEND_TIME_BIT,
     MAGIC, RecordBatch, TRANSACTIONAL_BIT, TimestampType,
 };
-use crate::record::{Codec, codec};
+use crate::record::{Codec, RecordRef, codec};
 use crate::types::{LeaderEpoch, Offset, ProducerId};
 use crate::wire::{put_varint, put_varlong, varint_size, varlong_size};
 
@@ -186,27 +186,14 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: &[(&[u8], Option<&[u8]>)],
     ) -> &mut Self {
-        assert!(
-            offset_delta > self.last_offset_delta,
-            "record offsets must grow"
-        );
-        let base = *self.base_timestamp.get_or_insert(timestamp);
-        let timestamp_delta = timestamp.wrapping_sub(base);
-        let size = 1
-            + varlong_size(timestamp_delta)
-            + varint_size(offset_delta)
-            + field_size(key)
+        let fields_bytes = field_size(key)
             + field_size(value)
             + varint_size(headers.len() as i32)
             + headers
                 .iter()
                 .map(|(k, v)| field_size(Some(k)) + field_size(*v))
                 .sum::<usize>();
-        self.records.reserve(size + 5);
-        put_varint(&mut self.records, size as i32);
-        self.records.put_i8(0);
-        put_varlong(&mut self.records, timestamp_delta);
-        put_varint(&mut self.records, offset_delta);
+        self.begin_record(offset_delta, timestamp, fields_bytes);
         put_field(&mut self.records, key);
         put_field(&mut self.records, value);
         put_varint(&mut self.records, headers.len() as i32);
@@ -214,10 +201,33 @@ impl BatchBuilder {
             put_field(&mut self.records, Some(key));
             put_field(&mut self.records, *value);
         }
+        self
+    }
+
+    /// The same for a record of any other batch, with its timestamp.
+    pub fn append_copy(&mut self, offset_delta: i32, record: &RecordRef<'_>) -> &mut Self {
+        self.begin_record(offset_delta, record.timestamp, record.fields().len());
+        self.records.extend_from_slice(record.fields());
+        self
+    }
+
+    /// Writes what stands before the key.
+    fn begin_record(&mut self, offset_delta: i32, timestamp: i64, fields_bytes: usize) {
+        assert!(
+            offset_delta > self.last_offset_delta,
+            "record offsets must grow"
+        );
+        let base = *self.base_timestamp.get_or_insert(timestamp);
+        let timestamp_delta = timestamp.wrapping_sub(base);
+        let size = 1 + varlong_size(timestamp_delta) + varint_size(offset_delta) + fields_bytes;
+        self.records.reserve(size + 5);
+        put_varint(&mut self.records, size as i32);
+        self.records.extend_from_slice(&[0]);
+        put_varlong(&mut self.records, timestamp_delta);
+        put_varint(&mut self.records, offset_delta);
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.last_offset_delta = offset_delta;
         self.record_count += 1;
-        self
     }
 
     /// Adds a record as it was encoded in a batch with the same base timestamp and offset.

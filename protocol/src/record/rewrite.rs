@@ -413,7 +413,7 @@ impl<'a> Pass<'a> {
 
 /// Time, place in the batch and whether there is a key, of a record that is there and well formed
 /// to its end.
-#[inline]
+#[inline(always)]
 fn whole_record(reader: &mut Reader<'_>) -> Option<(i64, i32, bool)> {
     let len = usize::try_from(reader.varint().ok()?).ok()?;
     let end = reader.position().checked_add(len)?;
@@ -431,7 +431,7 @@ fn whole_record(reader: &mut Reader<'_>) -> Option<(i64, i32, bool)> {
 }
 
 /// False if it is null.
-#[inline]
+#[inline(always)]
 fn skip_field(reader: &mut Reader<'_>) -> Option<bool> {
     match reader.varint().ok()? {
         -1 => Some(false),

@@ -8,4 +8,5 @@ mod fetch;
 mod golden;
 mod guard;
 mod produce;
+mod records;
 mod replay;

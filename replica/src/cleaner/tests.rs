@@ -205,3 +205,18 @@ fn a_small_table_of_keys_needs_several_rounds_and_comes_to_the_same_end() {
     let wanted: Vec<_> = (300u32..400).map(|n| n.to_be_bytes().to_vec()).collect();
     assert_eq!(test.values("t", 0), wanted);
 }
+
+#[test]
+fn a_large_source_is_left_to_a_flush_thread_to_be_freed() {
+    let test = compacted("t");
+    fill(&test, "t", 15_000, 10);
+    let replicas = &test.replicas;
+    replicas.cleaner.run(replicas, &Scope::All, &mut |_| true);
+    let mut jobs = std::iter::from_fn(|| replicas.flush.take());
+    let held = jobs.find_map(|job| match job {
+        Job::RemoveFiles(old) => old.replaced,
+        _ => None,
+    });
+    assert!(held.unwrap().len_bytes().unwrap() > 1 << 20);
+    assert_eq!(test.values("t", 0).len(), 10);
+}

@@ -75,3 +75,25 @@ fn growth_is_looked_at_often_only_while_much_is_written() {
     assert_eq!(look(1_200), BUSY_EVERY);
     assert!(look(1_400) > Duration::from_millis(500), "idle again");
 }
+
+#[test]
+fn marks_that_move_after_a_quiet_time_reach_their_files() {
+    let test = TestReplicas::with_config(&[("ottla.durability", "memory")]);
+    test.create_topic("t", 1);
+    test.configure("t", "retention.ms", "-1");
+    let partition = test.replicas.partitions.get("t", 0).unwrap();
+    let (dir, began) = (partition.log_dir(), test.replicas.clock.now());
+    let mut housekeeper = Housekeeper::new(&test.replicas, began);
+    let mut written = |after_seconds: u64, file: &str| {
+        housekeeper.run(&test.replicas, began + Duration::from_secs(after_seconds));
+        assert!(!dir.marks_moved.take(), "looking moves nothing");
+        let offsets = checkpoint::read_offsets(&*dir.disk, file).unwrap();
+        offsets.unwrap().into_values().next()
+    };
+    assert_eq!(written(10, checkpoint::HIGH_WATERMARKS), None);
+    append(&test, &partition, 10);
+    assert_eq!(written(20, checkpoint::HIGH_WATERMARKS), Some(Offset(1)));
+    assert_eq!(written(30, checkpoint::RECOVERY_POINTS), Some(Offset(0)));
+    test.replicas.flush.run(Job::Checkpoint(partition));
+    assert_eq!(written(40, checkpoint::RECOVERY_POINTS), Some(Offset(1)));
+}

@@ -16,7 +16,7 @@ use super::state::FlushDue;
 use super::{Effects, Inner, Partition, PartitionError, PartitionWriteBack};
 use crate::flusher::{FlushQueue, Job};
 
-/// So many batches of a mirror share a write: a restore brings small ones by the million.
+/// So many batches share a write.
 const WRITE_BATCHES: usize = 512;
 
 /// Where a follower goes on.
@@ -112,6 +112,7 @@ impl Partition {
             // Also when only some of them were written.
             if let Some(heritage) = &leader.heritage {
                 inner.log_mut()?.inherit(heritage);
+                inner.seat.marks_moved.raise();
             }
             appended?;
             self.learn(inner, &leader, effects)?;
@@ -138,7 +139,7 @@ impl Partition {
         };
         let mut batches = batches.into_iter();
         for count in 0.. {
-            if inner.is_mirror() && count % WRITE_BATCHES == 0 {
+            if count % WRITE_BATCHES == 0 {
                 let next = ..batches.len().min(WRITE_BATCHES);
                 inner
                     .log_mut()?

@@ -95,6 +95,7 @@ impl Partition {
             && let Ok(log) = inner.log_mut()
         {
             log.note_deletion(stable_end, clock.wall_ms());
+            inner.seat.marks_moved.raise();
         }
     }
 
@@ -112,6 +113,7 @@ impl Partition {
     pub(crate) fn write_history(&self) {
         if let Ok(Err(error)) = self.timeline().map(|timeline| timeline.write()) {
             tracing::debug!(partition = ?self, %error, "append times were not written");
+            self.place.load().marks_moved.raise();
         }
     }
 

@@ -124,6 +124,7 @@ impl Partition {
         log.advance_log_start_offset(start)?;
         if let Some(heritage) = heritage.filter(|it| it.deletion.below == log.log_start_offset()) {
             log.inherit(heritage);
+            self.place.load().marks_moved.raise();
         }
         if rises {
             self.note_deletion(inner);

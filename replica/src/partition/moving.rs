@@ -194,6 +194,7 @@ impl Partition {
             self.note_deletion(inner);
             inner.seat = dir.seat();
             self.place.store(Arc::clone(dir));
+            inner.seat.marks_moved.raise();
             inner.moving = None;
             self.bound_for.store(None);
             inner.held = false;

@@ -252,8 +252,7 @@ impl Partition {
         let mut marks = inner.marks()?;
         let log = inner.log()?;
         if let Some(diverging) = diverging(log, from) {
-            let diverging = Some(diverging);
-            let nothing = PartitionRead::nothing(marks, from.offset, diverging);
+            let nothing = PartitionRead::nothing(marks, from.offset, Some(diverging));
             return Ok(Ok(nothing));
         }
         if from.offset < marks.log_start_offset || from.offset > marks.log_end_offset {
@@ -274,6 +273,7 @@ impl Partition {
         }
         let upper = marks.upper(from.isolation);
         if from.offset >= upper {
+            inner.log()?.note_caught_up(0);
             let mut nothing = PartitionRead::nothing(marks, from.offset, None);
             nothing.heritage = heritage(inner.log()?, from, from.offset);
             return Ok(Ok(nothing));
@@ -281,6 +281,11 @@ impl Partition {
         inner.used = true;
         let log = inner.log()?;
         let found = find(log, upper)?;
+        if let Ok((read, ..)) = &found
+            && read.next_offset >= upper
+        {
+            log.note_caught_up(read.size_bytes);
+        }
         Ok(found.map(|(read, aborted, heritage)| PartitionRead {
             marks,
             size_bytes: u64::from(read.size_bytes),
@@ -305,6 +310,7 @@ impl Partition {
         };
         if matches!(error, ReadError::Corrupt { .. }) && first() {
             tracing::error!(partition = ?self, %error, "a client's read met damaged bytes");
+            self.place.load().met_damage.raise();
         }
     }
 

@@ -413,3 +413,16 @@ fn what_was_warmed_is_used_while_the_log_is_the_same() {
     let read = world.read_with(0, warmed);
     assert_eq!(read.next_offset, Offset(2), "an append replaces nothing");
 }
+
+#[test]
+fn a_reader_that_has_caught_up_is_served_from_memory() {
+    use ottla_storage::disk::RecordData::{Bytes, File};
+    for found_nothing in [true, false] {
+        let world = world(Durability::Memory);
+        world.append(1).unwrap();
+        let before = world.read(i64::from(found_nothing)).unwrap();
+        assert!(matches!(before.data[..], [] | [File(_)]));
+        world.append(1).unwrap();
+        assert!(matches!(world.read(1).unwrap().data[..], [Bytes(_)]));
+    }
+}

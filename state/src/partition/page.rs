@@ -34,15 +34,8 @@ impl Packer {
     }
 
     pub(super) fn push(&mut self, record: &RecordRef<'_>) -> Result<(), Refusal> {
-        let headers: Vec<_> = record.headers().collect();
         let (delta, batch) = self.batch_for(record.offset.0)?;
-        batch.append_at(
-            delta,
-            record.timestamp,
-            record.key(),
-            record.value(),
-            &headers,
-        );
+        batch.append_copy(delta, record);
         Ok(())
     }
 

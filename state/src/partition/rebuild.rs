@@ -8,7 +8,7 @@ use super::snapshot::Snapshot;
 use super::source::{Missing, records_at};
 use super::survey::Surveyor;
 use super::table::KeyHash;
-use super::{Desk, Replica, check_reached};
+use super::{Desk, Replica, check_reached, newest};
 use crate::placement::Placements;
 use crate::question::{
     Answer, Basis, Batches, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, Survey, Via, Want,
@@ -152,6 +152,11 @@ impl Rebuild<'_> {
     }
 
     fn digest(&self) -> Result<(Digest, Placements), Refusal> {
+        // An archive has no cheap way back: an object that has left its cache is fetched again.
+        if self.snapshot.is_none() && self.via != Via::Archive {
+            let surveyor = self.desk.surveyor(self.basis.partition_count);
+            return newest::digest(self.replica, self.basis, surveyor);
+        }
         let Survey {
             values, placements, ..
         } = self.survey(&[])?;

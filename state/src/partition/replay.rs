@@ -56,6 +56,26 @@ impl<'a> Replay<'a> {
         self.each_in(|_| true, visit)
     }
 
+    /// The batches that count, checked, in the runs of [`source::backwards`].
+    pub(super) fn backwards(
+        &mut self,
+        mut visit: impl FnMut(&[RecordBatchView<'_>]) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        source::backwards(self.source, self.range.clone(), |run| {
+            let mut counted = Vec::with_capacity(run.len());
+            for &batch in run {
+                source::check_crc(self.source, batch)?;
+                if batch.is_transactional() && self.fates.is_none() {
+                    self.fates = Some(self.read_ahead(self.range.start)?);
+                }
+                if !batch.is_control() && self.counts(batch)? {
+                    counted.push(batch);
+                }
+            }
+            visit(&counted)
+        })
+    }
+
     /// The offsets of one key. Most batches are only searched for its bytes.
     pub(super) fn of_key(mut self, key: &[u8]) -> Result<Offsets, Refusal> {
         // Keys begin alike more often than they end so, and a search is slow where much is alike.
@@ -100,15 +120,16 @@ impl<'a> Replay<'a> {
     ) -> Result<(), Refusal> {
         let (source, range) = (self.source, self.range.clone());
         source::batches(source, &range, |batch| {
+            // Also of those that are passed over: a flipped bit may be what hides a key.
+            source::check_crc(source, batch)?;
             if batch.is_control() || !is_wanted(batch) || !self.counts(batch)? {
-                // A flipped bit may be what hides it.
-                return source::check_crc(source, batch);
+                return Ok(());
             }
-            source::records(source, batch, |record| {
-                if range.contains(&record.offset.0) {
+            source::records(source, batch, range.start, |record| {
+                if record.offset.0 < range.end {
                     visit(record);
                 }
-                Ok(())
+                Ok(record.offset.0)
             })
         })
     }

@@ -1,15 +1,21 @@
 //! Walks over batches and records, be they in a log or in a snapshot.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{RecordLimits, RecordRef, Records};
+use ottla_protocol::types::Offset;
 
 use crate::Refusal;
 
 /// Reads begin small, for single records, and grow while they are worth it.
 const READ_BYTES: Range<u32> = 8 << 10..512 << 10;
+/// Of a walk backwards: so much is read forwards at a time, as disks like it.
+const STRETCH_BYTES: usize = if cfg!(test) { 600 } else { 16 << 20 };
+/// So much stays in the cache of a core while it is looked at twice.
+const RUN_BYTES: usize = if cfg!(test) { 250 } else { 128 << 10 };
 
 pub trait Source {
     /// Whole batches, from the first that reaches `offset` on; none at the end. Refuses when nobody
@@ -22,11 +28,11 @@ pub trait Source {
     fn damaged(&self, why: String) -> Refusal;
 }
 
-/// `visit` says at which offset it wants to go on, if at all.
+/// `visit` gets each batch with the buffer that holds it, and says where to go on, if at all.
 fn walk(
     source: &dyn Source,
     mut wanted: i64,
-    mut visit: impl FnMut(RecordBatchView<'_>) -> Result<Option<i64>, Refusal>,
+    mut visit: impl FnMut(RecordBatchView<'_>, &Bytes) -> Result<Option<i64>, Refusal>,
 ) -> Result<(), Refusal> {
     let mut max_bytes = READ_BYTES.start;
     loop {
@@ -42,7 +48,7 @@ fn walk(
                 read_to = batch.last_offset().next().0;
                 if read_to > wanted {
                     used_bytes += batch.size_bytes();
-                    let Some(next) = visit(batch)? else {
+                    let Some(next) = visit(batch, &bytes)? else {
                         return Ok(());
                     };
                     wanted = next.max(read_to);
@@ -63,7 +69,7 @@ fn walk(
     }
 }
 
-/// The batches with an offset in `range`. Their checksums are left to [`records`].
+/// The batches with an offset in `range`. Their checksums are left to `visit`.
 pub(super) fn batches(
     source: &dyn Source,
     range: &Range<i64>,
@@ -72,12 +78,50 @@ pub(super) fn batches(
     if range.is_empty() {
         return Ok(());
     }
-    walk(source, range.start, |batch| {
+    walk(source, range.start, |batch, _| {
         if batch.base_offset().0 < range.end {
             visit(batch)?;
         }
         Ok(Some(batch.last_offset().next().0).filter(|next| *next < range.end))
     })
+}
+
+/// The same in short runs, the newest run first. Within a run the batches ascend.
+pub(super) fn backwards(
+    source: &dyn Source,
+    mut range: Range<i64>,
+    mut visit: impl FnMut(&[RecordBatchView<'_>]) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    // How many offsets may fill a stretch. If they are too many, the oldest are read again.
+    let mut stride = 16;
+    while !range.is_empty() {
+        let mut start = range.start.max(range.end - stride);
+        let (mut stretch, mut size_bytes) = (VecDeque::<(i64, Bytes)>::new(), 0);
+        walk(source, start, |batch, buffer| {
+            let next = batch.last_offset().next().0;
+            if batch.base_offset().0 < range.end {
+                while size_bytes > STRETCH_BYTES
+                    && let Some((behind, bytes)) = stretch.pop_front()
+                {
+                    (start, size_bytes) = (behind, size_bytes - bytes.len());
+                }
+                start = start.min(batch.base_offset().0.max(range.start));
+                size_bytes += batch.size_bytes();
+                stretch.push_back((next, buffer.slice_ref(batch.bytes())));
+            }
+            Ok(Some(next).filter(|next| *next < range.end))
+        })?;
+        let run_len = (stretch.len() * RUN_BYTES / size_bytes.max(1)).max(1);
+        for run in stretch.make_contiguous().rchunks(run_len) {
+            source.reached(run[0].0)?;
+            let run = run.iter().map(|(_, bytes)| RecordBatchView::parse(bytes));
+            let run: Result<Vec<_>, _> = run.collect();
+            visit(&run.map_err(|error| source.damaged(error.to_string()))?)?;
+        }
+        let growth = if size_bytes * 2 < STRETCH_BYTES { 2 } else { 1 };
+        (stride, range.end) = ((range.end - start).saturating_mul(growth), start);
+    }
+    Ok(())
 }
 
 /// The first record in `range` with a timestamp after that time, or the end of `range`.
@@ -87,13 +131,14 @@ pub fn first_younger(
     time_ms: i64,
 ) -> Result<i64, Refusal> {
     let mut first = range.end;
-    walk(source, range.start, |batch| {
+    walk(source, range.start, |batch, _| {
         if batch.header().max_timestamp > time_ms {
-            records(source, batch, |record| {
-                if record.timestamp > time_ms && record.offset.0 >= range.start {
+            check_crc(source, batch)?;
+            records(source, batch, range.start, |record| {
+                if record.timestamp > time_ms {
                     first = first.min(record.offset.0);
                 }
-                Ok(())
+                Ok(record.offset.0)
             })?;
         }
         Ok(Some(batch.last_offset().next().0).filter(|next| *next < first))
@@ -119,29 +164,39 @@ fn unreadable(
     ))
 }
 
+/// Of a batch whose checksum is right, from offset `wanted` on. `visit` answers an offset before
+/// which it wants no more.
 pub(super) fn records(
     source: &dyn Source,
     batch: RecordBatchView<'_>,
-    mut visit: impl FnMut(&RecordRef<'_>) -> Result<(), Refusal>,
+    mut wanted: i64,
+    mut visit: impl FnMut(&RecordRef<'_>) -> Result<i64, Refusal>,
 ) -> Result<(), Refusal> {
-    check_crc(source, batch)?;
     let failed = |error| unreadable(source, batch, error);
     let mut records = Records::open(batch, source.record_limits()).map_err(failed)?;
-    let mut last_delta = -1;
-    while let Some(record) = records.next_ref() {
-        let record = record.map_err(failed)?;
+    let (mut next, last) = (batch.base_offset().0, batch.last_offset().0);
+    loop {
+        if wanted > next {
+            records.skip_towards(Offset(wanted));
+        }
+        let record = match records.next_ref() {
+            Some(Ok(record)) => record,
+            Some(Err(error)) => return Err(failed(error)),
+            None => return Ok(()),
+        };
         // Compressed batches of known clients are stored unopened, and a state is made of offsets.
-        if record.offset_delta <= last_delta || record.offset > batch.last_offset() {
+        if !(next..=last).contains(&record.offset.0) {
             return Err(unreadable(
                 source,
                 batch,
                 "its records' offsets are out of order",
             ));
         }
-        last_delta = record.offset_delta;
-        visit(&record)?;
+        next = record.offset.0.saturating_add(1);
+        if record.offset.0 >= wanted {
+            wanted = visit(&record)?;
+        }
     }
-    Ok(())
 }
 
 /// Whether records may be gone that a survey has seen.
@@ -155,12 +210,12 @@ pub(super) enum Missing {
 /// The records at ascending offsets, while `visit` answers true; false if it did not.
 pub(super) fn records_at(
     source: &dyn Source,
-    offsets: impl Iterator<Item = i64>,
+    mut offsets: impl Iterator<Item = i64>,
     missing: Missing,
     mut visit: impl FnMut(&RecordRef<'_>) -> Result<bool, Refusal>,
 ) -> Result<bool, Refusal> {
-    let mut offsets = offsets.peekable();
-    let Some(&first) = offsets.peek() else {
+    let mut wanted = offsets.next();
+    let Some(first) = wanted else {
         return Ok(true);
     };
     let gone = || match missing {
@@ -168,19 +223,21 @@ pub(super) fn records_at(
         Missing::PassedOver => Ok(()),
     };
     let mut goes_on = true;
-    walk(source, first, |batch| {
-        records(source, batch, |record| {
-            while goes_on && let Some(wanted) = offsets.next_if(|next| *next <= record.offset.0) {
-                match wanted == record.offset.0 {
+    walk(source, first, |batch, _| {
+        check_crc(source, batch)?;
+        records(source, batch, wanted.unwrap_or(i64::MAX), |record| {
+            while let Some(offset) = wanted.filter(|offset| *offset <= record.offset.0) {
+                match offset == record.offset.0 {
                     true => goes_on = visit(record)?,
                     false => gone()?,
                 }
+                wanted = offsets.next().filter(|_| goes_on);
             }
-            Ok(())
+            Ok(wanted.unwrap_or(i64::MAX))
         })?;
-        Ok(offsets.peek().copied().filter(|_| goes_on))
+        Ok(wanted)
     })?;
-    if goes_on && offsets.peek().is_some() {
+    if wanted.is_some() {
         gone()?;
     }
     Ok(goes_on)

@@ -8,7 +8,7 @@ use crate::placement::Placements;
 use crate::question::Survey;
 use crate::{Offsets, Refusal};
 
-const GROUP_KEYS: usize = 128;
+pub(super) const GROUP_KEYS: usize = 128;
 const GROUP_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +28,7 @@ struct Group {
 
 impl Group {
     /// True when it is full.
+    #[inline]
     fn push(&mut self, key: &[u8], slot: Slot) -> bool {
         self.places
             .push(self.keys.len()..self.keys.len() + key.len());
@@ -87,8 +88,8 @@ impl Surveyor<'_> {
             let mut lasts: Vec<i64> = table.iter().map(|(_, last)| last).collect();
             lasts.sort_unstable();
             let (tombstones, values) = lasts.split_at(lasts.partition_point(|last| *last < 0));
-            survey.values |= &values.iter().copied().collect();
-            survey.tombstones |= &tombstones.iter().rev().map(|last| !last).collect();
+            survey.values |= &Offsets::ascending(values.iter().copied());
+            survey.tombstones |= &Offsets::ascending(tombstones.iter().rev().map(|last| !last));
             drop(lasts);
             passed(&table)?;
             if !table.next_pass() {

@@ -6,6 +6,7 @@
 
 use std::hint::black_box;
 
+use memmap2::{Advice, MmapMut};
 use siphasher::sip128::SipHasher13;
 
 /// What a key may cost: its slot in a table with room to spare, and again while that is rebuilt.
@@ -18,6 +19,7 @@ pub(super) type HashKey = (u64, u64);
 pub(super) struct KeyHash(pub(super) u64, pub(super) u64);
 
 impl KeyHash {
+    #[inline]
     pub(super) fn of(hash_key: HashKey, key: &[u8]) -> KeyHash {
         let hash = SipHasher13::new_with_keys(hash_key.0, hash_key.1).hash(key);
         KeyHash(hash.h1, hash.h2)
@@ -34,9 +36,58 @@ pub(super) type Slot = (KeyHash, i64);
 /// No record has this offset.
 const FREE: i64 = i64::MAX;
 
+/// They fit one page of memory.
+const FIRST_SLOTS: usize = 128;
+
+/// Slots in huge pages, where the system has them: with small ones, each probe of a large table
+/// also waits for the page tables. Zeros are a free slot, so new memory needs no filling.
+struct Slots {
+    memory: MmapMut,
+    len: usize,
+}
+
+impl Slots {
+    fn new(len: usize) -> Slots {
+        let memory =
+            MmapMut::map_anon(len * size_of::<Slot>()).expect("memory for a table of keys");
+        let _ = memory.advise(Advice::HugePage);
+        Slots { memory, len }
+    }
+
+    #[inline]
+    fn get(&self, at: usize) -> Slot {
+        let words = &self.memory.as_chunks().0[at * 3..][..3];
+        let word = |n: usize| u64::from_ne_bytes(words[n]);
+        (KeyHash(word(0), word(1)), word(2) as i64 ^ FREE)
+    }
+
+    #[inline]
+    fn set(&mut self, at: usize, (hash, last): Slot) {
+        let words = &mut self.memory.as_chunks_mut().0[at * 3..][..3];
+        words[0] = hash.0.to_ne_bytes();
+        words[1] = hash.1.to_ne_bytes();
+        words[2] = (last ^ FREE).to_ne_bytes();
+    }
+
+    /// Brings slots and their neighbours into the cache. Loads that do not depend on each other
+    /// wait for the memory together: the more of them, the less else stands in their loop.
+    fn load(&self, places: impl Iterator<Item = usize>) {
+        let starts: Vec<usize> = places.map(|at| at * size_of::<Slot>()).collect();
+        let byte = |at: usize| self.memory.get(at).copied().unwrap_or_default();
+        let both_lines = |all, start: &usize| all ^ byte(*start) ^ byte(start + 63);
+        black_box(starts.iter().fold(0, both_lines));
+    }
+
+    fn taken(&self) -> impl Iterator<Item = Slot> {
+        (0..self.len)
+            .map(|at| self.get(at))
+            .filter(|slot| slot.1 != FREE)
+    }
+}
+
 pub(super) struct Table {
     /// At most two in three are taken, so a probe ends.
-    slots: Vec<Slot>,
+    slots: Slots,
     len: usize,
     slots_max: usize,
     /// Which first halves of hashes belong to this pass, both included.
@@ -46,17 +97,18 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) fn new(memory_bytes: usize) -> Table {
+        let slots_max = (memory_bytes / KEY_BYTES * 3 / 2).max(8);
         Table {
-            slots: vec![(KeyHash(0, 0), FREE); 8],
+            slots: Slots::new(FIRST_SLOTS.min(slots_max)),
             len: 0,
-            slots_max: (memory_bytes / KEY_BYTES * 3 / 2).max(8),
+            slots_max,
             low: 0,
             high: u64::MAX,
         }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Slot> {
-        self.slots.iter().copied().filter(|slot| slot.1 != FREE)
+        self.slots.taken()
     }
 
     /// With plain offsets for tombstones, too.
@@ -67,19 +119,25 @@ impl Table {
         all
     }
 
+    #[inline]
     pub(super) fn takes(&self, hash: KeyHash) -> bool {
         (self.low..=self.high).contains(&hash.0)
     }
 
+    /// How often the hashes of a pass were halved.
+    pub(super) fn depth(&self) -> usize {
+        (self.high - self.low).leading_zeros() as usize
+    }
+
+    /// The greatest [`Table::depth`] at which a hash that this pass took still belongs to it.
+    pub(super) fn depth_of(&self, hash: KeyHash) -> usize {
+        (hash.0 - self.low).leading_zeros() as usize
+    }
+
     /// `on_new` hears the places in the group of keys that were not known.
     pub(super) fn put(&mut self, group: &[Slot], mut on_new: impl FnMut(usize)) {
-        // Loads that do not depend on each other wait for the memory together.
-        let mut loaded = 0;
-        for (hash, _) in group {
-            let at = self.home(*hash);
-            loaded ^= self.slots[at].0.0 ^ self.slots.get(at + 2).map_or(0, |next| next.1 as u64);
-        }
-        black_box(loaded);
+        self.slots
+            .load(group.iter().map(|(hash, _)| self.home(*hash)));
         for (at, slot) in group.iter().enumerate() {
             if self.insert(*slot) {
                 on_new(at);
@@ -94,46 +152,66 @@ impl Table {
             return false;
         };
         (self.low, self.high) = (low, low.saturating_add(self.high - self.low));
-        self.slots.iter_mut().for_each(|slot| slot.1 = FREE);
+        self.slots.memory.fill(0);
         self.len = 0;
         true
     }
 
     /// By the half that does not choose the pass.
+    #[inline]
     fn home(&self, hash: KeyHash) -> usize {
-        ((u128::from(hash.1) * self.slots.len() as u128) >> 64) as usize
+        ((u128::from(hash.1) * self.slots.len as u128) >> 64) as usize
     }
 
     /// True for a new key.
-    #[inline]
+    #[inline(always)]
     fn insert(&mut self, slot: Slot) -> bool {
         if !self.takes(slot.0) {
             return false;
         }
         let mut at = self.home(slot.0);
-        while self.slots[at].0 != slot.0 && self.slots[at].1 != FREE {
-            at = if at + 1 == self.slots.len() {
-                0
-            } else {
-                at + 1
-            };
+        while self.slots.get(at).0 != slot.0 && self.slots.get(at).1 != FREE {
+            at = if at + 1 == self.slots.len { 0 } else { at + 1 };
         }
-        let is_new = std::mem::replace(&mut self.slots[at], slot).1 == FREE;
+        let is_new = self.slots.get(at).1 == FREE;
+        self.slots.set(at, slot);
         self.len += usize::from(is_new);
         is_new
     }
 
     fn make_room(&mut self) {
-        while self.len * 3 > self.slots.len() * 2 {
-            if self.slots.len() == self.slots_max {
+        while self.len * 3 > self.slots.len * 2 {
+            if self.slots.len == self.slots_max {
                 self.high = self.low.midpoint(self.high);
             }
-            let count = (self.slots.len() * 4).min(self.slots_max);
-            let before = std::mem::replace(&mut self.slots, vec![(KeyHash(0, 0), FREE); count]);
+            let count = (self.slots.len * 4).min(self.slots_max);
+            let before = std::mem::replace(&mut self.slots, Slots::new(count));
             self.len = 0;
-            for slot in before.into_iter().filter(|slot| slot.1 != FREE) {
+            for slot in before.taken() {
                 self.insert(slot);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_that_grows_and_overflows_tells_the_last_offset_of_each_key_once() {
+        let slot = |n: i64| (KeyHash::of((1, 2), &(n % 5000).to_be_bytes()), n);
+        let slots: Vec<Slot> = (0..7000).map(slot).collect();
+        let (mut table, mut lasts) = (Table::new(2000 * KEY_BYTES), Vec::new());
+        loop {
+            slots.chunks(100).for_each(|group| table.put(group, drop));
+            assert!(table.len <= 2000);
+            lasts.extend(table.iter());
+            if !table.next_pass() {
+                break;
+            }
+        }
+        lasts.sort_by_key(|slot| slot.1);
+        assert_eq!(lasts, slots[2000..]);
     }
 }

@@ -68,6 +68,8 @@ pub(super) struct World {
     pub(super) by_index: usize,
     /// So many calls fail before one gets through.
     pub(super) outage: usize,
+    /// Answers that nobody has waited for, by ticket.
+    pub(super) held: BTreeMap<u64, Reply>,
     questions: Cell<u64>,
     now: Instant,
 }
@@ -101,6 +103,7 @@ impl World {
             now_ms: 1,
             by_index: 0,
             outage: 0,
+            held: BTreeMap::new(),
             questions: Cell::new(0),
             now: Instant::now(),
         }
@@ -352,17 +355,24 @@ impl Brokers for World {
             self.outage = left;
             return Err(StateError::Unreachable("nobody listens".to_owned()));
         }
-        let Work::New(questions) = Request::from_wire(&request.to_wire())
-            .unwrap()
-            .unwrap()
-            .work
-        else {
-            panic!("no ticket was given");
+        let request = Request::from_wire(&request.to_wire()).unwrap().unwrap();
+        let questions = match request.work {
+            Work::New(questions) => questions,
+            Work::Ticket(ticket) => {
+                let ended = Reply::Refused(Refusal::NotNow("ended".to_owned()));
+                return Ok(self.held.remove(&ticket).unwrap_or(ended));
+            }
         };
         let answers = questions
             .iter()
             .map(|one| self.answer(one.partition as usize, &one.ask));
-        Reply::from_wire(&Reply::Done(answers.collect()).to_wire())
+        let reply = Reply::from_wire(&Reply::Done(answers.collect()).to_wire())?;
+        if request.wait_ms > 0 {
+            return Ok(reply);
+        }
+        let ticket = self.questions.get();
+        self.held.insert(ticket, reply);
+        Ok(Reply::Working { ticket, done: 0 })
     }
 
     fn now(&self) -> Instant {

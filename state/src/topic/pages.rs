@@ -1,5 +1,5 @@
-//! The records at given offsets, a page at a time. A broker keeps nothing between two pages, so a
-//! new leader goes on where the last one stopped.
+//! The records at given offsets, a page at a time. Each is a question of its own, so a new leader
+//! goes on where the last one stopped. The broker packs the next page while this one is read.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use ottla_protocol::record::{RecordLimits, RecordRef, Records};
 use ottla_protocol::types::BrokerId;
 
 use super::{Entry, Moment, Place};
-use crate::brokers::go_on;
+use crate::brokers::{Addressed, Begun, go_on};
 use crate::question::{Batches, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, Via, Want};
 use crate::{Brokers, Offsets, StateError};
 
@@ -46,6 +46,8 @@ pub struct Pages {
     /// Partitions and their offsets, in the order in which they are read.
     parts: VecDeque<(i32, Offsets)>,
     next_offset: i64,
+    /// The question for the page at `next_offset`.
+    ahead: Option<Begun>,
     keys_only: bool,
     replica: Option<BrokerId>,
     via: Via,
@@ -61,6 +63,7 @@ impl Pages {
             total: parts.iter().map(|(_, offsets)| offsets.len()).sum(),
             parts,
             next_offset: 0,
+            ahead: None,
             keys_only: false,
             replica: None,
             via: Via::Best,
@@ -90,39 +93,52 @@ impl Pages {
     }
 
     pub fn next(&mut self, brokers: &mut dyn Brokers) -> Result<Option<Page>, StateError> {
-        while let Some(&(partition, ref all)) = self.parts.front() {
-            let offsets = page_of(all, self.next_offset);
-            let Some(first) = offsets.first() else {
-                self.parts.pop_front();
-                self.next_offset = 0;
-                continue;
-            };
-            go_on(brokers, self.done, self.total)?;
-            let want = match self.keys_only {
-                true => Want::Keys(offsets),
-                false => Want::Records {
-                    offsets,
-                    max_bytes: PAGE_BYTES_MAX,
-                },
-            };
-            let question = (
-                self.replica,
-                self.moment.question(partition, self.via, want),
-            );
-            let page = self.moment.ask::<Batches>(brokers, &[question])?.pop();
-            let page = page.filter(|page| page.next_offset > first);
-            let page = page.ok_or_else(|| StateError::garbled("a page leads nowhere"))?;
-            let read = all
-                .iter_from(first)
-                .take_while(|offset| *offset < page.next_offset);
-            self.done += read.count() as u64;
-            self.next_offset = page.next_offset;
-            return Ok(Some(Page {
-                partition,
-                batches: page.bytes.into(),
-            }));
+        let Some(first) = self.seek() else {
+            return Ok(None);
+        };
+        go_on(brokers, self.done, self.total)?;
+        let page: Option<Batches> = match self.ahead.take().and_then(|one| one.answer(brokers)) {
+            None => self.moment.ask(brokers, &[self.question(first)])?.pop(),
+            page => page,
+        };
+        let page = page.filter(|page| page.next_offset > first.offset);
+        let page = page.ok_or_else(|| StateError::garbled("a page leads nowhere"))?;
+        self.done += self.parts[0].1.count_in(first.offset..page.next_offset);
+        self.next_offset = page.next_offset;
+        if let Some(next) = self.seek() {
+            self.ahead = self.moment.leaders.begin(brokers, self.question(next));
         }
-        Ok(None)
+        Ok(Some(Page {
+            partition: first.partition,
+            batches: page.bytes.into(),
+        }))
+    }
+
+    /// Where the next page begins. Its part is then the first.
+    fn seek(&mut self) -> Option<Place> {
+        loop {
+            let &(partition, ref offsets) = self.parts.front()?;
+            if let Some(offset) = offsets.iter_from(self.next_offset).next() {
+                return Some(Place { partition, offset });
+            }
+            self.parts.pop_front();
+            self.next_offset = 0;
+        }
+    }
+
+    fn question(&self, first: Place) -> Addressed {
+        let offsets = page_of(&self.parts[0].1, first.offset);
+        let want = match self.keys_only {
+            true => Want::Keys(offsets),
+            false => Want::Records {
+                offsets,
+                max_bytes: PAGE_BYTES_MAX,
+            },
+        };
+        (
+            self.replica,
+            self.moment.question(first.partition, self.via, want),
+        )
     }
 
     pub(super) fn visit(
@@ -154,7 +170,7 @@ impl Pages {
 }
 
 pub(super) fn page_of(offsets: &Offsets, first: i64) -> Offsets {
-    offsets.iter_from(first).take(PAGE_RECORDS_MAX).collect()
+    Offsets::ascending(offsets.iter_from(first).take(PAGE_RECORDS_MAX))
 }
 
 /// The records of pages one by one, each with its own bytes.

@@ -172,7 +172,9 @@ impl Log {
         let write_back = self.write_back();
         match header.leader_epoch.is_of_mirror() {
             true => self.note_foreign(&header),
-            false => self.tail.push(batch),
+            // A copy may be compacted, and only reads of files know what clients can take of that.
+            false if at.origin == Origin::Replica => self.tail.clear(),
+            false => self.tail.push(&batch, at.now_ms),
         }
         Ok(Appended {
             base_offset,

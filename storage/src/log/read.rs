@@ -26,6 +26,7 @@ use super::index::{AbortedTransaction, SegmentIndex};
 use super::scan::{Found, LOOKUP_BYTES, Scan, ScanError, Waits, cold};
 use super::scrub::{DamagedPlace, obstacles};
 use super::segment::Segment;
+use super::tail::TAIL_BYTES_MAX;
 use crate::disk::{Disk, DiskFile, FileRange, RecordData};
 
 /// An answer spans at most this many segments.
@@ -159,6 +160,14 @@ impl Log {
         Resident::of(read, || ColdRead::of_records(self, wanted))
     }
 
+    /// A reader has all that it may see, after an answer of this size: unless that was long, the
+    /// next batches are kept in memory for it.
+    pub fn note_caught_up(&self, answer_bytes: u32) {
+        if answer_bytes as usize <= TAIL_BYTES_MAX / 2 {
+            self.tail.want();
+        }
+    }
+
     fn read_with(&self, wanted: &Wanted, waits: Waits) -> Result<LogRead, ReadError> {
         let from = wanted.from;
         self.check_range(from)?;
@@ -179,7 +188,7 @@ impl Log {
                 data: data.collect(),
                 size_bytes: tail.size_bytes,
                 next_offset: tail.next_offset,
-                is_partial: tail.next_offset < upper,
+                is_partial: tail.size_bytes > 0 && tail.next_offset < upper,
             });
         }
         let wanted = Wanted { upper, ..*wanted };

@@ -19,7 +19,7 @@ use super::checkpoint::remove_if_there;
 use super::error::LogError;
 use super::segment::{INDEX_FILES, path};
 use super::youngest::AgeCheck;
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskFile};
 use crate::layout::SegmentFile;
 
 /// The suffix of files that have left the log; Kafka's.
@@ -67,6 +67,8 @@ pub struct Expired {
 pub struct OldFiles {
     disk: Arc<dyn Disk>,
     pub paths: Vec<String>,
+    /// Its name is another file's already: the thread that drops it frees its space.
+    pub replaced: Option<Arc<dyn DiskFile>>,
     pub segments: usize,
     pub size_bytes: u64,
 }
@@ -76,6 +78,7 @@ impl OldFiles {
         OldFiles {
             disk: Arc::clone(disk),
             paths: Vec::new(),
+            replaced: None,
             segments: 0,
             size_bytes: 0,
         }

@@ -4,9 +4,9 @@
 //! [`INTEREST_BYTES`] of appends, so a partition that nobody tails pays nothing. All tails of a
 //! log directory share one byte budget; a tail that finds it spent drops its own oldest batches.
 //! Invariant: the batches are contiguous and the last one ends at the log end.
-//! Small batches are copied, so that they do not pin the socket buffer they came in, and the
-//! smallest share chunks. Deliberately absent: eviction across logs (it would need their locks),
-//! time.
+//! Batches are copied, so that they do not pin the socket buffer they came in. Large batches and
+//! long answers come from the file, where `sendfile` saves more than its calls cost. Deliberately
+//! absent: eviction across logs (it would need their locks).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use ottla_protocol::types::Offset;
 use crate::sync::{AtomicU64, AtomicUsize};
 
 /// How much may be appended after the last read near the end before the tail is dropped.
-const INTEREST_BYTES: u64 = 4 << 20;
+const INTEREST_BYTES: u64 = 2 * TAIL_BYTES_MAX as u64;
 /// The most one log keeps.
-const TAIL_BYTES_MAX: usize = 2 << 20;
-/// Batches below this are copied: the frames of the smallest share one buffer per connection.
-const COPY_BELOW_BYTES: usize = 64 << 10;
-/// Batches below this are copied into a chunk that they share.
-const SHARE_BELOW_BYTES: usize = 16 << 10;
-const CHUNK_BYTES: usize = 64 << 10;
+pub(super) const TAIL_BYTES_MAX: usize = 128 << 10;
+const BATCH_BYTES_MAX: usize = 64 << 10;
+/// Readers at the end have had a batch by then, and a thousand slow logs would fill the budget.
+const AGE_MS_MAX: u64 = 1_000;
+/// What a batch takes beside its bytes: its entry, its count of readers, the allocator's heads.
+const ENTRY_BYTES: usize = 128;
 /// Neighbours below this are joined in an answer: a piece has a cost of its own.
 const JOIN_BELOW_BYTES: usize = 2 << 10;
 
@@ -67,6 +67,7 @@ impl TailBudget {
 struct TailBatch {
     base_offset: Offset,
     last_offset: Offset,
+    appended_ms: i64,
     bytes: Bytes,
 }
 
@@ -76,7 +77,6 @@ pub(crate) struct Tail {
     budget: Arc<TailBudget>,
     batches: VecDeque<TailBatch>,
     bytes: usize,
-    chunk: BytesMut,
     appended_bytes: u64,
     /// The tail is kept until `appended_bytes` reaches this.
     wanted_until: AtomicU64,
@@ -95,7 +95,6 @@ impl Tail {
             budget,
             batches: VecDeque::new(),
             bytes: 0,
-            chunk: BytesMut::new(),
             appended_bytes: 0,
             wanted_until: AtomicU64::new(0),
         }
@@ -108,58 +107,47 @@ impl Tail {
     }
 
     /// Takes the batch that was just written at the log end.
-    pub(crate) fn push(&mut self, batch: RecordBatch) {
-        let len = batch.size_bytes();
+    pub(crate) fn push(&mut self, batch: &RecordBatch, now_ms: i64) {
+        let len = batch.size_bytes() + ENTRY_BYTES;
         self.appended_bytes += len as u64;
-        if self.appended_bytes > self.wanted_until.load(Relaxed) {
+        if len > BATCH_BYTES_MAX || self.appended_bytes > self.wanted_until.load(Relaxed) {
             self.clear();
             return;
         }
-        while self.bytes + len > TAIL_BYTES_MAX && self.drop_oldest() {}
+        let is_old = |first: &TailBatch| first.appended_ms.abs_diff(now_ms) > AGE_MS_MAX;
+        while self.bytes + len > TAIL_BYTES_MAX || self.batches.front().is_some_and(is_old) {
+            self.drop_oldest();
+        }
         while !self.budget.reserve(len) {
             if !self.drop_oldest() {
                 return;
             }
         }
         self.bytes += len;
-        let header = *batch.header();
-        let bytes = match len < COPY_BELOW_BYTES {
-            true => self.copy(batch.bytes()),
-            false => batch.freeze(),
-        };
-        let (base_offset, last_offset) = (header.base_offset, header.last_offset());
         self.batches.push_back(TailBatch {
-            base_offset,
-            last_offset,
-            bytes,
+            base_offset: batch.header().base_offset,
+            last_offset: batch.header().last_offset(),
+            appended_ms: now_ms,
+            bytes: Bytes::copy_from_slice(batch.bytes()),
         });
-    }
-
-    fn copy(&mut self, bytes: &[u8]) -> Bytes {
-        if bytes.len() >= SHARE_BELOW_BYTES {
-            return Bytes::copy_from_slice(bytes);
-        }
-        if self.chunk.capacity() < bytes.len() {
-            self.chunk = BytesMut::with_capacity(CHUNK_BYTES);
-        }
-        self.chunk.extend_from_slice(bytes);
-        self.chunk.split().freeze()
     }
 
     fn drop_oldest(&mut self) -> bool {
         let Some(oldest) = self.batches.pop_front() else {
             return false;
         };
-        self.bytes -= oldest.bytes.len();
-        self.budget.release(oldest.bytes.len());
+        let len = oldest.bytes.len() + ENTRY_BYTES;
+        self.bytes -= len;
+        self.budget.release(len);
         true
     }
 
     pub(crate) fn clear(&mut self) {
-        self.budget.release(self.bytes);
-        self.bytes = 0;
+        // Every append without a reader comes here, and the budget is one cache line of all cores.
+        if self.bytes > 0 {
+            self.budget.release(std::mem::take(&mut self.bytes));
+        }
         self.batches = VecDeque::new();
-        self.chunk = BytesMut::new();
     }
 
     /// Whole batches from the one that contains `from`, below `upper`; `None` when the tail does
@@ -263,10 +251,10 @@ mod tests {
     fn nothing_is_kept_until_somebody_reads_at_the_end() {
         let budget = TailBudget::new(1 << 20);
         let mut tail = Tail::new(Arc::clone(&budget));
-        tail.push(batch(0, 10));
+        tail.push(&batch(0, 10), 0);
         assert_eq!(budget.used_bytes(), 0);
         tail.want();
-        tail.push(batch(1, 10));
+        tail.push(&batch(1, 10), 0);
         assert!(budget.used_bytes() > 0);
         assert!(read_all(&tail, 0).is_none());
         assert!(read_all(&tail, 1).is_some());
@@ -278,9 +266,22 @@ mod tests {
         let mut tail = Tail::new(Arc::clone(&budget));
         tail.want();
         for offset in 0..100 {
-            tail.push(batch(offset, 100 << 10));
+            tail.push(&batch(offset, 10 << 10), 0);
         }
         assert_eq!(budget.used_bytes(), 0);
+    }
+
+    #[test]
+    fn old_batches_go_and_a_large_one_leaves_no_gap() {
+        let mut tail = Tail::new(TailBudget::new(1 << 20));
+        tail.want();
+        for offset in 0..3 {
+            tail.push(&batch(offset, 10), offset * 600);
+        }
+        assert!(read_all(&tail, 0).is_none() && read_all(&tail, 1).is_some());
+        tail.push(&batch(3, BATCH_BYTES_MAX), 1_200);
+        tail.push(&batch(4, 10), 1_200);
+        assert!(read_all(&tail, 2).is_none() && read_all(&tail, 4).is_some());
     }
 
     #[test]
@@ -291,7 +292,7 @@ mod tests {
         for offset in 0..20 {
             let batch = batch(offset, 100);
             wanted.push(batch.bytes().to_vec());
-            tail.push(batch);
+            tail.push(&batch, 0);
         }
         let (all, next) = read_all(&tail, 3).unwrap();
         assert_eq!((all, next), (wanted[3..].concat(), Offset(20)));
@@ -316,7 +317,7 @@ mod tests {
         let mut tail = Tail::new(Arc::clone(&budget));
         tail.want();
         for offset in 0..100 {
-            tail.push(batch(offset, 1_000));
+            tail.push(&batch(offset, 1_000), 0);
             assert!(budget.used_bytes() <= 10_000);
         }
         assert!(read_all(&tail, 90).is_none());
@@ -330,10 +331,10 @@ mod tests {
         let mut tail = Tail::new(TailBudget::new(1 << 20));
         tail.want();
         for offset in 0..4 {
-            tail.push(batch(offset, 50));
+            tail.push(&batch(offset, 50), 0);
         }
-        tail.push(batch(4, 40 << 10));
-        tail.push(batch(5, 50));
+        tail.push(&batch(4, 40 << 10), 0);
+        tail.push(&batch(5, 50), 0);
         let read = tail.read(Offset(0), u32::MAX, Offset(6), true).unwrap();
         assert_eq!(read.data.len(), 3);
         assert_eq!(read.data[1].as_ptr(), tail.batches[4].bytes.as_ptr());

@@ -331,3 +331,18 @@ fn a_new_replica_follows_a_log_that_starts_inside_a_batch() {
         (2, (3, 3))
     );
 }
+
+#[test]
+fn batches_that_come_together_are_written_at_once_and_not_kept_in_memory() {
+    let disk = Arc::new(MemoryDisk::new());
+    let (leader, follower) = (replica(1), replica_on(disk.clone(), 2));
+    append(&leader, b"first");
+    follow(&leader, &follower);
+    follower.with_log(|log| log.note_caught_up(0));
+    (0..50).for_each(|_| append(&leader, b"later"));
+    let before = disk.operations();
+    follow(&leader, &follower);
+    assert_eq!((marks(&follower).1, disk.operations() - before), (51, 1));
+    let kept_bytes = follower.with_log(|log| log.config().tail_budget.used_bytes());
+    assert_eq!(kept_bytes, Some(0));
+}

@@ -7,6 +7,9 @@ use super::{CompactionError, Swap};
 use crate::log::Log;
 use crate::log::retain::OldFiles;
 
+/// A smaller source is freed by its rename: thousands of them would each keep a descriptor.
+const HELD_BYTES_MIN: u64 = 1 << 20;
+
 /// How a round reaches its log: under its lock, for a moment.
 pub trait LogAccess {
     /// `None` when the log is not there any more.
@@ -49,6 +52,7 @@ fn swap_in(
     rewritten: Rewritten,
     old_files: &mut dyn FnMut(OldFiles),
 ) -> Result<(), CompactionError> {
+    let is_large = rewritten.extents[0].size_bytes >= HELD_BYTES_MIN;
     let mut swap = locked(access, |log| log.begin_swap(rewritten))?;
     if let Err(error) = swap.commit() {
         locked(access, |log| log.abandon_swap(&swap))?;
@@ -60,8 +64,11 @@ fn swap_in(
         let _ = access.with_log(Log::poison);
         return Err(error);
     }
+    let source = is_large.then(|| swap.hold_source());
     locked(access, |log| log.finish_swap(&swap))?;
-    swap.sync()
+    swap.sync()?;
+    source.into_iter().for_each(old_files);
+    Ok(())
 }
 
 fn install(access: &impl LogAccess, swap: &mut Swap) -> Result<OldFiles, CompactionError> {

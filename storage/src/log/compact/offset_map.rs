@@ -3,6 +3,9 @@
 //! Keys are known by a keyed 128-bit hash: who does not know the round's key cannot make two of
 //! them meet, and by chance two of a billion keys meet once in 10^20 rounds. Open addressing with
 //! linear probing; nothing is ever taken out. Invariant: at most `capacity` keys, so a probe ends.
+//!
+//! Beside it, in a sixteenth of its memory at most, a bit for each dirty offset says that a later
+//! record has its key: the pass that rewrites then neither hashes nor waits for the table's memory.
 
 use std::hash::Hasher;
 
@@ -23,13 +26,15 @@ pub(crate) struct OffsetMap {
     key: (u64, u64),
     len: usize,
     capacity: usize,
+    first_dirty: Offset,
+    superseded: Vec<u8>,
 }
 
 impl OffsetMap {
-    /// A table for `wanted` keys, or for as many as fit `memory_bytes`, filled up to
-    /// `load_factor`. There is always room for one key.
+    /// A table for `wanted` keys from `first_dirty` on, or for as many as fit `memory_bytes`,
+    /// filled up to `load_factor`. There is always room for one key.
     pub(crate) fn new(
-        wanted: u64,
+        (first_dirty, wanted): (Offset, u64),
         memory_bytes: usize,
         load_factor: f64,
         key: (u64, u64),
@@ -48,11 +53,14 @@ impl OffsetMap {
             key,
             len: 0,
             capacity,
+            first_dirty,
+            superseded: vec![0; (wanted / 8).min(memory_bytes as u64 / 16) as usize],
         }
     }
 
     pub(crate) fn clear(&mut self) {
         self.slots.fill([0; 3]);
+        self.superseded.fill(0);
         self.len = 0;
     }
 
@@ -63,18 +71,43 @@ impl OffsetMap {
     /// Notes an offset of a key, later than all before; false when the table is full.
     pub(crate) fn put(&mut self, hash: KeyHash, offset: Offset) -> bool {
         let at = self.find(hash);
+        let earlier = Offset(self.slots[at][2] as i64 - 1);
         if self.slots[at][2] == 0 {
             if self.len >= self.capacity {
                 return false;
             }
             self.len += 1;
+        } else if let Some((byte, bit)) = self.bit_of(earlier) {
+            self.superseded[byte] |= bit;
         }
         self.slots[at] = [hash[0], hash[1], offset.0 as u64 + 1];
         true
     }
 
+    /// Before the keys of a batch are put. Offsets inside a compressed one are its client's claim:
+    /// where two records may have the same, a bit would stand for both.
+    pub(crate) fn check_offsets(&mut self, keys: &[(KeyHash, Offset)], batch_last: Offset) {
+        let ascend = keys.is_sorted_by(|one, next| one.1 < next.1);
+        if !ascend || keys.last().is_some_and(|last| last.1 > batch_last) {
+            self.superseded = Vec::new();
+        }
+    }
+
+    /// Whether a later record has the key of this one.
+    pub(crate) fn is_superseded(&self, key: &[u8], offset: Offset, batch_last: Offset) -> bool {
+        match self.bit_of(offset).filter(|_| offset <= batch_last) {
+            Some((byte, bit)) => self.superseded[byte] & bit != 0,
+            None => self.get(key).is_some_and(|last| offset < last),
+        }
+    }
+
+    fn bit_of(&self, offset: Offset) -> Option<(usize, u8)> {
+        let place = usize::try_from(offset - self.first_dirty).ok()?;
+        (place / 8 < self.superseded.len()).then_some((place / 8, 1 << (place % 8)))
+    }
+
     /// The last offset of a key, if it is in the table.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<Offset> {
+    fn get(&self, key: &[u8]) -> Option<Offset> {
         let slot = self.slots[self.find(self.hash(key))];
         slot[2].checked_sub(1).map(|offset| Offset(offset as i64))
     }
@@ -109,7 +142,7 @@ mod tests {
 
     #[test]
     fn the_last_offset_of_each_key_is_found_as_in_a_map() {
-        let mut map = OffsetMap::new(5_000, 1 << 20, 0.9, (1, 2));
+        let mut map = OffsetMap::new((Offset(1_001), 17_000), 1 << 20, 0.9, (1, 2));
         let mut model = BTreeMap::new();
         for n in 0..20_000u64 {
             let key = (n.wrapping_mul(0x9e37_79b9) % 5_000).to_be_bytes();
@@ -122,11 +155,32 @@ mod tests {
             assert_eq!(map.get(&key), model.get(&key).copied());
         }
         assert_eq!(map.get(b""), None);
+        for n in 0..20_000u64 {
+            let (key, offset) = (
+                (n.wrapping_mul(0x9e37_79b9) % 5_000).to_be_bytes(),
+                Offset(n as i64),
+            );
+            assert_eq!(
+                map.is_superseded(&key, offset, offset),
+                offset < model[&key],
+                "{n}"
+            );
+        }
+    }
+
+    #[test]
+    fn records_that_claim_one_offset_do_not_share_their_fate() {
+        let mut map = OffsetMap::new((Offset(0), 100), 1 << 20, 0.9, (1, 2));
+        let keys = [(b"a", 0), (b"b", 0), (b"a", 2)].map(|(key, at)| (map.hash(key), Offset(at)));
+        map.check_offsets(&keys, Offset(2));
+        assert!(keys.iter().all(|(key, offset)| map.put(*key, *offset)));
+        assert!(map.is_superseded(b"a", Offset(0), Offset(2)));
+        assert!(!map.is_superseded(b"b", Offset(0), Offset(2)));
     }
 
     #[test]
     fn a_full_table_takes_known_keys_and_no_new_ones() {
-        let mut map = OffsetMap::new(u64::MAX, 100 * SLOT_BYTES, 0.5, (3, 4));
+        let mut map = OffsetMap::new((Offset(0), u64::MAX), 100 * SLOT_BYTES, 0.5, (3, 4));
         for n in 0..50u8 {
             assert!(map.put(map.hash(&[n]), Offset(0)), "{n}");
         }
@@ -138,11 +192,16 @@ mod tests {
 
     #[test]
     fn memory_follows_the_number_of_keys_and_is_bounded() {
-        let bytes = |wanted, memory| OffsetMap::new(wanted, memory, 0.9, (0, 0)).slots.len() * 24;
+        let bytes = |wanted, memory| {
+            OffsetMap::new((Offset(0), wanted), memory, 0.9, (0, 0))
+                .slots
+                .len()
+                * 24
+        };
         assert!(bytes(100, 1 << 30) < 4 << 10);
         assert!(bytes(u64::MAX, 1 << 20) <= 1 << 20);
         // The smallest table still takes a key.
-        let mut smallest = OffsetMap::new(0, 0, 0.0, (0, 0));
+        let mut smallest = OffsetMap::new((Offset(0), 0), 0, 0.0, (0, 0));
         let key = smallest.hash(b"k");
         assert!(smallest.put(key, Offset(0)));
     }

@@ -219,7 +219,9 @@ impl Rewrite<'_> {
         let Some(key) = record.key() else {
             return false;
         };
-        let last = self.map.get(key).is_none_or(|last| record.offset >= last);
+        let last = !self
+            .map
+            .is_superseded(key, record.offset, header.last_offset());
         let expired = header.has_delete_horizon() && self.now_ms >= header.base_timestamp;
         last && (record.value().is_some() || !expired)
     }

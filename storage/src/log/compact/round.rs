@@ -33,6 +33,7 @@ use crate::log::{Edge, Log, Timeline, control};
 pub(super) const CLEANED_SUFFIX: &str = ".cleaned";
 /// Batches are found and read through a buffer of at least this size.
 const BUFFER_BYTES_MIN: usize = 64 << 10;
+const WRITE_BACK_BYTES: u64 = 1 << 20;
 const TRANSACTION_INDEX_BYTES_MAX: u64 = 256 << 20;
 
 /// How much a round may use, and what time it is.
@@ -219,7 +220,7 @@ impl Log {
             latest: Offset(end_offset.0 - 1),
             producers: ActiveProducers::of(self),
             map: OffsetMap::new(
-                wanted,
+                (cleanable.first_dirty, wanted),
                 limits.map_memory_bytes,
                 limits.map_load_factor,
                 limits.hash_key,
@@ -364,6 +365,7 @@ impl Compaction {
             // It stays as it is, and nobody can read it: it must not supersede anything.
             return Ok(None);
         };
+        self.map.check_offsets(&keys, header.last_offset());
         for (key, offset) in keys {
             if !self.map.put(key, offset) {
                 return Ok(Some(Offset(offset.0 - 1)));
@@ -775,6 +777,11 @@ impl Output {
         let parts = [IoSlice::new(&self.buffer)];
         let written = self.file.write_at(self.written, &parts);
         written.map_err(|error| CompactionError::io(&self.path, error))?;
+        let piece_start = |position: u64| position - position % WRITE_BACK_BYTES;
+        let whole = piece_start(self.written)..piece_start(self.position());
+        // A hint, so that the disk works while the next batches are read. Failures show at the
+        // sync.
+        let _ = self.file.start_write_back(whole);
         self.written += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())

@@ -26,7 +26,7 @@ use ottla_protocol::types::Offset;
 
 use super::CompactionError;
 use super::round::{CLEANED_SUFFIX, Compaction, Rewritten};
-use crate::disk::{DirEntry, Disk};
+use crate::disk::{DirEntry, Disk, DiskFile};
 use crate::layout::SegmentFile;
 use crate::log::Log;
 use crate::log::checkpoint::remove_if_there;
@@ -98,6 +98,15 @@ impl Swap {
             }
             Err(error) => Err(CompactionError::io(&to, error)),
         }
+    }
+
+    /// Keeps the first source open. The rename over it would otherwise free its pages and blocks,
+    /// with the log's lock: a fifth of a second for a gigabyte.
+    pub(super) fn hold_source(&self) -> OldFiles {
+        let source = path(&self.dir, self.base, SegmentFile::Log);
+        let mut old = OldFiles::none(&self.disk);
+        old.replaced = self.disk.open(&source).and_then(DiskFile::pin).ok();
+        old
     }
 
     /// Until the checkpoint that is being written is done.

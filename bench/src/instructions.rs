@@ -1,0 +1,85 @@
+//! What one request of each hot path executes in a real broker, counted and not timed, so that
+//! `bench/tests/instructions.rs` can hold it against a record on a busy machine.
+//!
+//! One network thread gets one request at a time. What still depends on time (a timer that rings, a
+//! request that comes in two reads) only adds work, so the cheapest of several rounds counts.
+//! Answers fit into the socket's buffer, or the work would depend on how fast the client reads.
+
+use anyhow::{Context as _, Result};
+use rustix::io::{ReadWriteFlags, preadv2};
+use std::io::{IoSliceMut, Write as _};
+use std::process::Command;
+
+use crate::peer::Places;
+use crate::scale::callgrind::{Counted, Counts, Scope};
+use crate::scale::output;
+use crate::scale::work::{KB_16, SMALL, Step, Topic};
+
+const ROUNDS: usize = 5;
+const STEPS: usize = 10;
+
+/// What is counted of each path.
+pub const COLUMNS: [&str; 3] = ["instructions", "atomic instructions", "allocations"];
+
+/// Its name, the partitions and the class of its topic, and its requests.
+type HotPath = (
+    &'static str,
+    i32,
+    &'static str,
+    fn(&Topic<'_>) -> Result<Step>,
+);
+
+#[rustfmt::skip]
+const PATHS: &[HotPath] = &[
+    ("produce 100 B", 1, "memory", |topic| topic.produce(0..1, SMALL)),
+    ("produce 100 B, synced", 1, "commit", |topic| topic.produce(0..1, SMALL)),
+    ("produce 100 B, idempotent", 1, "memory", |topic| topic.produce_idempotent()),
+    ("produce 16 KB", 1, "memory", |topic| topic.produce(0..1, KB_16)),
+    ("produce to 32 partitions", 32, "memory", |topic| topic.produce_to_all(32)),
+    ("fetch 100 B", 1, "memory", |topic| topic.fetch(0..1, SMALL, 1)),
+    ("fetch 80 KB", 1, "memory", |topic| topic.fetch(0..1, KB_16, 5)),
+    ("a parked fetch and the produce that wakes it", 1, "memory", |topic| topic.tail(1)),
+    ("incremental fetch of 100 idle partitions", 100, "memory", |topic| topic.idle_session()),
+    ("metadata of 10 partitions", 10, "memory", |topic| topic.metadata()),
+    ("offset commit, synced", 1, "memory", |topic| topic.commit(1)),
+    ("heartbeat", 1, "memory", |topic| topic.heartbeat(1)),
+];
+
+/// The [`COLUMNS`] per request, for each path.
+pub fn count(places: &Places) -> Result<Vec<(&'static str, [f64; 3])>> {
+    let broker = Counted::start(places, 1, Scope::RequestCore)?;
+    let mut rows = Vec::new();
+    for (index, &(name, partitions, class, work)) in PATHS.iter().enumerate() {
+        let topic = Topic::create(&broker.peer, &format!("path-{index:02}"), partitions, class)?;
+        let rounds = work(&topic).and_then(|mut step| broker.rounds(&mut step, ROUNDS, STEPS));
+        let rounds = rounds.context(name)?;
+        let columns: [fn(&Counts) -> f64; 3] =
+            [|c| c.instructions, |c| c.atomics, |c| c.allocations];
+        let least = |column| rounds.iter().map(column).fold(f64::INFINITY, f64::min);
+        rows.push((name, columns.map(least)));
+    }
+    Ok(rows)
+}
+
+/// All that counts depend on besides the source.
+pub fn conditions(places: &Places) -> Result<String> {
+    let compiler = output(Command::new("rustc").arg("--version"))?;
+    // valgrind shows one and the same processor to a program on every x86 machine with AVX2.
+    let has_avx2 = std::fs::read_to_string("/proc/cpuinfo")?.contains(" avx2");
+    let vectors = if has_avx2 { " with AVX2" } else { "" };
+    // Where a file system cannot tell what is in memory, every fetch takes the way of cold reads.
+    let mut file = tempfile::tempfile_in(&places.data)?;
+    file.write_all(b"x")?;
+    let read = preadv2(
+        &file,
+        &mut [IoSliceMut::new(&mut [0])],
+        0,
+        ReadWriteFlags::NOWAIT,
+    );
+    let reads = if read.is_ok() { "with" } else { "without" };
+    let (level, architecture) = (env!("OPT_LEVEL"), std::env::consts::ARCH);
+    Ok(format!(
+        "{}, opt-level {level}, {architecture}{vectors}, {reads} RWF_NOWAIT",
+        compiler.trim()
+    ))
+}

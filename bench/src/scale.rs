@@ -1,0 +1,119 @@
+//! What more cores would add, and what grows with ten times the load: Ottla alone, a new broker for
+//! each row. The tables are written into their page, between comments that name them.
+
+pub(crate) mod callgrind;
+mod cores;
+mod growth;
+mod line;
+mod perf;
+pub(crate) mod work;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use std::fs;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use crate::options::in_clone;
+use crate::peer::{Kind, Peer, Places};
+use crate::process;
+use work::Step;
+
+/// Of one measurement; there are over a hundred.
+const DURATION: Duration = Duration::from_millis(400);
+
+type Part = fn(&Places) -> Result<String>;
+
+/// The page changes only when everything was measured.
+pub fn run(places: &Places) -> Result<()> {
+    let page = in_clone("docs/benchmarks/scale.md");
+    let mut text = fs::read_to_string(&page).with_context(|| page.display().to_string())?;
+    process::allow_all_descriptors()?;
+    // What needs tools and rights comes first, so that their lack costs no minute.
+    let parts: [(&str, Part); 4] = [
+        ("machine", |_| machine()),
+        ("threads", cores::threads),
+        ("cores", cores::second_core),
+        ("growth", growth::table),
+    ];
+    for (name, part) in parts {
+        eprintln!("-- {name}");
+        let measured = part(places)?;
+        println!("{measured}");
+        text = with_part(&text, name, &measured)?;
+    }
+    Ok(fs::write(page, text)?)
+}
+
+fn with_part(page: &str, name: &str, part: &str) -> Result<String> {
+    let (begin, end) = (format!("<!-- {name} -->"), format!("<!-- /{name} -->"));
+    let lacks = || format!("the page lacks {begin} or {end}");
+    let (before, rest) = page.split_once(&begin).with_context(lacks)?;
+    let (_, after) = rest.split_once(&end).with_context(lacks)?;
+    Ok(format!("{before}{begin}\n\n{part}\n{end}{after}"))
+}
+
+fn machine() -> Result<String> {
+    let (machine, load) = (process::machine()?, process::load_average());
+    Ok(format!(
+        "Measured on {machine}; load average before the run: {load:.1}.\n"
+    ))
+}
+
+/// The first two lines of a Markdown table; `titles` are parted by `|`.
+fn head(titles: &str) -> String {
+    format!(
+        "| {titles} |\n|{}\n",
+        "---|".repeat(titles.split('|').count())
+    )
+}
+
+/// A broker with so many network threads, and one coordinator for all groups.
+fn start(places: &Places, threads: usize) -> Result<Peer> {
+    let threads = format!("ottla.worker.threads={threads}");
+    let settings = [
+        &threads,
+        "offsets.topic.num.partitions=1",
+        "group.initial.rebalance.delay.ms=0",
+    ];
+    Peer::start_with(Kind::Ottla, places, &settings)
+}
+
+/// What a tool prints, if it succeeds.
+pub(crate) fn output(command: &mut Command) -> Result<String> {
+    let done = command
+        .output()
+        .with_context(|| format!("cannot run {command:?}"))?;
+    let said = String::from_utf8_lossy(&done.stderr);
+    ensure!(done.status.success(), "{command:?} failed: {said}");
+    Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+}
+
+struct Timed {
+    requests: f64,
+    per_second: f64,
+    /// Of the whole broker, the kernel's work for it included, per request.
+    cpu_us: f64,
+}
+
+/// Repeats each step on a thread of its own for [`DURATION`].
+fn timed(peer: &Peer, steps: &mut [Step]) -> Result<Timed> {
+    let (cpu, began) = (process::Meter::start(&[peer.pid()])?, Instant::now());
+    let repeat = |step: &mut Step| -> Result<usize> {
+        std::iter::from_fn(|| (began.elapsed() < DURATION).then(&mut *step)).sum()
+    };
+    let requests = std::thread::scope(|scope| {
+        let running: Vec<_> = steps
+            .iter_mut()
+            .map(|step| scope.spawn(|| repeat(step)))
+            .collect();
+        let ended = running.into_iter().map(|thread| thread.join());
+        ended
+            .map(|end| end.map_err(|_| anyhow!("a client panicked"))?)
+            .sum::<Result<usize>>()
+    })? as f64;
+    Ok(Timed {
+        requests,
+        per_second: requests / began.elapsed().as_secs_f64(),
+        cpu_us: cpu.seconds()? * 1e6 / requests,
+    })
+}

@@ -1,0 +1,162 @@
+//! A broker under callgrind, and what it executed between two moments.
+//!
+//! callgrind writes its counts out and starts from zero whenever the broker takes a connection, so
+//! a client marks a moment by connecting: the broker has no code for it, and no clock is involved.
+
+use anyhow::{Context as _, Result, ensure};
+use std::fs;
+use std::io::Read as _;
+use std::net::{Shutdown, TcpStream};
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+use tempfile::TempDir;
+
+use super::work::Step;
+use super::{output, start};
+use crate::peer::{Peer, Places};
+
+const MARK: &str = "ottla_broker::connection::Connection::new";
+/// With a wildcard in front: callgrind loses one of two names that begin alike.
+const CORE: &str = "*::connection::Connection::process";
+
+/// What is counted.
+#[derive(Clone, Copy)]
+pub(crate) enum Scope {
+    /// From a request's bytes to those of its answer: no sockets, timers or other threads.
+    RequestCore,
+    Process,
+}
+
+/// Per request.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Counts {
+    /// Without those of shared libraries: `memcpy` differs by processor, `malloc` by its past.
+    pub(crate) instructions: f64,
+    pub(crate) atomics: f64,
+    /// Without `realloc`: some lists grow with the time that passes.
+    pub(crate) allocations: f64,
+}
+
+pub(crate) struct Counted {
+    pub(crate) peer: Peer,
+    folder: TempDir,
+}
+
+impl Counted {
+    pub(crate) fn start(places: &Places, threads: usize, scope: Scope) -> Result<Counted> {
+        output(Command::new("valgrind").arg("--version")).context("run scripts/setup --all")?;
+        fs::create_dir_all(&places.data)?;
+        let folder = TempDir::with_prefix_in("callgrind-", &places.data)?;
+        // valgrind would read tables of lines for seconds, and only names are needed.
+        let mut strip = Command::new("strip");
+        strip
+            .args(["--strip-debug", "-o"])
+            .arg(folder.path().join("ottla"));
+        output(strip.arg(&places.ottla))?;
+        let only = match scope {
+            Scope::RequestCore => format!("'--toggle-collect={CORE}'"),
+            Scope::Process => String::new(),
+        };
+        let script = format!(
+            "#!/bin/sh\nexec valgrind -q --tool=callgrind --vgdb=no --collect-bus=yes {only} \
+             --compress-strings=no --dump-before={MARK} \
+             --callgrind-out-file=\"${{0%/*}}/counts\" \"${{0%/*}}/ottla\" \"$@\"\n"
+        );
+        let mut places = places.clone();
+        places.ottla = folder.path().join("counted");
+        fs::write(&places.ottla, script)?;
+        fs::set_permissions(&places.ottla, fs::Permissions::from_mode(0o755))?;
+        let peer = start(&places, threads)?;
+        Ok(Counted { peer, folder })
+    }
+
+    /// The counts of each round, after one that lets buffers and files come to be.
+    pub(crate) fn rounds(
+        &self,
+        step: &mut Step,
+        rounds: usize,
+        steps: usize,
+    ) -> Result<Vec<Counts>> {
+        let mut round = || {
+            let requests = (0..steps).map(|_| step()).sum::<Result<usize>>()?;
+            parse(&self.mark()?, requests as f64)
+        };
+        round()?;
+        (0..rounds).map(|_| round()).collect()
+    }
+
+    /// What was counted since the connection before this one.
+    fn mark(&self) -> Result<String> {
+        let mut stream = TcpStream::connect(&self.peer.bootstrap)?;
+        stream.shutdown(Shutdown::Write)?;
+        // The file is whole when the broker has got as far as closing its side.
+        stream.read_to_end(&mut Vec::new())?;
+        let files = (1..).map(|number| self.folder.path().join(format!("counts.{number}")));
+        let last = files.take_while(|file| file.exists()).last();
+        let last =
+            last.with_context(|| format!("no {MARK}: renamed, or a build without symbols"))?;
+        Ok(fs::read_to_string(last)?)
+    }
+}
+
+/// Sums a file in callgrind's format.
+fn parse(text: &str, requests: f64) -> Result<Counts> {
+    let (mut instructions, mut atomics, mut allocations) = (0.0, 0.0, 0.0);
+    let (mut is_ours, mut allocates) = (false, false);
+    let number = |line: &str, at| line.split(' ').nth(at).map_or(Ok(0.0), str::parse::<f64>);
+    let mut lines = text.lines();
+    while let Some(line) = lines.next() {
+        match line.split_once('=') {
+            Some(("ob", object)) => is_ours = object.ends_with("/ottla"),
+            Some(("cfn", callee)) => {
+                allocates = matches!(callee, "malloc" | "calloc" | "posix_memalign");
+            }
+            Some(("calls", calls)) => {
+                if is_ours && allocates {
+                    allocations += number(calls, 0)?;
+                }
+                // What the callee cost, which has lines of its own.
+                lines.next();
+            }
+            None if is_ours && line.starts_with(|c| matches!(c, '0'..='9' | '+' | '-' | '*')) => {
+                instructions += number(line, 1)?;
+                atomics += number(line, 2)?;
+            }
+            _ => {}
+        }
+    }
+    ensure!(
+        instructions > 0.0,
+        "nothing was counted: is {CORE} renamed or inlined?"
+    );
+    Ok(Counts {
+        instructions: instructions / requests,
+        atomics: atomics / requests,
+        allocations: allocations / requests,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+
+    #[test]
+    fn only_what_our_own_functions_execute_is_summed() {
+        let mut rng = StdRng::seed_from_u64(1);
+        let (mut text, mut expected) = ("events: Ir Ge\n".to_owned(), Counts::default());
+        assert!(parse(&text, 1.0).is_err());
+        for _ in 0..100 {
+            let [own, atomic, calls, other] = rng.random::<[u16; 4]>().map(f64::from);
+            text += &format!(
+                "ob=/a b/ottla\nfn=f<A = B>\n0 {own} {atomic}\ncob=libc.so\ncfn=malloc\n\
+                 calls={calls} 7 \n* {other} 1\ncfn=g\ncalls=3 0 \n0 {other}\n+1 {own}\n\n\
+                 ob=libc.so\nfn=realloc\n7 {other} 1\ncfn=malloc\ncalls=1 0 \n-2 5\n"
+            );
+            expected.instructions += own;
+            expected.atomics += atomic / 2.0;
+            expected.allocations += calls / 2.0;
+            assert_eq!(parse(&text, 2.0).unwrap(), expected);
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! Runs the rows of a table of scenarios on one or two sides, in turns.
+//!
+//! Scenarios that only send load share one warm broker for each side, and delete their topics after
+//! each turn. A turn that fails gives no figures; its broker is replaced, and the run goes on.
+
+mod cluster;
+pub mod floors;
+mod plot;
+mod records;
+mod results;
+mod sized;
+mod table;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use crate::options::{Common, in_clone};
+use crate::peer::{Kind, Peer, Places};
+use crate::report::Report;
+use crate::target::{Durability, Target};
+use crate::wire::Client;
+use results::{Measured, Results};
+use table::{Book, Needs, Scenario, Syncs, Work};
+
+/// Of shared brokers, on both sides: files go soon, and groups do not wait for long timers.
+const SETTINGS: [&str; 7] = [
+    "log.retention.check.interval.ms=1000",
+    "log.segment.delete.delay.ms=100",
+    "group.initial.rebalance.delay.ms=0",
+    "group.consumer.min.heartbeat.interval.ms=500",
+    "group.consumer.heartbeat.interval.ms=500",
+    "group.consumer.min.session.timeout.ms=6000",
+    "group.consumer.session.timeout.ms=6000",
+];
+
+/// A JVM that has just started is warmed up for so many times as long.
+const COLD_FACTOR: u32 = 4;
+
+/// What `scenarios` and `floors` both take.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Choice {
+    /// Which to run, in this order [default: all]
+    ids: Vec<String>,
+    #[command(flatten)]
+    common: Common,
+    /// Factor on bytes and durations; below 0.1, partitions and members get fewer, too
+    #[arg(long, default_value_t = 1.0, value_parser = factor)]
+    scale: f64,
+    /// Folder of the results and their page [default: docs/benchmarks; with --only, --against or
+    /// --bootstrap that of the data]
+    #[arg(long)]
+    out: Option<PathBuf>,
+    /// Measure nothing: write the page again from the saved results
+    #[arg(long)]
+    render: bool,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Plan {
+    #[command(flatten)]
+    choice: Choice,
+    /// Turns of each side
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    pairs: u32,
+    /// Seconds for which a JVM gets a scenario's load before it counts; four times that after its
+    /// start
+    #[arg(long, default_value_t = 30)]
+    warm_up: u32,
+    /// Of the records on both sides, where the scenario does not fix it
+    #[arg(long, default_value = "memory")]
+    durability: Durability,
+    /// Another binary of Ottla, in the place of Apache Kafka
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["only", "bootstrap"])]
+    against: Option<PathBuf>,
+    /// Measure a broker that runs already, of any make, without TLS or login
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "only")]
+    bootstrap: Option<String>,
+    /// Its process, to count CPU time; for a cluster several, with commas
+    #[arg(long, requires = "bootstrap", value_delimiter = ',')]
+    pid: Vec<u32>,
+    #[arg(skip)]
+    sustain: Duration,
+}
+
+fn factor(text: &str) -> Result<f64> {
+    let factor = text.parse()?;
+    ensure!((0.001..=100.0).contains(&factor), "it is from 0.001 to 100");
+    Ok(factor)
+}
+
+/// What a scenario is told, and where it leaves its figures.
+struct Turn<'a> {
+    kind: Kind,
+    places: &'a Places,
+    durability: Durability,
+    scale: f64,
+    /// Zero for Ottla.
+    warm_up: Duration,
+    sustain: Duration,
+    /// Its figures are thrown away.
+    warming: bool,
+    report: Report,
+    /// A broker whose many files go only after the last turn: ext4 makes new files slowly
+    /// right after thousands were deleted.
+    ended: Option<Peer>,
+}
+
+impl Turn<'_> {
+    fn add(&mut self, figure: &str, value: f64) {
+        self.report.add(self.kind, figure, value);
+    }
+
+    /// Of bytes or records.
+    fn amount(&self, full: f64) -> u64 {
+        (full * self.scale).ceil() as u64
+    }
+
+    /// Of partitions, members or groups.
+    fn count(&self, full: usize) -> usize {
+        (full as f64 * (self.scale * 10.0).min(1.0)).ceil() as usize
+    }
+
+    fn span(&self, full_seconds: f64) -> Duration {
+        Duration::from_secs_f64(full_seconds * self.scale)
+    }
+
+    /// Small turns that do not count: one, and more until the time is over.
+    fn warm(&self, mut work: impl FnMut(&mut Turn<'_>) -> Result<()>) -> Result<()> {
+        let began = Instant::now();
+        loop {
+            let (scale, report) = (self.scale / 4.0, Report::default());
+            work(&mut Turn {
+                scale,
+                report,
+                ended: None,
+                warming: true,
+                ..*self
+            })
+            .context("while warming up")?;
+            if began.elapsed() >= self.warm_up {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// One column of the tables.
+struct Side {
+    name: String,
+    kind: Kind,
+    places: Places,
+    ended: Vec<Peer>,
+    shared: Option<Peer>,
+    /// What that broker was started with, besides [`SETTINGS`].
+    settings: &'static [&'static str],
+    /// The scenario that it has been warmed up for.
+    warm_for: Option<&'static str>,
+}
+
+impl Side {
+    fn turn(&mut self, plan: &Plan, scenario: &Scenario) -> Result<Report> {
+        let places = self.places.clone();
+        let warm_up = u64::from(plan.warm_up) * u64::from(self.kind != Kind::Ottla);
+        let mut turn = Turn {
+            kind: self.kind,
+            places: &places,
+            durability: plan.durability_of(scenario),
+            scale: plan.choice.scale,
+            warm_up: Duration::from_secs(warm_up),
+            sustain: plan.sustain,
+            warming: false,
+            report: Report::default(),
+            ended: None,
+        };
+        let load = match scenario.work {
+            Work::Starts(work) => {
+                work(&mut turn)?;
+                self.ended.extend(turn.ended);
+                return Ok(turn.report);
+            }
+            Work::Loads(_, load) => load,
+        };
+        let mut target = self.target(plan, turn.durability)?;
+        let cleanly =
+            |turn: &mut Turn<'_>, target: &Target| target.cleaned_after(load(turn, target));
+        if self.warm_for != Some(scenario.id) {
+            if self.warm_for.replace(scenario.id).is_none() {
+                turn.warm_up *= COLD_FACTOR;
+            }
+            let scratch = target.scratch.take();
+            turn.warm(|turn| cleanly(turn, &target))?;
+            target.scratch = scratch;
+            target.settle()?;
+        }
+        cleanly(&mut turn, &target)?;
+        target.settle()?;
+        Ok(turn.report)
+    }
+
+    fn target(&mut self, plan: &Plan, durability: Durability) -> Result<Target> {
+        if let Some(bootstrap) = &plan.bootstrap {
+            let mut target = Target::running(self.kind, bootstrap, &plan.pid, durability);
+            // Only a process says that the broker is on this machine.
+            target.scratch = plan.pid.first().map(|_| self.places.data.clone());
+            return Ok(target);
+        }
+        if let Some(peer) = &self.shared {
+            return Ok(Target::of(peer, durability));
+        }
+        let mut settings = [&SETTINGS, self.settings].concat();
+        if self.kind == Kind::ApacheKafka {
+            // Or it deletes no file in its first half minute.
+            settings.push("log.initial.task.delay.ms=100");
+        }
+        let peer = Peer::start_with(self.kind, &self.places, &settings)?;
+        self.warm_for = None;
+        Ok(Target::of(self.shared.insert(peer), durability))
+    }
+
+    /// Ends the shared broker unless the scenario can use it.
+    fn prepare(&mut self, scenario: &Scenario) {
+        let settings = match scenario.work {
+            Work::Starts(_) => None,
+            Work::Loads(Needs::Files(settings), _) => Some(settings),
+            Work::Loads(..) => Some(&[][..]),
+        };
+        if settings != Some(self.settings) {
+            self.shared = None;
+        }
+        self.settings = settings.unwrap_or_default();
+    }
+}
+
+pub fn run(plan: &Plan) -> Result<()> {
+    plan.run(&table::SCENARIOS, plan.choice.common.kinds())
+}
+
+impl Plan {
+    fn run(&self, book: &Book, kinds: Vec<Kind>) -> Result<()> {
+        let Choice { ids, common, .. } = &self.choice;
+        let (chosen, places) = (book.choose(ids)?, common.places()?);
+        let aside = common.only.is_some() || self.against.is_some() || self.bootstrap.is_some();
+        let out = match &self.choice.out {
+            Some(out) => out.clone(),
+            None if aside => places.data.clone(),
+            None => in_clone("docs/benchmarks"),
+        };
+        let mut results = Results::open(book, &out)?;
+        if self.choice.render {
+            return results.save();
+        }
+        std::fs::create_dir_all(&places.data).context("--data")?;
+        crate::process::allow_all_descriptors()?;
+        let mut sides = self.sides(&places, kinds)?;
+        let mut failures = Vec::new();
+        for scenario in chosen {
+            if let Some(why) = self.left_out(scenario) {
+                println!("{} is left out: {why}.\n", scenario.id);
+                continue;
+            }
+            let measured = self.measure(scenario, &mut sides)?;
+            println!("{}", measured.section(scenario));
+            if common.json {
+                println!("{}", serde_json::to_string(&measured)?);
+            }
+            let mut wrong = measured.failures.clone();
+            if book.binding {
+                wrong.extend(measured.missed(scenario));
+            }
+            failures.extend(wrong.iter().map(|what| format!("{}: {what}", scenario.id)));
+            results.replace(scenario, measured)?;
+            eprintln!("-- saved in {}", results.path("md").display());
+        }
+        ensure!(failures.is_empty(), "{}", failures.join("\n"));
+        Ok(())
+    }
+
+    fn sides(&self, places: &Places, kinds: Vec<Kind>) -> Result<Vec<Side>> {
+        let side = |name: &str, kind, ottla: &PathBuf| {
+            if kind == Kind::Ottla && self.bootstrap.is_none() && !ottla.is_file() {
+                bail!("there is no binary of Ottla at {}", ottla.display());
+            }
+            Ok(Side {
+                name: name.to_owned(),
+                kind,
+                places: Places {
+                    ottla: std::path::absolute(ottla)?,
+                    ..places.clone()
+                },
+                ended: Vec::new(),
+                shared: None,
+                settings: &[],
+                warm_for: None,
+            })
+        };
+        let usual = |kind: Kind| side(kind.name(), kind, &places.ottla);
+        if let Some(bootstrap) = &self.bootstrap {
+            crate::process::Meter::start(&self.pid).context("--pid")?;
+            let kind = Client::connect(bootstrap).and_then(|mut client| client.kind());
+            return Ok(vec![side(
+                bootstrap,
+                kind.context("--bootstrap")?,
+                &places.ottla,
+            )?]);
+        }
+        match &self.against {
+            Some(other) => Ok(vec![
+                usual(Kind::Ottla)?,
+                side("the other Ottla", Kind::Ottla, other)?,
+            ]),
+            None => kinds.into_iter().map(usual).collect(),
+        }
+    }
+
+    fn left_out(&self, scenario: &Scenario) -> Option<&'static str> {
+        let bootstrap = self.bootstrap.as_ref()?;
+        match scenario.work {
+            Work::Starts(_) => Some("it must start or kill the broker"),
+            Work::Loads(Needs::Files(_), _) => Some("it needs the broker's files"),
+            Work::Loads(Needs::OneBroker, _) => {
+                // A broker that does not answer fails the turn.
+                let brokers = Client::connect(bootstrap).ok()?.brokers().ok()?;
+                (brokers.len() > 1).then_some("its client speaks to one broker, not to a cluster")
+            }
+            Work::Loads(Needs::Address, _) => None,
+        }
+    }
+
+    fn durability_of(&self, scenario: &Scenario) -> Durability {
+        match scenario.syncs {
+            Syncs::Always => Durability::Commit,
+            Syncs::AsChosen | Syncs::Coordinator => self.durability,
+        }
+    }
+
+    fn measure(&self, scenario: &Scenario, sides: &mut [Side]) -> Result<Measured> {
+        let mut measured = Measured::new(self, scenario, sides)?;
+        sides.iter_mut().for_each(|side| side.prepare(scenario));
+        for pair in 0..self.pairs as usize {
+            // Who goes first changes from pair to pair.
+            for place in 0..sides.len() {
+                let column = (pair + place) % sides.len();
+                let (side, began) = (&mut sides[column], Instant::now());
+                let name = format!("turn {} of {}", pair + 1, side.name);
+                eprint!("-- {}, {name}: ", scenario.id);
+                match side.turn(self, scenario) {
+                    Ok(report) => measured.add(column, pair, &report),
+                    Err(error) => {
+                        let said = side.shared.take().map(|peer| peer.log_tail());
+                        eprintln!("FAILED: {error:#}\n{}", said.unwrap_or_default());
+                        let cause = error.root_cause().to_string();
+                        let cause = cause.lines().next().unwrap_or_default();
+                        measured.failures.push(format!("{name} failed: {cause}"));
+                    }
+                }
+                eprintln!("{:.1} s", began.elapsed().as_secs_f64());
+            }
+        }
+        Ok(measured)
+    }
+}

@@ -1,0 +1,110 @@
+//! Three brokers that copy everything: their peak, their latency, and the death of one.
+
+use anyhow::{Result, ensure};
+use std::time::Duration;
+
+use super::Turn;
+use crate::paced::quantile_ms;
+use crate::peer::Peer;
+use crate::replicas;
+use crate::report::median;
+use crate::target::Target;
+use crate::traffic::{self, Load};
+
+const PARTITIONS: i32 = 12;
+pub(super) const RATE: f64 = 5000.0;
+
+pub(super) fn replicated(turn: &mut Turn<'_>) -> Result<()> {
+    let mut peers = replicas::start(turn.kind, turn.places)?;
+    let target = Target::of_all(&peers, turn.durability);
+    let steady = |turn: &mut Turn<'_>| {
+        let load = Load {
+            partitions: PARTITIONS,
+            records: turn.amount(2e6),
+            settings: &[("acks", "all")],
+            ..Load::PLAIN
+        };
+        let done = traffic::run(&target, &load)?;
+        turn.moved("peak", load.bytes(), done.seconds, done.cpu_seconds);
+        target.clean()?;
+        open_loop(turn, &target, ("", RATE), turn.span(60.0))
+    };
+    turn.warm_up *= super::COLD_FACTOR;
+    turn.warm(steady)?;
+    target.settle()?;
+    steady(turn)?;
+    let mut waits = Vec::new();
+    for kill in 0..turn.amount(30.0) as usize {
+        if kill > 0 {
+            peers[2].start_again()?;
+        }
+        // Each in its turn; the one that has just come back is not asked for the way.
+        peers.rotate_left(1);
+        waits.push(failover(turn, &mut peers)?);
+    }
+    turn.add("failover, ms: median", median(&waits).unwrap_or(f64::NAN));
+    turn.add(
+        "failover, ms: longest",
+        waits.into_iter().fold(0.0, f64::max),
+    );
+    Ok(())
+}
+
+/// The names of its figures begin with `prefix`.
+pub(super) fn open_loop(
+    turn: &mut Turn<'_>,
+    target: &Target,
+    (prefix, rate): (&str, f64),
+    span: Duration,
+) -> Result<()> {
+    for acks in ["all", "1"] {
+        let load = Load {
+            partitions: PARTITIONS,
+            lag: acks == "1",
+            settings: &[("linger.ms", "0"), ("acks", acks)],
+            ..Load::paced(rate, span)
+        };
+        let done = traffic::run(target, &load)?;
+        let mut add = |row: &str, late_us| {
+            turn.latency(&format!("{prefix}{row}"), late_us, &[50.0, 95.0, 99.0])
+        };
+        add(&format!("acks={acks}: produce"), &done.produce_us);
+        match load.lag {
+            true => add("follower lag", &done.lag_us),
+            false => add("acks=all: end to end", &done.end_to_end_us),
+        }
+        target.clean()?;
+    }
+    Ok(())
+}
+
+/// Kills the last of them under load; the longest that a record waited, in milliseconds.
+fn failover(turn: &Turn<'_>, peers: &mut [Peer]) -> Result<f64> {
+    let mut target = Target::of_all(peers, turn.durability);
+    target.pids.clear();
+    let topic = target.topic(PARTITIONS, &[])?;
+    let leads = target
+        .client()?
+        .leaders(&topic, 3)?
+        .contains_key(&peers[2].bootstrap);
+    ensure!(leads, "the broker to be killed leads nothing");
+    let load = Load {
+        partitions: PARTITIONS,
+        consumers: 0,
+        // Retries must store nothing twice, and the client's pauses are not the brokers'.
+        settings: &[
+            ("acks", "all"),
+            ("enable.idempotence", "true"),
+            ("retry.backoff.ms", "10"),
+            ("retry.backoff.max.ms", "100"),
+            ("reconnect.backoff.ms", "10"),
+            ("reconnect.backoff.max.ms", "100"),
+        ],
+        ..Load::paced(RATE, Duration::from_secs(2))
+    };
+    let done = traffic::run_on(&target, &topic, &load, || {
+        std::thread::sleep(Duration::from_secs(1));
+        peers[2].kill()
+    })?;
+    Ok(quantile_ms(&done.produce_us, 1.0))
+}

@@ -1,0 +1,264 @@
+//! The least that every release must reach, as scenarios of Ottla alone whose aims bind.
+
+use anyhow::{Result, ensure};
+use std::time::Duration;
+
+use super::sized::{self, resident_megabytes};
+use super::table::Aim::{AtLeast, AtMost};
+use super::table::Work::{Loads, Starts};
+use super::table::{Book, Needs, Scenario, Syncs};
+use super::{Choice, Turn, cluster, records};
+use crate::peer::{Kind, Peer};
+use crate::target::{Durability, Target};
+use crate::traffic::{self, Load};
+use crate::{real_client, replay, replicas, stored};
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Plan {
+    #[command(flatten)]
+    choice: Choice,
+    /// How long the sustained load lasts, such as 4h
+    #[arg(long, default_value = "20s", value_parser = humantime::parse_duration)]
+    sustain: Duration,
+}
+
+pub fn run(Plan { choice, sustain }: Plan) -> Result<()> {
+    ensure!(
+        choice.common.only != Some(Kind::ApacheKafka),
+        "the floors are Ottla's: `scenarios` measures Apache Kafka"
+    );
+    let plan = super::Plan {
+        choice,
+        pairs: 1,
+        warm_up: 0,
+        durability: Durability::Commit,
+        against: None,
+        bootstrap: None,
+        pid: Vec::new(),
+        sustain,
+    };
+    plan.run(&FLOORS, vec![Kind::Ottla])
+}
+
+const FLOORS: Book = Book {
+    name: "floors",
+    preface: "# Floors\n\nThe least that every release must reach, in the default durability \
+              class. A missed floor is bold and fails the command.\nClients are librdkafka on the \
+              same machine; latency counts from when a record was due. Sizes are those of \
+              scale 1.\n",
+    binding: true,
+    scenarios: TABLE,
+};
+
+const TABLE: &[Scenario] = &[
+    Scenario {
+        id: "F1",
+        title: "Throughput",
+        what: "One producer with `acks=all` and librdkafka's default batches, then one \
+               consumer. At about a million small records a second librdkafka needs two cores \
+               for itself, so that floor is measured with batches of 16 KB that are encoded once.",
+        syncs: Syncs::Always,
+        work: Loads(Needs::Address, throughput),
+        aims: &[
+            ("one partition, 100 B: records/s", AtLeast(100_000.0)),
+            (
+                "16 partitions, 100 B, encoded once: records/s",
+                AtLeast(1_000_000.0),
+            ),
+            ("16 partitions, 1 KB: MB/s", AtLeast(120.0)),
+            ("consume one partition, 1 KB: MB/s", AtLeast(100.0)),
+        ],
+    },
+    Scenario {
+        id: "F2",
+        title: "Consumers in a group",
+        what: "100 consumers share 100 partitions and read each record once.",
+        syncs: Syncs::Always,
+        work: Loads(Needs::Address, group),
+        aims: &[("consumers that got records", AtLeast(100.0))],
+    },
+    Scenario {
+        id: "F3",
+        title: "Sustained, normal load",
+        what: "11 MB/s in records of 1 KB are offered to one partition, with 5 ms of linger and \
+               a consumer at the tail. The floor is meant for hours: `--sustain 4h`.",
+        syncs: Syncs::Always,
+        work: Starts(sustained),
+        aims: &[
+            ("written and read: MB/s", AtLeast(10.0)),
+            ("CPU, % of a core", AtMost(20.0)),
+        ],
+    },
+    Scenario {
+        id: "F4",
+        title: "Latency with three brokers",
+        what: "1,000 records of 1 KB a second without linger, twelve partitions with three \
+               replicas, 10 s with asynchronous replication (`acks=1`) and 10 s with \
+               synchronous. Follower lag is the time from an answer with `acks=1` until a \
+               consumer has the record, which it gets only once all replicas do. The same at 5,000 \
+               has no floor: it asks the one disk of all three for up to 15,000 syncs a second.",
+        syncs: Syncs::Always,
+        work: Starts(latency),
+        aims: &[
+            ("acks=1: produce p50, ms", AtMost(5.0)),
+            ("acks=1: produce p95, ms", AtMost(10.0)),
+            ("acks=all: produce p95, ms", AtMost(25.0)),
+            ("acks=all: produce p99, ms", AtMost(50.0)),
+            ("acks=all: end to end p95, ms", AtMost(10.0)),
+            ("follower lag p95, ms", AtMost(20.0)),
+        ],
+    },
+    Scenario {
+        id: "F5",
+        title: "Memory and idleness",
+        what: "A fresh broker is given 1 GB in encoded batches of 16 KB, then 4 GB more.",
+        syncs: Syncs::Always,
+        work: Starts(footprint),
+        aims: &[
+            ("idle: CPU, % of a core", AtMost(5.0)),
+            ("resident with the first GB, MB", AtMost(50.0)),
+            ("for each further GB, MB", AtMost(1.0)),
+        ],
+    },
+    Scenario {
+        id: "F6",
+        title: "Topics and partitions",
+        what: "Each partition is written to, and read after a restart.",
+        syncs: Syncs::Always,
+        work: Starts(partitions),
+        aims: &[
+            ("topics", AtLeast(1_000.0)),
+            ("partitions", AtLeast(10_000.0)),
+            ("idle: resident beyond the base, MB", AtMost(64.0)),
+            ("idle: CPU, % of a core", AtMost(5.0)),
+        ],
+    },
+];
+
+/// librdkafka's own.
+const DEFAULTS: &[(&str, &str)] = &[
+    ("batch.size", "1000000"),
+    ("acks", "all"),
+    ("max.in.flight", "1000000"),
+];
+
+fn throughput(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
+    for (row, partitions, record_bytes, records) in [
+        ("one partition, 100 B", 1, 100, 3e6),
+        ("16 partitions, 100 B", 16, 100, 5e6),
+        ("16 partitions, 1 KB", 16, 1000, 1e6),
+    ] {
+        let load = Load {
+            partitions,
+            record_bytes,
+            records: turn.amount(records),
+            settings: DEFAULTS,
+            ..Load::PLAIN
+        };
+        let done = traffic::run(target, &load)?;
+        turn.add(
+            &format!("{row}: records/s"),
+            load.records as f64 / done.seconds,
+        );
+        turn.moved(row, load.bytes(), done.seconds, done.cpu_seconds);
+    }
+    let small = replay::Load {
+        topic: target.topic(16, &[])?,
+        partitions: 16,
+        connections: 16,
+        record_bytes: 100,
+        acks: -1,
+        ..target.replay(16_384, turn.amount(1e9))?
+    };
+    let done = replay::run(&small)?;
+    stored::check(&target.bootstrap, &small.topic, done.records)?;
+    let rate = done.records as f64 / done.elapsed.as_secs_f64();
+    turn.add("16 partitions, 100 B, encoded once: records/s", rate);
+    let fill = target.replay(16_384, turn.amount(1e9))?;
+    let written = (&*fill.topic, replay::run(&fill)?.records);
+    records::consume(turn, target, "consume one partition, 1 KB", written).map(drop)
+}
+
+fn group(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
+    let members = turn.count(100);
+    let load = Load {
+        partitions: members as i32,
+        records: turn.amount(1e4),
+        ..Load::PLAIN
+    };
+    let topic = target.topic(load.partitions, &[])?;
+    let group = real_client::Group::join(&target.bootstrap, &target.group(), &topic, members)?;
+    traffic::run_on(target, &topic, &load, || Ok(()))?;
+    let read = group.read(load.all_records())?;
+    turn.add(
+        "consumers that got records",
+        read.iter().filter(|records| **records > 0).count() as f64,
+    );
+    stored::agree(
+        &target.bootstrap,
+        &topic,
+        load.all_records(),
+        read.iter().sum(),
+    )
+}
+
+fn sustained(turn: &mut Turn<'_>) -> Result<()> {
+    let peer = Peer::start(turn.kind, turn.places)?;
+    let target = Target::of(&peer, turn.durability);
+    let topic = target.topic(1, &[("retention.bytes", "1000000000")])?;
+    let load = Load {
+        expires: true,
+        settings: DEFAULTS,
+        ..Load::paced(11_000.0, turn.sustain)
+    };
+    let done = traffic::run_on(&target, &topic, &load, || Ok(()))?;
+    turn.add("lasted, s", done.seconds);
+    turn.moved(
+        "written and read",
+        load.bytes(),
+        done.seconds,
+        done.cpu_seconds,
+    );
+    turn.add("CPU, % of a core", done.cpu_seconds * 100.0 / done.seconds);
+    turn.latency("end to end", &done.end_to_end_us, &[50.0, 99.0]);
+    turn.add("resident in the end, MB", resident_megabytes(&peer)?);
+    Ok(())
+}
+
+fn footprint(turn: &mut Turn<'_>) -> Result<()> {
+    let peer = Peer::start(turn.kind, turn.places)?;
+    let target = Target::of(&peer, turn.durability);
+    let fill = replay::Load {
+        in_flight: 64,
+        ..target.replay(16_384, turn.amount(1e9))?
+    };
+    let first = replay::run(&fill)?;
+    let rest = turn.span(3.0);
+    turn.add("idle: CPU, % of a core", target.idle_percent(rest)?);
+    let base = resident_megabytes(&peer)?;
+    turn.add("resident with the first GB, MB", base);
+    let more = replay::run(&replay::Load {
+        total_bytes: turn.amount(4e9),
+        ..fill.clone()
+    })?;
+    std::thread::sleep(rest);
+    let growth = resident_megabytes(&peer)? - base;
+    turn.add("for each further GB, MB", growth * 1e9 / more.bytes as f64);
+    stored::check(&peer.bootstrap, &fill.topic, first.records + more.records)
+}
+
+fn latency(turn: &mut Turn<'_>) -> Result<()> {
+    let peers = replicas::start(turn.kind, turn.places)?;
+    let target = Target::of_all(&peers, turn.durability);
+    cluster::open_loop(turn, &target, ("", 1000.0), turn.span(10.0))?;
+    cluster::open_loop(
+        turn,
+        &target,
+        ("at 5,000: ", cluster::RATE),
+        turn.span(10.0),
+    )
+}
+
+fn partitions(turn: &mut Turn<'_>) -> Result<()> {
+    sized::partitions(turn, (1000, 10), turn.span(20.0), turn.span(10.0))
+}

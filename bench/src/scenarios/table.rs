@@ -1,0 +1,422 @@
+//! The scenarios: what each does, what it needs, and what its figures are meant to reach.
+
+use anyhow::{Context as _, Result};
+use std::fmt;
+
+use super::{Turn, cluster, records, sized};
+use crate::report::median;
+use crate::target::Target;
+use Aim::{AtLeast, AtMost, RatioAtLeast, RatioAtMost};
+use Work::{Loads, Starts};
+
+/// Scenarios that share a command and a page.
+pub(super) struct Book {
+    pub(super) name: &'static str,
+    pub(super) preface: &'static str,
+    /// A missed aim fails the run.
+    pub(super) binding: bool,
+    pub(super) scenarios: &'static [Scenario],
+}
+
+impl Book {
+    pub(super) fn choose(&self, ids: &[String]) -> Result<Vec<&'static Scenario>> {
+        let mut all: Vec<_> = self.scenarios.iter().collect();
+        if ids.is_empty() {
+            // Those that share a broker stay together.
+            all.sort_by_key(|one| matches!(one.work, Starts(_)));
+            return Ok(all);
+        }
+        let known: String = all
+            .iter()
+            .flat_map(|one| ["\n  ", one.id, "\t", one.title])
+            .collect();
+        let find = |id: &String| {
+            let found = all.iter().find(|one| one.id.eq_ignore_ascii_case(id));
+            found
+                .copied()
+                .with_context(|| format!("{id} is not one of the {}:{known}", self.name))
+        };
+        ids.iter().map(find).collect()
+    }
+}
+
+pub(super) struct Scenario {
+    pub(super) id: &'static str,
+    pub(super) title: &'static str,
+    pub(super) what: &'static str,
+    pub(super) syncs: Syncs,
+    pub(super) work: Work,
+    /// By the name of the figure.
+    pub(super) aims: &'static [(&'static str, Aim)],
+}
+
+/// The durability of both sides.
+#[derive(Clone, Copy)]
+pub(super) enum Syncs {
+    /// By `--durability`.
+    AsChosen,
+    Always,
+    /// Records as chosen; Ottla syncs what its coordinators write, and Kafka does not.
+    Coordinator,
+}
+
+pub(super) enum Work {
+    /// Sends load to a broker that runs.
+    Loads(Needs, fn(&mut Turn<'_>, &Target) -> Result<()>),
+    /// Starts and ends brokers of its own.
+    Starts(fn(&mut Turn<'_>) -> Result<()>),
+}
+
+pub(super) enum Needs {
+    Address,
+    /// Its client does not look for leaders or coordinators.
+    OneBroker,
+    /// The log directory of a broker that has these settings.
+    Files(&'static [&'static str]),
+}
+
+/// Of Ottla's median, or of its ratio to Apache Kafka.
+#[derive(Clone, Copy)]
+pub(super) enum Aim {
+    AtMost(f64),
+    AtLeast(f64),
+    RatioAtMost(f64),
+    RatioAtLeast(f64),
+}
+
+impl Aim {
+    pub(super) fn is_ratio(self) -> bool {
+        matches!(self, RatioAtMost(_) | RatioAtLeast(_))
+    }
+
+    pub(super) fn is_ceiling(self) -> bool {
+        matches!(self, AtMost(_) | RatioAtMost(_))
+    }
+
+    pub(super) fn bound(self) -> f64 {
+        let (AtMost(bound) | AtLeast(bound) | RatioAtMost(bound) | RatioAtLeast(bound)) = self;
+        bound
+    }
+
+    pub(super) fn is_met(self, samples: &[f64]) -> bool {
+        median(samples).is_some_and(|value| match self.is_ceiling() {
+            true => value <= self.bound(),
+            false => value >= self.bound(),
+        })
+    }
+}
+
+impl fmt::Display for Aim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sign = if self.is_ceiling() { "≤" } else { "≥" };
+        let times = if self.is_ratio() { "×" } else { "" };
+        write!(f, "{sign} {}{times}", self.bound())
+    }
+}
+
+pub(super) const SCENARIOS: Book = Book {
+    name: "scenarios",
+    preface: include_str!("preface.txt"),
+    binding: false,
+    scenarios: TABLE,
+};
+
+const TABLE: &[Scenario] = &[
+    Scenario {
+        id: "S1",
+        title: "One partition",
+        what: "One producer writes 2 GB for each size of records and batches.",
+        syncs: Syncs::AsChosen,
+        work: Loads(Needs::Address, records::one_partition),
+        aims: &[
+            ("1 KB in batches of 16 KB: CPU-s/GB", RatioAtMost(0.05)),
+            ("1 KB in batches of 16 KB: CPU-s/GB", AtMost(0.6)),
+            ("1 KB in batches of 16 KB: MB/s", RatioAtLeast(4.0)),
+            ("1 KB in batches of 16 KB: times the bare loop", AtMost(1.5)),
+            ("1 KB in batches of 1 MB: CPU-s/GB", RatioAtMost(0.12)),
+            ("100 B in batches of 16 KB: CPU-s/GB", RatioAtMost(0.05)),
+            ("100 B in batches of 16 KB: CPU-s/GB", AtMost(0.6)),
+            ("100 B in batches of 16 KB: MB/s", RatioAtLeast(4.0)),
+        ],
+    },
+    Scenario {
+        id: "S2",
+        title: "Many partitions, no linger",
+        what: "Eight producers write records of 100 B with keys to 64 partitions: 20 million \
+               that are kept, then 50 million while retention deletes segments of 64 MB.",
+        syncs: Syncs::AsChosen,
+        work: Loads(Needs::Address, records::many_partitions),
+        aims: &[
+            ("all kept: CPU-s per million records", RatioAtMost(0.05)),
+            (
+                "with retention: CPU-s per million records",
+                RatioAtMost(0.1),
+            ),
+            ("with retention: records/s", RatioAtLeast(2.0)),
+        ],
+    },
+    Scenario {
+        id: "S2b",
+        title: "Large requests",
+        what: "The replayer writes 4 GB in requests of 1 MB, on eight connections with a \
+               partition each.",
+        syncs: Syncs::AsChosen,
+        work: Loads(Needs::OneBroker, records::large_requests),
+        aims: &[
+            ("produce: CPU-s/GB", RatioAtMost(0.3)),
+            ("produce: MB/s", RatioAtLeast(2.0)),
+        ],
+    },
+    Scenario {
+        id: "S3",
+        title: "Latency",
+        what: "10,000 records of 1 KB a second without linger, four partitions of one replica, \
+               a consumer at the tail; 60 s for each setting of `acks`.",
+        syncs: Syncs::AsChosen,
+        work: Loads(Needs::Address, records::latency),
+        aims: &[
+            ("acks=1: produce p50, ms", RatioAtMost(0.3)),
+            ("acks=1: produce p99, ms", RatioAtMost(0.1)),
+            ("acks=1: produce p99.9, ms", RatioAtMost(0.1)),
+            ("acks=1: end to end p50, ms", RatioAtMost(0.3)),
+            ("acks=1: end to end p99, ms", RatioAtMost(0.1)),
+            ("acks=1: end to end p99, ms", AtMost(1.0)),
+            ("acks=1: end to end p99.9, ms", RatioAtMost(0.1)),
+            ("acks=all: produce p50, ms", RatioAtMost(0.3)),
+            ("acks=all: produce p99, ms", RatioAtMost(0.1)),
+            ("acks=all: produce p99.9, ms", RatioAtMost(0.1)),
+            ("acks=all: end to end p50, ms", RatioAtMost(0.3)),
+            ("acks=all: end to end p99, ms", RatioAtMost(0.1)),
+            ("acks=all: end to end p99, ms", AtMost(1.0)),
+            ("acks=all: end to end p99.9, ms", RatioAtMost(0.1)),
+        ],
+    },
+    Scenario {
+        id: "S3b",
+        title: "A sync before every answer",
+        what: "50 producers, records of 1 KB, four partitions, `acks=all`. For 60 s the \
+               replayer in a closed loop, with one record on the way for each; then for 60 s \
+               librdkafka with 10,000 records a second and a consumer at the tail.",
+        syncs: Syncs::Always,
+        work: Loads(Needs::OneBroker, sized::synced),
+        aims: &[
+            ("acknowledgements/s", RatioAtLeast(20.0)),
+            ("open loop: produce p99, ms", RatioAtMost(0.1)),
+        ],
+    },
+    Scenario {
+        id: "S4",
+        title: "Warm read",
+        what: "4 GB in one partition, records of 1 KB in batches of 1 MB, are read from the \
+               page cache in fetches of 1 MB.",
+        syncs: Syncs::AsChosen,
+        work: Loads(Needs::Address, records::warm_read),
+        aims: &[
+            ("librdkafka: CPU-s/GB", RatioAtMost(0.2)),
+            ("librdkafka: CPU-s/GB", AtMost(0.2)),
+            ("librdkafka: MB/s", RatioAtLeast(2.0)),
+            ("drain: CPU-s/GB", RatioAtMost(0.2)),
+            ("drain: CPU-s/GB", AtMost(0.2)),
+            ("drain: MB/s", RatioAtLeast(2.0)),
+        ],
+    },
+    Scenario {
+        id: "S5",
+        title: "Twenty consumers at the tail",
+        what: "20 MB/s in records of 1 KB go to one partition for 60 s, and each consumer reads \
+               all. CPU includes what the writes cost.",
+        syncs: Syncs::AsChosen,
+        work: Loads(Needs::Address, records::fan_out),
+        aims: &[
+            ("delivered: CPU-s/GB", RatioAtMost(0.1)),
+            ("end to end p99, ms", RatioAtMost(0.2)),
+        ],
+    },
+    Scenario {
+        id: "S6",
+        title: "Cold read",
+        what: "The drain reads 8 GB that were dropped from the page cache, while encoded \
+               batches of 16 KB go to another topic at 20 MB/s.",
+        syncs: Syncs::AsChosen,
+        work: Loads(Needs::Files(&[]), sized::cold_read),
+        aims: &[
+            ("catch-up, MB/s", RatioAtLeast(1.0)),
+            (
+                "produce during the catch-up, ms: 99th percentile",
+                RatioAtMost(0.1),
+            ),
+        ],
+    },
+    Scenario {
+        id: "S7",
+        title: "Ten thousand partitions",
+        what: "100 topics of 100 partitions are created, written to, left alone, watched for 60 \
+               s and started again. Both sides write checkpoints every 10 s. From scale 0.1 on, \
+               the rest lasts 45 s and the watch 20 s at least.",
+        syncs: Syncs::AsChosen,
+        work: Starts(sized::dense),
+        aims: &[
+            ("first write to each, s", RatioAtMost(0.03)),
+            ("first write to each: refused at first", AtMost(0.0)),
+            ("idle: resident, MB", RatioAtMost(0.1)),
+            ("idle: resident, MB", AtMost(64.0)),
+            ("idle: descriptors", AtMost(1_023.0)),
+            ("idle: CPU, % of a core", RatioAtMost(0.02)),
+            (
+                "after a clean stop: every partition is served, s",
+                RatioAtMost(0.01),
+            ),
+        ],
+    },
+    Scenario {
+        id: "S8",
+        title: "A large group",
+        what: "1,000 members share 1,000 partitions, in each protocol. One dies without a word; \
+               a tenth is replaced in five waves; a tenth leaves. Members are minimal clients \
+               that read nothing, so the pause is the time that partitions had no owner. \
+               Brokers that the benchmark starts have no initial delay, heartbeats every 500 \
+               ms, and give up the dead member after 6 s; these timers are most of each time. \
+               Only Ottla is tried with five times the members.",
+        syncs: Syncs::Coordinator,
+        work: Loads(Needs::OneBroker, sized::large_group),
+        aims: &[
+            ("classic: all join, s", RatioAtMost(0.3)),
+            ("classic: one dies, s", RatioAtMost(0.3)),
+            ("classic: a tenth is replaced, s", RatioAtMost(0.3)),
+            ("consumer: all join, s", RatioAtMost(0.3)),
+            ("consumer: one dies, s", RatioAtMost(0.3)),
+            ("consumer: a tenth is replaced, s", RatioAtMost(0.3)),
+        ],
+    },
+    Scenario {
+        id: "S9",
+        title: "Offset commits",
+        what: "200 groups commit ten partitions in each request for 30 s, in a closed loop with \
+               five encoded requests on the way for each.",
+        syncs: Syncs::Coordinator,
+        work: Loads(Needs::OneBroker, sized::offset_commits),
+        aims: &[
+            ("commits (requests)/s", RatioAtLeast(5.0)),
+            ("commits (requests)/s", AtLeast(100_000.0)),
+        ],
+    },
+    Scenario {
+        id: "S10",
+        title: "Transactions",
+        what: "Eight minimal producers write ten records to three partitions and commit, in a \
+               closed loop for 30 s. Then a log with a tenth of its transactions aborted is \
+               read in both isolation levels.",
+        syncs: Syncs::Coordinator,
+        work: Loads(Needs::OneBroker, sized::transact),
+        aims: &[
+            ("transactions/s", RatioAtLeast(10.0)),
+            ("a transaction takes, ms: 99th percentile", RatioAtMost(0.1)),
+        ],
+    },
+    Scenario {
+        id: "S11",
+        title: "Compaction",
+        what: "5 GB in records of 1 KB, nine tenths of them superseded, are compacted while \
+               encoded batches go to another topic at 5 MB/s.",
+        syncs: Syncs::AsChosen,
+        work: Loads(Needs::Files(&crate::compaction::SETTINGS), sized::compact),
+        aims: &[
+            ("compaction, MB/s of input", RatioAtLeast(2.0)),
+            (
+                "compaction: broker CPU-s/GB, less what the producer takes",
+                RatioAtMost(0.5),
+            ),
+            (
+                "the producer's 99th percentile, times that alone",
+                AtMost(2.0),
+            ),
+            (
+                "the producer's 99th percentile, times that alone",
+                AtMost(1.1),
+            ),
+        ],
+    },
+    Scenario {
+        id: "S12",
+        title: "Three brokers",
+        what: "Twelve partitions with three replicas, `min.insync.replicas=2`, records of 1 KB, \
+               `acks=all`; CPU is that of all brokers. 2 GB at the peak, then 5,000 records a \
+               second for 60 s. Follower lag is the time from an answer with `acks=1` until a \
+               consumer has the record, which it gets only once all replicas do. Then 30 times \
+               `kill -9` of a leader: a failover is the longest that a record waited.",
+        syncs: Syncs::AsChosen,
+        work: Starts(cluster::replicated),
+        aims: &[
+            ("peak: CPU-s/GB", RatioAtMost(0.04)),
+            ("peak: MB/s", RatioAtLeast(10.0)),
+            ("acks=all: produce p99, ms", RatioAtMost(0.1)),
+            ("follower lag p99, ms", AtMost(5.0)),
+            ("failover, ms: median", RatioAtMost(0.05)),
+            ("failover, ms: longest", AtMost(1_000.0)),
+        ],
+    },
+    Scenario {
+        id: "S13",
+        title: "Start",
+        what: "From the start of the process, without Kafka's formatting, through the creation \
+               of a topic. The start with 10,000 partitions is in S7.",
+        syncs: Syncs::AsChosen,
+        work: Starts(sized::first_start),
+        aims: &[
+            (
+                "start on an empty folder to the first acknowledged record, ms",
+                RatioAtMost(0.01),
+            ),
+            (
+                "start on an empty folder to the first acknowledged record, ms",
+                AtMost(50.0),
+            ),
+        ],
+    },
+    Scenario {
+        id: "S14",
+        title: "Start after a crash",
+        what: "The replayer writes 10 GB to 20 partitions, and the broker is killed at once.",
+        syncs: Syncs::AsChosen,
+        work: Starts(sized::crash),
+        aims: &[
+            (
+                "start after kill -9 to the first acknowledged record, s",
+                RatioAtMost(0.03),
+            ),
+            (
+                "start after kill -9 to the first acknowledged record, s",
+                AtMost(0.5),
+            ),
+        ],
+    },
+    Scenario {
+        id: "S15",
+        title: "Memory",
+        what: "Resident memory of a fresh broker, then after the first load of S1 and after \
+               that of S5. Kafka has a heap of 1 GB.",
+        syncs: Syncs::AsChosen,
+        work: Starts(sized::memory),
+        aims: &[
+            ("idle, MB", RatioAtMost(0.1)),
+            ("idle, MB", AtMost(25.0)),
+            ("peak, MB", RatioAtMost(0.1)),
+            ("peak, MB", AtMost(150.0)),
+        ],
+    },
+    Scenario {
+        id: "S16",
+        title: "Compressed batches",
+        what: "1 GB of JSON in records of 1 KB is written and read in each codec; bytes are \
+               counted before compression. The unknown producer is the replayer with records of \
+               text: it names no software, so Ottla opens its batches.",
+        syncs: Syncs::AsChosen,
+        work: Loads(Needs::Address, records::compressed),
+        aims: &[
+            ("lz4, both: CPU-s/GB", RatioAtMost(0.05)),
+            ("lz4, unknown producer: CPU-s/GB", RatioAtMost(0.05)),
+            ("zstd, both: CPU-s/GB", RatioAtMost(0.05)),
+            ("zstd, unknown producer: CPU-s/GB", RatioAtMost(0.05)),
+        ],
+    },
+];

@@ -1,0 +1,138 @@
+//! The replayer and the drain by themselves, on a broker that runs: the load for a profile.
+
+use anyhow::{Context as _, Result};
+use ottla_protocol::batch::Compression;
+
+use crate::process::Meter;
+use crate::{drain, replay, wire};
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Produce {
+    #[arg(long, default_value = "127.0.0.1:9092")]
+    bootstrap: String,
+    /// Created when it does not exist
+    #[arg(long, default_value = "bench")]
+    topic: String,
+    #[arg(long, default_value_t = 1)]
+    partitions: i32,
+    #[arg(long, default_value_t = 1)]
+    connections: usize,
+    #[arg(long, default_value_t = 16_384)]
+    batch_bytes: usize,
+    #[arg(long, default_value_t = 1000)]
+    record_bytes: usize,
+    #[arg(long, default_value_t = 5)]
+    in_flight: usize,
+    #[arg(long, default_value_t = 1.0)]
+    gigabytes: f64,
+    /// 1, or -1 for all
+    #[arg(long, default_value_t = 1, allow_negative_numbers = true)]
+    acks: i16,
+    /// gzip, snappy, lz4 or zstd: batches hold text, and bytes are counted before compression
+    #[arg(long, default_value = "none")]
+    codec: String,
+    /// NAME/VERSION that the connections say they are, such as apache-kafka-java/4.4.0
+    #[arg(long)]
+    software: Option<String>,
+    /// The broker's process, to count its CPU time
+    #[arg(long)]
+    pid: Option<u32>,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Fetch {
+    #[arg(long, default_value = "127.0.0.1:9092")]
+    bootstrap: String,
+    #[arg(long, default_value = "bench")]
+    topic: String,
+    #[arg(long, default_value_t = 0)]
+    partition: i32,
+    /// As it was given to `produce`
+    #[arg(long, default_value_t = 16_384)]
+    batch_bytes: usize,
+    /// As it was given to `produce`
+    #[arg(long, default_value_t = 1000)]
+    record_bytes: usize,
+    #[arg(long, default_value_t = 4 << 20)]
+    fetch_bytes: i32,
+    #[arg(long, default_value_t = 1.0)]
+    gigabytes: f64,
+    #[arg(long)]
+    pid: Option<u32>,
+}
+
+/// Of the broker and of this process.
+fn meters(pid: Option<u32>) -> Result<[Meter; 2]> {
+    Ok([
+        Meter::start(pid.as_slice())?,
+        Meter::start(&[std::process::id()])?,
+    ])
+}
+
+fn print_rates(bytes: u64, seconds: f64, [broker, own]: [Meter; 2]) -> Result<()> {
+    let (broker, own) = (broker.seconds()?, own.seconds()?);
+    let gigabytes = bytes as f64 / 1e9;
+    println!(
+        "{gigabytes:.2} GB in {seconds:.2} s: {:.0} MB/s",
+        gigabytes * 1000.0 / seconds
+    );
+    println!("CPU-s/GB: client {:.2}", own / gigabytes);
+    if !broker.is_nan() {
+        println!("CPU-s/GB: broker {:.2}", broker / gigabytes);
+    }
+    Ok(())
+}
+
+pub fn produce(arguments: &Produce) -> Result<()> {
+    let mut client = wire::Client::connect(&arguments.bootstrap)?;
+    if client.end_offset(&arguments.topic, 0).is_err() {
+        client.create_topic(&arguments.topic, arguments.partitions, &[])?;
+    }
+    let software = arguments.software.as_deref();
+    let software = software
+        .map(|text| text.split_once('/').context("--software is NAME/VERSION"))
+        .transpose()?;
+    let meters = meters(arguments.pid)?;
+    let outcome = replay::run(&replay::Load {
+        bootstrap: arguments.bootstrap.clone(),
+        topic: arguments.topic.clone(),
+        connections: arguments.connections,
+        partitions: arguments.partitions,
+        record_bytes: arguments.record_bytes,
+        batch_bytes: arguments.batch_bytes,
+        in_flight: arguments.in_flight,
+        total_bytes: (arguments.gigabytes * 1e9) as u64,
+        acks: arguments.acks,
+        codec: Compression::from_name(&arguments.codec).context("--codec: no such codec")?,
+        software: software.map(|(name, version)| (name.to_owned(), version.to_owned())),
+    })?;
+    print_rates(outcome.bytes, outcome.elapsed.as_secs_f64(), meters)?;
+    for quantile in [0.5, 0.99, 0.999] {
+        let micros = outcome.latency_us.value_at_quantile(quantile);
+        println!(
+            "answer p{}: {:.2} ms",
+            quantile * 100.0,
+            micros as f64 / 1000.0
+        );
+    }
+    Ok(())
+}
+
+pub fn fetch(arguments: &Fetch) -> Result<()> {
+    let (batch, batch_records) = replay::batch(arguments.batch_bytes, arguments.record_bytes)?;
+    let mut client = wire::Client::connect(&arguments.bootstrap)?;
+    let end_offset = client.end_offset(&arguments.topic, arguments.partition)?;
+    let meters = meters(arguments.pid)?;
+    let outcome = drain::run(&drain::Load {
+        bootstrap: arguments.bootstrap.clone(),
+        topic: arguments.topic.clone(),
+        partition: arguments.partition,
+        fetch_bytes: arguments.fetch_bytes,
+        total_bytes: (arguments.gigabytes * 1e9) as u64,
+        batch_bytes: batch.len(),
+        batch_records,
+        end_offset,
+    })?;
+    print_rates(outcome.bytes, outcome.elapsed.as_secs_f64(), meters)?;
+    Ok(())
+}

@@ -1,0 +1,192 @@
+//! The brokers that a load is aimed at, whoever started them. Topics and groups that are made here
+//! have names that nobody else has, and only those are deleted.
+
+use anyhow::{Context as _, Result, ensure};
+use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::peer::{Kind, Peer};
+use crate::process::Meter;
+use crate::wire::{Client, owned, patiently};
+use crate::{ballast, replay, stored};
+
+/// What an acknowledgement promises, on both sides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Durability {
+    /// No sync, as Kafka by default
+    Memory,
+    /// A sync within a second
+    Interval,
+    /// A sync before the answer, as Ottla by default
+    Commit,
+}
+
+impl Durability {
+    fn setting(self, kind: Kind) -> Option<(&'static str, &'static str)> {
+        match (kind, self) {
+            (Kind::Ottla, Durability::Memory) => Some(("ottla.durability", "memory")),
+            (Kind::Ottla, Durability::Interval) => Some(("ottla.durability", "interval")),
+            (Kind::Ottla, Durability::Commit) => Some(("ottla.durability", "commit")),
+            (Kind::ApacheKafka, Durability::Memory) => None,
+            (Kind::ApacheKafka, Durability::Interval) => Some(("flush.ms", "1000")),
+            (Kind::ApacheKafka, Durability::Commit) => Some(("flush.messages", "1")),
+        }
+    }
+
+    /// The settings of a topic that make this promise.
+    pub fn of_topic(self, kind: Kind) -> Vec<(String, String)> {
+        owned(self.setting(kind).as_slice())
+    }
+
+    pub fn describe(self, kind: Kind) -> String {
+        let promise = match self {
+            Durability::Memory => "no sync",
+            Durability::Interval => "a sync within a second",
+            Durability::Commit => "a sync before each answer",
+        };
+        match self.setting(kind) {
+            Some((key, value)) => format!("`{key}={value}` ({promise})"),
+            None => "its defaults (Kafka's: no sync)".to_owned(),
+        }
+    }
+}
+
+pub struct Target {
+    /// Whose settings it takes: whatever is not Ottla gets Kafka's.
+    pub kind: Kind,
+    pub bootstrap: String,
+    /// Without any, CPU time is not a number.
+    pub pids: Vec<u32>,
+    pub durability: Durability,
+    /// Where memory is warmed and bare loops write; without it, neither happens.
+    pub scratch: Option<PathBuf>,
+    log_dir: Option<PathBuf>,
+    replicas: i16,
+    topics: RefCell<Vec<String>>,
+    groups: RefCell<Vec<String>>,
+}
+
+impl Target {
+    pub fn running(kind: Kind, bootstrap: &str, pids: &[u32], durability: Durability) -> Target {
+        Target {
+            kind,
+            bootstrap: bootstrap.to_owned(),
+            pids: pids.to_vec(),
+            durability,
+            scratch: None,
+            log_dir: None,
+            replicas: 1,
+            topics: RefCell::default(),
+            groups: RefCell::default(),
+        }
+    }
+
+    pub fn of(peer: &Peer, durability: Durability) -> Target {
+        Target {
+            scratch: Some(peer.folder().to_owned()),
+            log_dir: Some(peer.folder().join("data")),
+            ..Target::running(peer.kind, &peer.bootstrap, &[peer.pid()], durability)
+        }
+    }
+
+    /// Topics have a replica on each of them.
+    pub fn of_all(peers: &[Peer], durability: Durability) -> Target {
+        Target {
+            pids: peers.iter().map(Peer::pid).collect(),
+            replicas: peers.len() as i16,
+            ..Target::of(&peers[0], durability)
+        }
+    }
+
+    pub fn client(&self) -> Result<Client> {
+        Client::connect(&self.bootstrap)
+    }
+
+    pub fn log_dir(&self) -> Result<&Path> {
+        self.log_dir.as_deref().context("its files are not known")
+    }
+
+    /// Creates a topic, waits until all its replicas are at work, and returns its name.
+    pub fn topic(&self, partitions: i32, settings: &[(&str, &str)]) -> Result<String> {
+        let (name, replicas) = (unique_name(), self.replicas as usize);
+        let mut client = self.client()?;
+        patiently(|| {
+            ensure!(client.brokers()?.len() >= replicas, "a broker is missing");
+            Ok(())
+        })?;
+        let settings = [owned(settings), self.durability.of_topic(self.kind)].concat();
+        let shape = (partitions, self.replicas);
+        let refused = client.create_replicated(std::slice::from_ref(&name), shape, &settings)?;
+        ensure!(refused.is_empty(), "create {}", refused.join(", "));
+        self.topics.borrow_mut().push(name.clone());
+        patiently(|| client.leaders(&name, replicas))?;
+        stored::ends(&self.bootstrap, &name)?;
+        Ok(name)
+    }
+
+    /// For the replayer: a new topic of one partition, at its leader.
+    pub fn replay(&self, batch_bytes: usize, bytes: u64) -> Result<replay::Load> {
+        let topic = self.topic(1, &[])?;
+        let leader = self.client()?.leaders(&topic, 1)?.into_keys().next();
+        let leader = leader.context("a leader")?;
+        Ok(replay::Load::new(&leader, &topic, batch_bytes, bytes))
+    }
+
+    /// Cleans also after work that has failed, whose error comes first.
+    pub fn cleaned_after(&self, work: Result<()>) -> Result<()> {
+        let cleaned = self.clean();
+        work.and(cleaned)
+    }
+
+    /// The name for a new group.
+    pub fn group(&self) -> String {
+        let name = unique_name();
+        self.groups.borrow_mut().push(name.clone());
+        name
+    }
+
+    /// CPU-seconds that the brokers use while `work` runs.
+    pub fn cpu_of<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, f64)> {
+        let meter = Meter::start(&self.pids)?;
+        Ok((work()?, meter.seconds()?))
+    }
+
+    /// Percent of a core that they use while nothing is asked of them.
+    pub fn idle_percent(&self, span: Duration) -> Result<f64> {
+        Ok(self.cpu_of(|| crate::nap(span))?.1 * 100.0 / span.as_secs_f64())
+    }
+
+    /// Runs `work` with warm memory for so many bytes on each replica.
+    pub fn writing<T>(&self, bytes: u64, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        match &self.scratch {
+            Some(folder) => ballast::during(folder, bytes * self.replicas as u64, work),
+            None => work(),
+        }
+    }
+
+    /// Deletes what was made here.
+    pub fn clean(&self) -> Result<()> {
+        let (topics, groups) = (self.topics.take(), self.groups.take());
+        let deleted = self
+            .client()
+            .and_then(|mut client| client.delete(&topics, &groups));
+        deleted.with_context(|| format!("these topics may be left: {topics:?}"))
+    }
+
+    /// Gives them a few seconds to end deleting and compiling, which the next turn would feel.
+    pub fn settle(&self) -> Result<()> {
+        for _ in 0..20 {
+            let percent = self.idle_percent(Duration::from_millis(200))?;
+            if percent.is_nan() || percent < 10.0 {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+pub fn unique_name() -> String {
+    format!("bench-{:012x}", StdRng::from_os_rng().next_u64() >> 16)
+}

@@ -1,0 +1,84 @@
+//! The guard of speed: what a request of each hot path executes is what `instructions.tsv` says.
+//! `UPDATE=1` rewrites the file. Less fails as well, or the next loss could hide in the gain.
+
+use ottla_bench::instructions::{self, COLUMNS};
+use ottla_bench::peer::Places;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+/// A count may differ by this share, or by one if that is more.
+const TOLERANCE: [f64; 3] = [0.05; 3];
+/// A sync may end before its request has begun to wait for it, which saves the waiting.
+const TOLERANCE_SYNCED: [f64; 3] = [0.1, 0.25, 0.25];
+const UPDATE: &str = "UPDATE=1 cargo test --workspace --test reference --test instructions";
+
+fn places() -> Places {
+    let beside = || Path::new(env!("CARGO_BIN_EXE_ottla-bench")).with_file_name("ottla");
+    Places {
+        ottla: env::var_os("OTTLA_BIN").map_or_else(beside, PathBuf::from),
+        kafka_server: PathBuf::new(),
+        data: env!("CARGO_TARGET_TMPDIR").into(),
+    }
+}
+
+fn differences(recorded: &str, counted: &[(&str, [f64; 3])]) -> Vec<String> {
+    let mut found = Vec::new();
+    for (path, counts) in counted {
+        let start = format!("{path}\t");
+        let row = recorded.lines().find_map(|line| line.strip_prefix(&start));
+        let mut cells = row.unwrap_or_default().split('\t');
+        let shares = match path.ends_with("synced") {
+            true => TOLERANCE_SYNCED,
+            false => TOLERANCE,
+        };
+        for ((column, now), share) in COLUMNS.iter().zip(counts).zip(shares) {
+            match cells.next().and_then(|cell| cell.parse::<f64>().ok()) {
+                Some(was) if (now - was).abs() <= (was * share).max(1.0) => {}
+                Some(was) => found.push(format!("{path}: {now:.1} {column}, recorded {was}")),
+                None => found.push(format!("{path}: no record of {column}")),
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn requests_of_the_hot_paths_execute_what_is_recorded() {
+    let file = Path::new("tests/instructions.tsv");
+    let conditions = instructions::conditions(&places()).unwrap();
+    let counted = instructions::count(&places()).unwrap();
+    let mut table = format!("{conditions}\t{}\n", COLUMNS.join("\t"));
+    for (path, [instructions, atomics, allocations]) in &counted {
+        table += &format!("{path}\t{instructions:.0}\t{atomics:.1}\t{allocations:.1}\n");
+    }
+    print!("{table}");
+    if env::var_os("UPDATE").is_some() {
+        fs::write(file, table).unwrap();
+    }
+    let recorded = fs::read_to_string(file).unwrap();
+    let (then, _) = recorded.split_once('\t').expect("a table");
+    if then != conditions {
+        // Not `eprintln!`, which is swallowed when a test passes.
+        let why = format!("recorded with {then}; this is {conditions}");
+        writeln!(std::io::stderr(), "\nINSTRUCTIONS NOT CHECKED: {why}").expect("standard error");
+        return;
+    }
+    let found = differences(&recorded, &counted).join("\n");
+    assert!(
+        found.is_empty(),
+        "per request:\n{found}\nIf that is meant: {UPDATE}"
+    );
+}
+
+#[test]
+fn a_loss_a_gain_and_a_path_without_a_record_are_told() {
+    let told = |path, counts| differences("a\t1000\t10\t4\r\n", &[(path, counts)]);
+    assert!(told("a", [1040.0, 11.0, 3.0]).is_empty());
+    assert_eq!(
+        told("a", [1060.0, 10.0, 4.0]),
+        ["a: 1060.0 instructions, recorded 1000"]
+    );
+    assert_eq!(told("a", [940.0, 12.0, 6.0]).len(), 3);
+    assert_eq!(told("b", [1000.0, 10.0, 4.0]).len(), 3);
+}

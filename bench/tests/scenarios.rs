@@ -1,0 +1,113 @@
+//! The scenarios at their smallest, on a real broker. No figure is held against a time.
+#![cfg(feature = "librdkafka")]
+
+use ottla_bench::peer::{Kind, Peer, Places};
+use ottla_bench::target::{Durability, Target};
+use ottla_bench::{replay, stored};
+use ottla_client::blocking::Client;
+use ottla_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use ottla_protocol::messages::{DeleteRecordsRequest, MetadataRequest, TopicName};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+const BENCH: &str = env!("CARGO_BIN_EXE_ottla-bench");
+
+fn broker(folder: &Path, settings: &[&str]) -> (Peer, Client) {
+    let named = std::env::var_os("OTTLA_BIN");
+    let places = Places {
+        ottla: named.map_or_else(|| Path::new(BENCH).with_file_name("ottla"), Into::into),
+        kafka_server: Default::default(),
+        data: folder.to_owned(),
+    };
+    let peer = Peer::start_with(Kind::Ottla, &places, settings).unwrap();
+    let client = Client::connect(&peer.bootstrap, "test", Duration::from_secs(60)).unwrap();
+    (peer, client)
+}
+
+/// What it has printed, and the page.
+fn scenarios(folder: &Path, words: &str, succeeds: bool) -> (String, String) {
+    let words = format!("scenarios --scale 0.001 --pairs 1 {words} --data");
+    let output = Command::new(BENCH)
+        .args(words.split(' '))
+        .arg(folder)
+        .output()
+        .unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.success(), succeeds, "{said}");
+    (
+        said,
+        std::fs::read_to_string(folder.join("scenarios.md")).unwrap(),
+    )
+}
+
+#[test]
+fn a_failed_turn_is_named_and_takes_no_other_figures_with_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let (_, earlier) = scenarios(folder.path(), "S13 --only ottla", true);
+    // Too little for the requests of S2b.
+    let (peer, mut client) = broker(folder.path(), &["message.max.bytes=100000"]);
+    peer.client()
+        .unwrap()
+        .create_topic("bench-theirs", 1, &[])
+        .unwrap();
+    let words = format!("S2b S3 S13 --bootstrap {}", peer.bootstrap);
+    let (said, page) = scenarios(folder.path(), &words, false);
+    assert!(said.contains("Error: S2b: turn 1 of"), "{said}");
+    assert!(said.contains("S13 is left out: it must start"), "{said}");
+    assert!(page.contains("failed: produce: error 10**"), "{page}");
+    assert!(page.contains("| acks=all: end to end p99, ms |"), "{page}");
+    assert!(
+        !page.contains("Not measured") && !page.contains("its defaults"),
+        "{page}"
+    );
+    assert!(page.ends_with(&earlier[earlier.find("## S13").unwrap()..]));
+    let all = client
+        .call(4, &MetadataRequest::default().with_topics(None))
+        .unwrap();
+    let left = all.topics.iter().filter(|topic| !topic.is_internal);
+    let left: Vec<_> = left
+        .map(|topic| topic.name.as_ref().unwrap().as_str())
+        .collect();
+    assert_eq!(left, ["bench-theirs"]);
+}
+
+#[test]
+fn ratios_are_those_of_whole_pairs_and_missed_aims_are_bold() {
+    let folder = tempfile::tempdir().unwrap();
+    let saved = r#"{"S2b": {"sides": ["Ottla", "Apache Kafka"], "durability": [], "machine": "",
+        "load_average": 0, "scale": 1, "turns": 3, "failures": [], "figures": [
+        {"name": "produce: CPU-s/GB", "samples": [[1, 2, 3], [null, 4, 4]]},
+        {"name": "produce: MB/s", "samples": [[6, 6, 6], [2, 2, 2]]}]}}"#;
+    std::fs::write(folder.path().join("scenarios.json"), saved).unwrap();
+    let (_, page) = scenarios(folder.path(), "--render --only ottla", true);
+    let missed = "| 2 (1–3) | 4 | 0.62 (0.50–0.75) | **≤ 0.3× missed** |";
+    assert!(page.contains(missed), "{page}");
+    assert!(page.contains("| 6 | 2 | 3 | ≥ 2× met |"), "{page}");
+    let plot = std::fs::read_to_string(folder.path().join("scenarios.svg")).unwrap();
+    assert!(plot.contains(">1.6×<") && plot.contains(">3.0×<"), "{plot}");
+}
+
+#[test]
+fn one_record_too_few_or_too_many_is_incomplete() {
+    let folder = tempfile::tempdir().unwrap();
+    let (peer, mut client) = broker(folder.path(), &[]);
+    let topic = Target::of(&peer, Durability::Memory).topic(1, &[]).unwrap();
+    let load = replay::Load::new(&peer.bootstrap, &topic, 1000, 10_000);
+    assert_eq!(replay::run(&load).unwrap().records, 10);
+    let check = |acknowledged| stored::check(&peer.bootstrap, &topic, acknowledged);
+    check(10).unwrap();
+    assert!(check(9).is_err() && check(11).is_err());
+    let first = DeleteRecordsTopic::default()
+        .with_name(TopicName(topic.clone().into()))
+        .with_partitions(vec![DeleteRecordsPartition::default().with_offset(1)]);
+    let request = DeleteRecordsRequest::default().with_timeout_ms(60_000);
+    client.call(1, &request.with_topics(vec![first])).unwrap();
+    let error = check(10).unwrap_err().to_string();
+    assert!(
+        error.ends_with("10 acknowledged, 10 by end offsets, 9 read"),
+        "{error}"
+    );
+}
