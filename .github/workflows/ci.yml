@@ -32,6 +32,8 @@ jobs:
         with:
           go-version-file: compat-tests/clients/go/go.mod
           cache: false
+      # It installs the S3 server.
+      - uses: mamba-org/setup-micromamba@v2
       - uses: actions/cache@v4
         with:
           path: |

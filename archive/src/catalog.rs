@@ -95,6 +95,13 @@ impl Catalog {
         Err(Fault::new("E2044", Exit::Conflict, what).why(why))
     }
 
+    pub(crate) fn reusing_memory(&self) -> Catalog {
+        Catalog {
+            store: self.store.reusing_memory(),
+            ..self.clone()
+        }
+    }
+
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }

@@ -5,9 +5,11 @@
 //! is opened here.
 
 pub mod backup;
+mod buffers;
 pub mod catalog;
 pub mod format;
 pub mod keeper;
+mod parallel;
 pub mod past;
 pub mod restore;
 pub mod settings;

@@ -11,13 +11,11 @@ mod steps;
 pub mod target;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ottla_cluster_client::cluster::Cluster;
 use ottla_cluster_client::fault::Outcome;
 
 use crate::catalog::Catalog;
-use crate::store::joined;
 use plan::Plan;
 use source::Source;
 pub use steps::{Event, carry_out};
@@ -73,30 +71,4 @@ pub fn prepare(
     plan.obstacles
         .extend(steps::create(cluster, &plan.topics, true)?);
     Ok(plan)
-}
-
-/// The results in the order of `items`. After a failure no further item is begun.
-fn in_parallel<I: Sync, S, T: Send>(
-    items: &[I],
-    threads: usize,
-    begin: impl Fn() -> Outcome<S> + Sync,
-    work: impl Fn(&mut S, &I) -> Outcome<T> + Sync,
-) -> Outcome<Vec<T>> {
-    let next = AtomicUsize::new(0);
-    let worker = || -> Outcome<Vec<(usize, T)>> {
-        let mut own = begin()?;
-        std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
-            .take_while(|at| *at < items.len())
-            .map(|at| Ok((at, work(&mut own, &items[at])?)))
-            .collect()
-    };
-    let worker = || worker().inspect_err(|_| next.store(items.len(), Ordering::Relaxed));
-    std::thread::scope(|scope| {
-        let mut results = BTreeMap::new();
-        let threads = 0..threads.max(1).min(items.len());
-        for thread in Vec::from_iter(threads.map(|_| scope.spawn(worker))) {
-            results.extend(joined(thread)?);
-        }
-        Ok(results.into_values().collect())
-    })
 }

@@ -19,6 +19,7 @@ use uuid::Uuid;
 /// The keys by which a cluster with other defaults would delete restored records.
 const DELETING: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 pub(crate) const SECRET: &str = "it is a secret";
+pub(crate) const KEYS_HIDDEN: &str = "without an authorizer only super.users get their keys";
 
 pub type Configs = BTreeMap<String, String>;
 
@@ -97,9 +98,17 @@ impl Settings {
         all.quotas = all.told("quotas", quotas::all(cluster))?;
         match users::export(cluster).transpose() {
             Some(users) => all.users = all.told("users", users)?,
-            None => all.lack("users", "the cluster does not tell their keys"),
+            None => all.lack("users", KEYS_HIDDEN),
         }
         Ok(all)
+    }
+
+    /// Whether one of `lacks` is about what belongs to no topic, and could have been backed up.
+    pub(crate) fn is_lack_of_cluster(lack: &str) -> bool {
+        let configs = format!("settings of {}", Resource::Cluster.shown());
+        ["users", "ACLs", "quotas", &configs]
+            .iter()
+            .any(|what| lack.starts_with(&format!("no {what}:")))
     }
 
     fn read_topics(&mut self, cluster: &mut Cluster, names: &[String]) -> Outcome {

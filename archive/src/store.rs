@@ -3,7 +3,6 @@
 //! An object is there whole or not at all, and durable when [`Store::put`] returns.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
@@ -12,16 +11,15 @@ mod bucket;
 mod directory;
 mod options;
 
+use crate::buffers::Buffers;
 use bucket::Bucket;
 use directory::Directory;
-
-/// So many requests of one job are under way at a time.
-pub(crate) const PARALLEL: usize = 4;
 
 #[derive(Clone)]
 pub struct Store {
     url: Arc<str>,
     place: Arc<Place>,
+    buffers: Option<Buffers>,
 }
 
 enum Place {
@@ -47,7 +45,16 @@ impl Store {
         Ok(Store {
             url: url.into(),
             place: Arc::new(place),
+            buffers: None,
         })
+    }
+
+    /// For a job that reads many objects and keeps none.
+    pub(crate) fn reusing_memory(&self) -> Store {
+        Store {
+            buffers: Some(Buffers::default()),
+            ..self.clone()
+        }
     }
 
     /// Without options.
@@ -64,10 +71,11 @@ impl Store {
 
     /// The first `max_bytes` of an object, if it exists.
     pub fn get(&self, path: &str, max_bytes: u64) -> Outcome<Option<Bytes>> {
+        let buffers = self.buffers.clone().unwrap_or_default();
         self.either(
             ("read", path),
-            |directory| directory.get(path, max_bytes),
-            |bucket| bucket.get(path, max_bytes),
+            |directory| directory.get(path, max_bytes, &buffers),
+            |bucket| bucket.get(path, max_bytes, &buffers),
         )
     }
 
@@ -127,34 +135,4 @@ impl Store {
 /// The URL is not repeated: a wrong one may hold a secret.
 fn unusable(why: impl Into<String>) -> Fault {
     Fault::new("E2040", Exit::Usage, "the archive's address cannot be used").why(why)
-}
-
-/// `work` for each item, since most of a request to a store is waiting. A failure ends all.
-pub(crate) fn in_parallel<I: Sync, T: Send>(
-    items: &[I],
-    work: impl Fn(&I) -> Outcome<T> + Sync,
-) -> Outcome<Vec<T>> {
-    let has_failed = AtomicBool::new(false);
-    let share = |items: &[I]| {
-        let left = items
-            .iter()
-            .take_while(|_| !has_failed.load(Ordering::Relaxed));
-        let done: Outcome<Vec<T>> = left.map(&work).collect();
-        done.inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
-    };
-    std::thread::scope(|scope| {
-        let shares = items.chunks(items.len().div_ceil(PARALLEL).max(1));
-        let threads = Vec::from_iter(shares.map(|items| scope.spawn(|| share(items))));
-        let mut all = Vec::new();
-        for thread in threads {
-            all.extend(joined(thread)?);
-        }
-        Ok(all)
-    })
-}
-
-pub(crate) fn joined<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
-    thread
-        .join()
-        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use crate::catalog::{Catalog, Cause, DAMAGED, Object, Part, arrange};
 use crate::format::{Kind, Name, batches};
-use crate::store::in_parallel;
+use crate::parallel::in_parallel;
 
 pub struct Finding {
     /// Topic, partition and offsets; `None` for a manifest.
@@ -122,6 +122,7 @@ fn read_objects(
     report: &mut Report,
 ) -> Outcome<Vec<(Name, String)>> {
     let objects = Vec::from_iter(names.iter().filter_map(|name| Object::named(of, name)));
+    let catalog = &catalog.reusing_memory();
     let found = in_parallel(&objects, |object| {
         flaw_of(catalog, object).inspect(|_| count(object.size_bytes))
     })?;

@@ -55,6 +55,23 @@ fn object(pieces: &[Piece]) -> (Name, Vec<Bytes>) {
     draft.seal(OF, 0).unwrap()
 }
 
+#[test]
+fn pieces_of_megabytes_come_back_however_they_lie_in_blocks() {
+    let sizes = [10, 2_500_000, 600_000, 45_000, 1 << 20, 3];
+    let pieces = Vec::from_iter((0..).zip(sizes).map(|(offset, size)| {
+        let value = Vec::from_iter((0..size).map(|n| (n % 251) as u8));
+        let mut batch = BatchBuilder::new().base_offset(Offset(offset));
+        batch.append(NOON_MS, None, Some(&value), &[]);
+        Piece {
+            offsets: offset..offset + 1,
+            batches: batch.build().unwrap().freeze(),
+            ..Piece::default()
+        }
+    }));
+    let (name, chunks) = object(&pieces);
+    assert!(decode(OF, &name, &chunks.concat().into()).unwrap() == pieces);
+}
+
 fn manifest(time_ms: i64, topic: u128) -> Manifest {
     let topic = Topic {
         id: TopicId(Uuid::from_u128(topic)),

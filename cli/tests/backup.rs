@@ -163,6 +163,21 @@ fn a_wrong_place_is_refused_with_its_cause_and_left_as_it_is() {
 }
 
 #[test]
+fn a_store_whose_certificate_is_not_trusted_is_refused_with_the_way_to_trust_it() {
+    let script = r#"for name in store other; do
+            openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$name \
+                -addext basicConstraints=CA:FALSE -keyout $name.key -out $name.pem
+        done
+        openssl s_server -www -accept 127.0.0.1:0 -cert store.pem -key store.key >server 2>&1 &
+        await 'grep ACCEPT server'
+        export AWS_ENDPOINT_URL=https://$(sed -n 's/^ACCEPT //p' server) NO_PROXY=127.0.0.1
+        export AWS_ACCESS_KEY_ID=k AWS_SECRET_ACCESS_KEY=hush SSL_CERT_DIR=none
+        SSL_CERT_FILE=other.pem says 6 'hint.*SSL_CERT_FILE' ottla backup list 's3://b?retries=0'
+        SSL_CERT_FILE=none says 2 'hint.*SSL_CERT_FILE' ottla backup list s3://b"#;
+    run(&tempdir().unwrap(), script);
+}
+
+#[test]
 fn a_copy_that_retention_or_compaction_overtakes_ends_with_a_later_moment() {
     let begin = r#"ottla topic create t -p 1 -c cleanup.policy=compact,delete -c segment.ms=1 \
             -c min.cleanable.dirty.ratio=0

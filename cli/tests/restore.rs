@@ -31,8 +31,8 @@ use ottla_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use ottla_protocol::messages::{ProduceRequest, WriteTxnMarkersRequest};
-use ottla_security::Secret;
 use ottla_security::sasl::{Login, Mechanism};
+use ottla_security::{Identity, Principal, Secret};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::Value;
@@ -43,6 +43,8 @@ mod running;
 use running::{Broker, OTTLA, free_port};
 
 const PARTITIONS: [(&str, i32); 4] = [("a", 0), ("a", 1), ("b", 0), ("b", 1)];
+const AUTHORIZER: &str = "super.users=User:ANONYMOUS
+    authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A broker, and the folder in which commands run; the archive there is `archive`.
@@ -326,12 +328,15 @@ fn any_time_of_a_backup_under_load_has_whole_transactions_and_the_state_of_the_s
 
 /// Who comes without a login is a super user; gives the address for the others, too.
 fn secured(folder: &tempfile::TempDir, name: &str) -> (Site, String) {
+    with_logins(folder, name, AUTHORIZER)
+}
+
+fn with_logins(folder: &tempfile::TempDir, name: &str, rights: &str) -> (Site, String) {
     let [open, users, http] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let config = format!(
         "listeners=PLAINTEXT://{open},SASL_PLAINTEXT://{users}
         sasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512
-        authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
-        super.users=User:ANONYMOUS
+        {rights}
         offsets.topic.num.partitions=1
         ottla.http.listeners=http://{http}
         ottla.log.level=error
@@ -435,6 +440,110 @@ fn users_rights_and_settings_come_back_and_only_cluster_action_moves_keys() {
         "5000"
     );
     target.says("backup restore", 4, &["\"orders\" exists"]);
+}
+
+#[test]
+fn a_whole_restore_of_a_backup_without_users_is_partial() {
+    let folder = tempfile::tempdir().unwrap();
+    let (site, address) = secured(&folder, "data");
+    let user = login(&address, "u", &site.run("user create u"));
+    site.run("acl create u all --topic t");
+    site.run("topic create t -p 1");
+    site.run(&format!("backup create {user}"));
+    site.run("topic delete t --yes");
+    site.says(
+        "backup restore",
+        7,
+        &[
+            "has no users",
+            "has no ACLs",
+            "has no quotas",
+            "has no settings",
+            "restored 1 topic",
+        ],
+    );
+    site.run("backup restore --suffix 2");
+}
+
+#[test]
+fn without_an_authorizer_only_the_login_of_a_super_user_gets_keys() {
+    let folder = tempfile::tempdir().unwrap();
+    let [(source, old), (target, new)] =
+        ["source", "target"].map(|name| with_logins(&folder, name, "super.users=User:admin"));
+    let [admin, other] = ["admin", "other"].map(|name| source.run(&format!("user create {name}")));
+    let claimed = Identity::new(Principal::user("admin"), [127, 0, 0, 1].into());
+    for speaks_for in [None, Some(claimed)] {
+        let mut cluster = connect(
+            &source.broker.address,
+            Access {
+                speaks_for,
+                ..Access::default()
+            },
+        );
+        assert_eq!(users::export(&mut cluster).unwrap(), None);
+    }
+    source.run("topic create t -p 1");
+    source.says(
+        &format!("backup create {}", login(&old, "other", &other)),
+        0,
+        &["no users", "super.users"],
+    );
+    source.run(&format!("backup create {}", login(&old, "admin", &admin)));
+    let kept = target.run("user create other");
+    target.says("backup restore", 0, &["\"other\" exists", "1 user"]);
+    for (name, password) in [("admin", admin), ("other", kept)] {
+        target.run(&format!("topic list {}", login(&new, name, &password)));
+    }
+}
+
+#[test]
+fn acls_that_lock_the_restore_out_leave_no_group_and_can_come_back_alone() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = format!("{AUTHORIZER}\nallow.everyone.if.no.acl.found=true");
+    let [(source, _), (target, address), (last, _)] =
+        ["source", "target", "last"].map(|name| with_logins(&folder, name, &open));
+    source.run("topic create t -p 1");
+    source.run("acl create billing all --group *");
+    source.run("acl create billing all --cluster");
+    source.run("backup create");
+    let user = login(&address, "u", &target.run("user create u"));
+    target.run(&format!("backup restore {user}"));
+    assert_eq!(target.run("group list"), source.run("group list"));
+    // As after a kill just before the ACLs.
+    last.run("backup restore --topics t");
+    last.says("backup restore", 4, &["lacks ACLs", "--exclude '.*'"]);
+    last.says("backup restore --exclude .*", 0, &["restored 2 ACLs"]);
+    for site in [target, last] {
+        assert_eq!(site.run("acl list"), source.run("acl list"));
+    }
+}
+
+#[test]
+fn credentials_do_not_go_to_a_bucket_that_only_the_cluster_names() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!(
+        "s3://b?endpoint=http://{}&retries=0&timeout_ms=200",
+        store.local_addr().unwrap()
+    );
+    let keys = [
+        &format!("ottla.archive.url={url}"),
+        "ottla.archive.access.key.id=broker",
+        "ottla.archive.secret.access.key=s",
+    ];
+    let site = Site::start(&folder, "data", &keys);
+    let own = "--archive-option access_key_id=operator --archive-option secret_access_key=s";
+    for verb in ["create", "list", "verify", "restore"] {
+        let line = format!("backup {verb} {own}");
+        let output = site.broker.ottla(&Vec::from_iter(line.split(' ')));
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(&url));
+    }
+    drop(site);
+    store.set_nonblocking(true).unwrap();
+    for asked in store.incoming().map_while(Result::ok) {
+        assert!(!std::io::read_to_string(asked).unwrap().contains("operator"));
+    }
 }
 
 fn refusals_and_dry_runs_change_nothing(source: &Site, target: &Site) {

@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_protocol::messages::{Request, Response};
+use ottla_protocol::messages::{ProduceRequest, ProduceResponse, Request, Response};
 use ottla_security::Identity;
 use ottla_security::sasl::Login;
 
@@ -171,6 +171,25 @@ impl Client {
         self.wait_for(|connection| connection.answer(version))
     }
 
+    /// Sends all before it waits for an answer, so they must be few: a broker whose answers are not
+    /// read stops reading.
+    pub fn produce(
+        &mut self,
+        version: i16,
+        requests: &[ProduceRequest],
+    ) -> Result<Vec<ProduceResponse>, CallError> {
+        self.keep_session()?;
+        for request in requests {
+            for part in self.connection.produce(version, request)? {
+                self.stream.write_all(&part)?;
+            }
+        }
+        requests
+            .iter()
+            .map(|_| self.wait_for(|connection| connection.answer(version)))
+            .collect()
+    }
+
     /// Sends a request that gets no answer.
     pub fn tell<R: Request>(&mut self, version: i16, request: &R) -> Result<(), CallError> {
         self.keep_session()?;
@@ -186,9 +205,18 @@ impl Client {
             if let Some(answer) = answer(&mut self.connection)? {
                 return Ok(answer);
             }
-            match self.stream.read(&mut self.piece)? {
-                0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
-                read => self.connection.received(&self.piece[..read]),
+            let read = match &mut self.stream {
+                Stream::Plain(socket) if self.connection.missing_bytes() > PIECE_BYTES => {
+                    self.connection.read_missing(socket)?
+                }
+                stream => {
+                    let read = stream.read(&mut self.piece)?;
+                    self.connection.received(&self.piece[..read]);
+                    read
+                }
+            };
+            if read == 0 {
+                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
         }
     }

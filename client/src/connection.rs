@@ -1,15 +1,16 @@
 //! The client's half of the protocol on one connection: correlation, framing, versions.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, Read};
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use ottla_protocol::error::EncodeError;
 use ottla_protocol::messages::{
-    self, ApiVersionsRequest, ApiVersionsResponse, Request, Response, StrBytes,
+    self, ApiVersionsRequest, ApiVersionsResponse, ProduceRequest, Request, Response, StrBytes,
 };
 
-/// Memory that is made ready for the rest of an answer.
-const RESERVE_BYTES_MAX: usize = 2 << 20;
+/// Memory that is made ready for the rest of an answer; its pages are touched as bytes come.
+const RESERVE_BYTES_MAX: usize = 34 << 20;
 /// An answer larger than this is refused; Kafka's own limit for requests is 100 MiB.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 const UNSUPPORTED_VERSION: i16 = 35;
@@ -78,10 +79,45 @@ impl Connection {
 
     /// The same for one that gets no answer, as Produce with acks=0.
     pub fn notice<R: Request>(&mut self, version: i16, request: &R) -> Result<Bytes, ClientError> {
-        let id = self.next_correlation_id.wrapping_add(1).max(1);
+        let id = self.new_id();
         let frame = messages::encode_request(id, &self.client_id, version, request)?;
-        self.next_correlation_id = id;
         Ok(frame)
+    }
+
+    /// As [`Connection::request`], in parts that share the records of `request`.
+    pub fn produce(
+        &mut self,
+        version: i16,
+        request: &ProduceRequest,
+    ) -> Result<Vec<Bytes>, ClientError> {
+        let id = self.new_id();
+        let parts = crate::produce::parts(id, &self.client_id, version, request)?;
+        self.awaited.push_back(id);
+        Ok(parts)
+    }
+
+    fn new_id(&mut self) -> i32 {
+        self.next_correlation_id = self.next_correlation_id.wrapping_add(1).max(1);
+        self.next_correlation_id
+    }
+
+    /// Of an answer whose length has come.
+    pub(crate) fn missing_bytes(&self) -> usize {
+        let length = self
+            .input
+            .first_chunk()
+            .map_or(0, |it| 4 + u32::from_be_bytes(*it) as usize);
+        length.saturating_sub(self.input.len())
+    }
+
+    /// Reads the rest of an answer that was asked for in vain, straight into its memory.
+    pub fn read_missing(&mut self, from: impl Read) -> io::Result<usize> {
+        let mut rest = from.take(self.missing_bytes() as u64);
+        // Only a vector is filled without being zeroed first. Neither conversion copies.
+        let mut input = Vec::from(std::mem::take(&mut self.input));
+        let read = rest.read_to_end(&mut input);
+        self.input = Bytes::from(input).into();
+        read
     }
 
     /// Takes what came from the broker. Whoever reads asks for an answer after each piece, so that
@@ -114,7 +150,7 @@ impl Connection {
             let why = format!("it announces a reply of {length} bytes");
             return Err(ClientError::Garbled(why));
         }
-        let missing = (4 + length).saturating_sub(self.input.len());
+        let missing = self.missing_bytes();
         if missing > 0 {
             // A claim, so not all at once.
             self.input.reserve(missing.min(RESERVE_BYTES_MAX));

@@ -8,6 +8,7 @@
 pub mod blocking;
 mod connection;
 mod login;
+mod produce;
 pub mod provider;
 pub mod proxy;
 pub mod stream;

@@ -147,9 +147,18 @@ impl Cluster {
         R: Request,
         R::Response: Response,
     {
-        let connection = self.connection(node_id)?;
-        let version = connection.version_of::<R>(highest)?;
-        let outcome = connection.call(version, &build(version));
+        let version = self.connection(node_id)?.version_of::<R>(highest)?;
+        self.on_connection(node_id, |connection| {
+            connection.call(version, &build(version))
+        })
+    }
+
+    pub(crate) fn on_connection<T>(
+        &mut self,
+        node_id: i32,
+        exchange: impl FnOnce(&mut Connection) -> Outcome<T>,
+    ) -> Outcome<T> {
+        let outcome = exchange(self.connection(node_id)?);
         if outcome.is_err() {
             // Whatever happened, the stream may be out of step: start afresh next time.
             self.connections.remove(&node_id);

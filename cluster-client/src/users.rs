@@ -51,7 +51,7 @@ pub fn alter(cluster: &mut Cluster, request: AlterUserScramCredentialsRequest) -
     Ok(())
 }
 
-/// `None`: the cluster has users and does not tell their keys, as Apache Kafka.
+/// `None`: the cluster has users and does not tell their keys to this one.
 pub fn export(cluster: &mut Cluster) -> Outcome<Option<Vec<User>>> {
     let request = DescribeUserScramCredentialsRequest::default()
         .with_unknown_tagged_field(KEYS_TAG, Bytes::new());

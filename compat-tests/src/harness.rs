@@ -76,12 +76,23 @@ fn trials(cells: Vec<Cell>, bootstrap: &str, results: &Arc<Mutex<Results>>) -> V
     trials.collect()
 }
 
-/// Where CI is set, a missing client fails unless it is allowed to be missing.
-fn missing_trial(line: String) -> Option<Trial> {
-    let name = line.split(':').next().unwrap_or_default().to_owned();
+/// Where CI is set, a missing tool fails unless it is allowed to be missing.
+fn is_required(name: &str) -> bool {
     let allowed = std::env::var("OTTLA_COMPAT_ALLOW_MISSING").unwrap_or_default();
     let ci = std::env::var_os("CI").is_some_and(|ci| ci != "false" && !ci.is_empty());
-    (ci && !allowed.split(',').any(|allowed| allowed == name))
+    ci && !allowed.split(',').any(|allowed| allowed == name)
+}
+
+/// Says loudly that a test lacks the tool `name`, or fails where that is required.
+pub fn not_checked(name: &str, why: &str) -> anyhow::Result<()> {
+    anyhow::ensure!(!is_required(name), "{why}");
+    eprintln!("NOT CHECKED: {why}");
+    Ok(())
+}
+
+fn missing_trial(line: String) -> Option<Trial> {
+    let name = line.split(':').next().unwrap_or_default().to_owned();
+    is_required(&name)
         .then(|| Trial::test(format!("{name}::is_installed"), move || Err(line.into())))
 }
 

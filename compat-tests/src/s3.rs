@@ -3,7 +3,8 @@
 pub mod proxy;
 
 use crate::broker::free_port;
-use crate::process::{TIME_LIMIT, cache, run};
+use crate::harness::not_checked;
+use crate::process::{TIME_LIMIT, cache, root, run};
 use anyhow::{Result, ensure};
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
@@ -22,11 +23,15 @@ pub struct S3 {
 }
 
 impl S3 {
-    /// `None`, said loudly, when it is not installed. It serves after [`S3::wait_until_ready`].
+    /// `None`, said loudly, when it cannot be installed; in CI that is a failure. It serves after
+    /// [`S3::wait_until_ready`].
     pub fn begin(test: &str) -> Result<Option<S3>> {
         let weed = cache().join("seaweedfs/bin/weed");
-        if !weed.is_file() {
-            eprintln!("NOT CHECKED: {test}: no S3 server: scripts/clients");
+        if !Command::new(root().join("scripts/s3-server"))
+            .status()?
+            .success()
+        {
+            not_checked("s3", &format!("{test}: no S3 server: scripts/s3-server"))?;
             return Ok(None);
         }
         let (folder, port) = (tempfile::tempdir()?, free_port()?);

@@ -1,10 +1,11 @@
 //! Kafka's own command line tools, called again and again in one JVM, because each start costs
 //! seconds (`compat-tests/clients/ToolScript.java`).
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
+use crate::harness::not_checked;
 use crate::process::{cache, is_installed};
 
 /// The JVM, and the broker that its tools talk to.
@@ -22,13 +23,7 @@ impl Tools {
         if compiled && is_installed("java") {
             return Ok(true);
         }
-        let allowed = std::env::var("OTTLA_COMPAT_ALLOW_MISSING").unwrap_or_default();
-        let ci = std::env::var_os("CI").is_some_and(|ci| ci != "false" && !ci.is_empty());
-        ensure!(
-            !ci || allowed.contains("java"),
-            "no Java tools: scripts/clients"
-        );
-        eprintln!("NOT CHECKED: {test}: no Java tools: scripts/clients");
+        not_checked("java", &format!("{test}: no Java tools: scripts/clients"))?;
         Ok(false)
     }
 

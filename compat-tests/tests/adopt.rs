@@ -11,6 +11,7 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_compat_tests::broker::{Broker, Settings, ottla_binary};
+use ottla_compat_tests::harness::not_checked;
 use ottla_compat_tests::process::{Output, cache, is_installed, run, run_ok};
 use ottla_compat_tests::rust_client::{self as client, Producer, Record};
 use ottla_compat_tests::wire::{Raw, header};
@@ -38,13 +39,10 @@ fn is_missing() -> Result<bool> {
     if is_installed("java") && cache().join("kafka/cp").is_dir() {
         return Ok(false);
     }
-    let allowed = std::env::var("OTTLA_COMPAT_ALLOW_MISSING").unwrap_or_default();
-    let ci = std::env::var_os("CI").is_some_and(|ci| ci != "false" && !ci.is_empty());
-    ensure!(
-        !ci || allowed.contains("java"),
-        "no Java or no jars: scripts/kafka-jars"
-    );
-    eprintln!("NOT CHECKED: directories of Apache Kafka: no Java or no jars: scripts/kafka-jars");
+    not_checked(
+        "java",
+        "directories of Apache Kafka: no Java or no jars: scripts/kafka-jars",
+    )?;
     Ok(true)
 }
 

@@ -187,7 +187,7 @@ fn transactions(at: &str, topic: &str) -> Result<BaseProducer> {
     producer.init_transactions(PATIENCE)?;
     for value in ["committed", "aborted", "open"] {
         producer.begin_transaction()?;
-        let record = BaseRecord::<(), _>::to(topic).payload(value);
+        let record = BaseRecord::to(topic).key(value).payload(value);
         producer.send(record).map_err(|(error, _)| error)?;
         producer.flush(PATIENCE)?;
         match value {
@@ -209,6 +209,7 @@ fn topics_of_apache_kafka_arrive_byte_for_byte_and_their_clients_go_on() -> Resu
         ("log.cleaner.backoff.ms", "100"),
         ("offsets.topic.num.partitions", "1"),
         ("transaction.state.log.num.partitions", "1"),
+        ("quota.window.num", "2"),
     ];
     let kafka = Broker::start_apache_kafka(&properties.map(|(k, v)| (k.into(), v.into())))?;
     let ours = Broker::start_ours(|it| quick(it).with("log.cleaner.enable", false))?;
@@ -256,6 +257,21 @@ fn topics_of_apache_kafka_arrive_byte_for_byte_and_their_clients_go_on() -> Resu
     assert_eq!(client::read_all(b, "codecs", 0)?.len(), 24);
     ottla(b, "produce deals after")?;
     assert_eq!(values(b, "deals")?, "committed after");
+    a_quota_only_slows_a_link(a, b)
+}
+
+/// Apache Kafka answers a fetch beyond the quota without any partition.
+fn a_quota_only_slows_a_link(a: &str, b: &str) -> Result<()> {
+    ottla(
+        a,
+        "quota set --client-id ottla-link-slow consumer_byte_rate=100000; topic create large -p 1",
+    )?;
+    let records = vec![client::value_record(&[b'x'; 30_000]); 8];
+    client::produce(a, "large", 0, &records, &[("batch.num.messages", "1")])?;
+    ottla(b, &format!("link create slow --from {a} --topics large"))?;
+    soon_equal(a, b, "large")?;
+    let status = ottla(b, "link status slow")?;
+    ensure!(!status.contains("no broker answers"), "{status}");
     Ok(())
 }
 
@@ -295,6 +311,8 @@ fn topics_settings_starts_positions_and_schemas_are_followed() -> Result<()> {
     soon_says(b, "topic config orders -o json", "7654321")?;
     soon_says(b, "consume orders -e", "second")?;
     soon_says(b, "schema list", "orders-value")?;
+    register(b, "orders-value")?;
+    assert!(register(b, "more-value").is_err_and(|why| why.to_string().contains("read-only mode")));
     soon_equal(a, b, "orders")?;
     assert!(!ottla(b, "topic list")?.contains("unmatched"));
     ottla(b, "link pause l")?;
@@ -420,6 +438,7 @@ fn a_source_that_is_not_what_it_was_stops_its_topics_and_deletes_nothing() -> Re
         soon_says(b, "link status l", cause)?;
     }
     soon_equal(a, b, "sound")?;
+    a_new_link_does_not_forget_the_truncation(a, b)?;
     let settings = source.kill()?;
     std::fs::remove_dir_all(settings.data())?;
     let _stranger = Broker::start(settings)?;
@@ -431,6 +450,110 @@ fn a_source_that_is_not_what_it_was_stops_its_topics_and_deletes_nothing() -> Re
         assert_eq!(values(b, topic)?, "a b");
     }
     Ok(())
+}
+
+fn a_new_link_does_not_forget_the_truncation(a: &str, b: &str) -> Result<()> {
+    ottla(a, "topic trim regrown --before 2 --yes")?;
+    ottla(b, "link delete l")?;
+    let create = format!("link create l --from {a} --topics sound|deleted");
+    refused(b, &format!("{create}|regrown"), "regrown-0: offsets 0 to 1")?;
+    ottla(b, &create).map(drop)
+}
+
+#[test]
+fn markers_and_tombstones_that_compaction_took_first_are_not_missed_silently() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let source = Broker::start_ours(|it| quick(it).with("log.cleaner.backoff.ms", 20))?;
+    let copy =
+        Broker::start(quick(Settings::new(folder.path())?).with("log.cleaner.enable", false))?;
+    let (a, b) = (source.bootstrap(), &copy.bootstrap().to_owned());
+    ottla(
+        a,
+        "topic create deals keys patient -p 1 -c cleanup.policy=compact -c segment.ms=1 \
+        -c min.cleanable.dirty.ratio=0 -c delete.retention.ms=1 -c min.compaction.lag.ms=3600000;
+        topic config patient --set delete.retention.ms=3600000;
+        produce keys -k gone old; produce patient -k gone old",
+    )?;
+    let producer = transactions(a, "deals")?;
+    let create = format!("link create l --from {a} --topics deals|keys|patient");
+    ottla(b, &create)?;
+    for (topic, last) in [("deals", "open"), ("keys", "old"), ("patient", "old")] {
+        soon_says(b, &format!("consume {topic} -e"), last)?;
+    }
+    let settings = copy.stop()?;
+    producer.abort_transaction(PATIENCE)?;
+    transactions(a, "deals")?.commit_transaction(PATIENCE)?;
+    client::change(a, "keys", 0, "gone")?;
+    for (topic, offset) in [("deals", 5_i64), ("keys", 1), ("patient", 1)] {
+        ottla(
+            a,
+            &format!("topic config {topic} --set min.compaction.lag.ms=0"),
+        )?;
+        soon(|| {
+            ottla(a, &format!("produce {topic} -k other new"))?;
+            let (_, batches) = log(a, topic)?;
+            ensure!(!batches.iter().any(|one| one[..8] == offset.to_be_bytes()));
+            Ok(())
+        })?;
+    }
+    let _copy = Broker::start(settings)?;
+    soon_says(b, "consume keys -e", "new")?;
+    soon_says(b, "consume patient -e", "new")?;
+    assert_eq!(values(b, "deals")?, "committed");
+    soon_says(b, "link status l", "marker")?;
+    let notes = json(b, "link status l")?["notes"].to_string();
+    assert!(
+        notes.contains("keys-0 may lack tombstones") && !notes.contains("patient"),
+        "{notes}"
+    );
+    ottla(a, "topic config deals --set delete.retention.ms=3600000")?;
+    ottla(b, "topic delete deals --yes")?;
+    soon_says(b, "consume deals -e --read-committed", "new")
+}
+
+#[test]
+fn a_promotion_names_what_was_left_out_or_missed_long_before() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let source = Broker::start_ours(quick)?;
+    let copy = Broker::start(quick(Settings::new(folder.path())?))?;
+    let (a, b) = (source.bootstrap(), &copy.bootstrap().to_owned());
+    ottla(a, "topic create t -p 1; produce t a")?;
+    ottla(
+        b,
+        &format!("topic create taken; link create l --from {a} --topics t.*"),
+    )?;
+    soon_equal(a, b, "t")?;
+    ottla(b, "link pause l")?;
+    ottla(
+        a,
+        "topic create taken; produce t b c d; topic trim t --before 3 --yes",
+    )?;
+    ottla(b, "link resume l")?;
+    soon_equal(a, b, "t")?;
+    let _copy = Broker::start(copy.kill()?)?;
+    for line in ["link promote l", "link promote l", "link status l"] {
+        let said = attempt(b, line)?.all();
+        assert!(
+            said.contains("offsets 1 to 2") && said.contains("\"taken\" is left out"),
+            "{said}"
+        );
+        assert!(!said.contains("everything"), "{said}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_link_that_is_created_again_follows_only_what_matches_now() -> Result<()> {
+    let (source, copy) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
+    let (a, b) = (source.bootstrap(), copy.bootstrap());
+    let create = format!("link create l --from {a} --topics");
+    ottla(a, "topic create kept dropped -p 1")?;
+    ottla(b, &format!("{create} .*; link delete l; {create} kept"))?;
+    ottla(a, "produce kept a; produce dropped a")?;
+    ottla(b, "link promote l")?;
+    assert_eq!([values(b, "kept")?, values(b, "dropped")?], ["a", ""]);
+    refused(b, "produce dropped b", "is a mirror")?;
+    ottla(b, "link promote l+old --now; produce dropped b").map(drop)
 }
 
 #[test]
@@ -552,43 +675,30 @@ fn a_link_needs_alter_and_keeps_its_password_through_a_crash_without_telling_it(
         &format!("link promote l {login}"),
         "TOPIC_AUTHORIZATION_FAILED",
     )?;
-    ottla(b, "acl create reader describe,alter-configs --topic orders")?;
+    ottla(b, "acl create reader alter-configs --topic orders")?;
+    refused(b_users, &format!("link promote l {login}"), "orders")?;
+    ottla(b, "acl create reader describe --topic orders")?;
     ottla(b_users, &format!("link promote l {login}"))?;
     ottla(b, "produce orders c").map(drop)
 }
 
 #[test]
 fn a_transaction_that_commits_after_the_promotion_is_set_aside_whole() -> Result<()> {
-    use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
     let (old, new) = (Broker::start_ours(quick)?, Broker::start_ours(quick)?);
-    let (a, b, patience) = (
-        old.bootstrap(),
-        new.bootstrap(),
-        std::time::Duration::from_secs(30),
-    );
+    let (a, b) = (old.bootstrap(), new.bootstrap());
     ottla(a, "topic create t -p 1; produce t shared")?;
-    let mut config = rdkafka::ClientConfig::new();
-    let producer: BaseProducer = config
-        .set("bootstrap.servers", a)
-        .set("transactional.id", "x")
-        .create()?;
-    producer.init_transactions(patience)?;
-    producer.begin_transaction()?;
-    producer
-        .send(BaseRecord::<(), _>::to("t").payload("late"))
-        .map_err(|(error, _)| error)?;
-    producer.flush(patience)?;
+    let producer = transactions(a, "t")?;
     ottla(
         b,
         &format!("link create out --from {a} --topics t; link promote out"),
     )?;
-    producer.commit_transaction(patience)?;
-    soon_says(a, "consume t --read-committed -n 2", "late")?;
+    producer.commit_transaction(PATIENCE)?;
+    soon_says(a, "consume t --read-committed -n 3", "open")?;
     ottla(
         a,
         &format!("link create back --from {b} --topics t --set-aside"),
     )?;
-    assert_eq!(values(a, "set-aside-1.t")?, "late");
+    assert_eq!(values(a, "set-aside-1.t")?, "open");
     Ok(())
 }
 

@@ -14,7 +14,7 @@ pub use promote::promote;
 pub use status::{Status, status};
 pub use stored::names;
 
-use crate::definition::{Keys, Link, STATE, STOPPED_PREFIX, State};
+use crate::definition::{Keys, Link, STATE, STOPPED_PREFIX, State, unproven_mark};
 
 /// Returns when nothing is written any more.
 pub fn pause(here: &mut Cluster, name: &str) -> Outcome {
@@ -31,9 +31,18 @@ pub fn resume(here: &mut Cluster, name: &str) -> Outcome {
 
 /// The topics that it leaves read-only.
 pub fn delete(here: &mut Cluster, name: &str) -> Outcome<Vec<String>> {
-    stored::existing(here, name)?;
+    let (link, copies) = (stored::existing(here, name)?, stored::copies(here, name)?);
+    for (topic, id) in &copies {
+        // The cause goes with the link, and the next one may not find it at the copy's end.
+        if link.stopped.contains_key(id) {
+            stored::set_mark(here, topic, unproven_mark(name))?;
+        }
+    }
     stored::replace(here, name, &Keys::new(), false)?;
-    Ok(stored::copies(here, name)?.topics.into_keys().collect())
+    link.missed_of(&copies)
+        .iter()
+        .for_each(|note| here.say(note));
+    Ok(copies.into_keys().collect())
 }
 
 fn state(state: State) -> (String, Option<String>) {

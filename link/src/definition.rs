@@ -15,6 +15,7 @@ const SOURCE: &str = "source.cluster.id";
 pub(crate) const STATE: &str = "state";
 pub(crate) const ROUND: &str = "round";
 pub(crate) const STOPPED_PREFIX: &str = "stopped.";
+pub(crate) const MISSED_PREFIX: &str = "missed.";
 pub(crate) const LACKS_PREFIX: &str = "lacks.";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,7 +59,9 @@ pub struct Link {
     pub round: i64,
     /// Causes that could not be seen again later, by the id of the topic here.
     pub stopped: Keys,
-    /// What the promotion left at the source: lists of partitions as JSON.
+    /// What a copy has gone on without, by the id of the topic here, a dot and the kind of loss.
+    pub missed: Keys,
+    /// What the promotion left at the source: lists of a report's lines as JSON.
     pub lacks: Keys,
 }
 
@@ -84,6 +87,7 @@ impl Link {
                 .unwrap_or(State::Paused),
             round: text(ROUND).parse().unwrap_or(0),
             stopped: below(STOPPED_PREFIX),
+            missed: below(MISSED_PREFIX),
             lacks: below(LACKS_PREFIX),
         }
     }
@@ -104,6 +108,13 @@ impl Link {
             .collect()
     }
 
+    /// What was missed of these topics, given as names and ids. A copy made anew has another id.
+    pub(crate) fn missed_of(&self, copies: &Keys) -> Vec<String> {
+        let exists = |key: &str| copies.values().any(|id| key.starts_with(id));
+        let missed = self.missed.iter().filter(|(key, _)| exists(key));
+        missed.map(|(_, note)| note.clone()).collect()
+    }
+
     /// Topics with two underscores in front are each cluster's own.
     pub fn matcher(&self) -> Outcome<impl Fn(&str) -> bool + use<>> {
         let pattern = Regex::new(&format!("^(?:{})$", self.topics)).map_err(|error| {
@@ -118,6 +129,11 @@ impl Link {
 /// The value of `ottla.mirror.of`. The id is in it so that a copy is never without it.
 pub fn mark(link: &str, source_topic: TopicId) -> String {
     format!("link:{link}:{source_topic}")
+}
+
+/// Keeps out producers, and every link until the topic has been compared with its source.
+pub(crate) fn unproven_mark(link: &str) -> String {
+    format!("link:{link}:")
 }
 
 pub fn link_of(mark: &str) -> Option<&str> {

@@ -9,7 +9,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::MetadataResponse;
 use ottla_protocol::types::TopicId;
 
-use crate::definition::{Keys, Link, link_of, mark};
+use crate::definition::{Keys, Link, mark, unproven_mark};
 
 /// A cluster as Metadata tells it.
 pub struct Layout {
@@ -44,8 +44,14 @@ impl LocalTopic {
         self.settings.get(MIRROR_OF).map_or("", String::as_str)
     }
 
-    pub(crate) fn belongs_to(&self, link: &Link) -> bool {
-        link_of(self.mark()) == Some(&link.name)
+    /// How long compaction leaves tombstones and markers, if the topic is compacted.
+    pub(crate) fn delete_retention_ms(&self) -> Option<i64> {
+        let is_compacted = self.settings.get("cleanup.policy")?.contains("compact");
+        self.settings
+            .get("delete.retention.ms")
+            .filter(|_| is_compacted)?
+            .parse()
+            .ok()
     }
 
     pub(crate) fn partitions(&self) -> impl Iterator<Item = (At, i32)> {
@@ -92,14 +98,12 @@ impl Layout {
         leader.copied().filter(|leader| leader.broker >= 0)
     }
 
-    pub(crate) fn leaders(&self, topic: &str) -> Leaders {
-        let all = self
-            .topics
-            .get(topic)
-            .into_iter()
-            .flat_map(|topic| &topic.partitions);
-        all.map(|(index, leader)| ((topic.to_owned(), *index), leader.broker))
-            .collect()
+    pub(crate) fn leaders(&self) -> Leaders {
+        let all = self.topics.iter().flat_map(|(name, topic)| {
+            let partitions = topic.partitions.iter();
+            partitions.map(|(index, leader)| ((name.clone(), *index), leader.broker))
+        });
+        all.collect()
     }
 
     /// Why this is not the link's source, if it is not.
@@ -116,6 +120,9 @@ impl Layout {
             let is_of = |id| copy.mark() == mark(&link.name, id);
             let cause = match self.topics.get(&copy.name) {
                 Some(topic) if is_of(topic.id) || is_of(TopicId::ZERO) => return None,
+                Some(_) if copy.mark() == unproven_mark(&link.name) => {
+                    "the copy is not compared with the source's topic: create the link again"
+                }
                 Some(_) => "the topic was made anew at the source",
                 None => "the topic was deleted at the source, or the link's user may not see it",
             };

@@ -10,6 +10,13 @@ const SENTENCE_CHARS_MAX: usize = 500;
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Line {
+    /// Begins each report. A broker that is starting has none.
+    Ready,
+    /// A topic with the link's mark, also one that the asking user may not see.
+    Copy {
+        id: String,
+        name: String,
+    },
     Partition(Progress),
     Round(Round),
     /// Something that the link leaves out.
@@ -40,6 +47,9 @@ pub struct Progress {
     pub round: i64,
     /// The copy has what the source had at this time.
     pub as_of_ms: Option<i64>,
+    /// When the copy last had no record that waits for an older tombstone or marker.
+    #[serde(skip)]
+    pub fresh_ms: Option<i64>,
     /// The lag counts from here while nothing else is known.
     pub led_since_ms: i64,
     /// Filled in when it is told, by the broker's clock.

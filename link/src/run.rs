@@ -30,8 +30,8 @@ pub trait Node: Send + Sync {
     fn is_steward(&self) -> bool;
     fn link_names(&self) -> Vec<String>;
     fn link(&self, name: &str) -> Option<Link>;
-    /// The topics that have `ottla.mirror.of`.
-    fn mirrors(&self) -> Vec<LocalTopic>;
+    /// The topics that have the mark of this link.
+    fn copies(&self, link: &str) -> Vec<LocalTopic>;
     fn has_topic(&self, name: &str) -> bool;
     /// Whether a topic can have this setting here.
     fn takes(&self, key: &str, value: &str) -> bool;
@@ -84,12 +84,16 @@ impl Links {
     }
 
     pub fn report(&self, name: &str) -> Vec<String> {
-        let Some(run) = self.all().into_iter().find(|run| run.name == name) else {
-            return Vec::new();
-        };
-        let writing = (run.writers.load(Ordering::SeqCst) > 0).then_some(Line::Writing);
-        let mut lines = run.of_steward.lock().clone();
-        lines.extend(run.told().into_iter().map(Line::Partition).chain(writing));
+        let mut lines = vec![Line::Ready];
+        if let Some(run) = self.all().into_iter().find(|run| run.name == name) {
+            lines.extend((run.writers.load(Ordering::SeqCst) > 0).then_some(Line::Writing));
+            lines.extend(run.of_steward.lock().clone());
+            lines.extend(run.told().into_iter().map(Line::Partition));
+        }
+        lines.extend(self.node.copies(name).into_iter().map(|copy| Line::Copy {
+            id: copy.id.to_string(),
+            name: copy.name,
+        }));
         lines.iter().flat_map(serde_json::to_string).collect()
     }
 

@@ -37,6 +37,11 @@ impl From<Fault> for Failure {
                     format!("This is too large for topic {TOPIC}; raise its max.message.bytes");
                 Failure::Refused(Error::new(Code::TOO_LARGE, message))
             }
+            // A mirror. Clients would repeat a request that is answered with status 500.
+            Some(ErrorCode::POLICY_VIOLATION) => {
+                let message = format!("The registry is in read-only mode: {}", told(&fault));
+                Failure::Refused(Error::new(Code::NOT_PERMITTED, message))
+            }
             Some(code) if !code.retriable() => refused(&told(&fault)),
             _ => Failure::Passing(told(&fault)),
         }

@@ -117,7 +117,11 @@ impl Acls {
     }
 
     /// Those whose pattern matches a resource.
-    fn of<'a>(&'a self, resource_type: ResourceType, name: &str) -> impl Iterator<Item = &'a Acl> {
+    pub fn of<'a>(
+        &'a self,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> impl Iterator<Item = &'a Acl> {
         let literal = self.0.get(&(resource_type, PatternType::Literal));
         let literal = [name, WILDCARD].map(|name| literal?.get(name));
         let prefixed = self.0.get(&(resource_type, PatternType::Prefixed));

@@ -17,9 +17,10 @@ use ottla_protocol::types::TopicId;
 use super::lane::Lane;
 use super::plan::{Plan, Tail};
 use super::{Copied, Progress, Task, diverged, unfinished};
+use crate::buffers::Buffers;
 use crate::catalog::{Catalog, Object, folder};
 use crate::format::{Kind, Name};
-use crate::store::{PARALLEL, in_parallel, joined};
+use crate::parallel::{PARALLEL, in_parallel, joined};
 
 /// Beyond this, only the fullest drafts are added to: objects stay large with many partitions.
 const DRAFT_BYTES_MAX: usize = 32 << 20;
@@ -61,7 +62,8 @@ impl Copier {
         watcher: &mut dyn FnMut(&Progress) -> bool,
     ) -> Outcome<Vec<Copied>> {
         let plans = tasks.iter().zip(self.plans(tasks)?);
-        let mut lanes = Vec::from_iter(plans.map(|(task, plan)| Lane::new(task, plan)));
+        let buffers = Buffers::default();
+        let mut lanes = Vec::from_iter(plans.map(|(task, plan)| Lane::new(task, plan, &buffers)));
         std::thread::scope(|scope| {
             let run = Run {
                 copier: self,

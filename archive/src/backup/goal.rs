@@ -17,8 +17,8 @@ use ottla_storage::log::{Edge, Heritage};
 use super::{Task, is_archived, unfinished};
 use crate::catalog::{Catalog, arrange};
 use crate::format::{Manifest, Marks, Topic};
+use crate::parallel::in_parallel;
 use crate::settings::Settings;
-use crate::store::in_parallel;
 
 #[derive(Default)]
 pub struct Goal {

@@ -11,6 +11,7 @@ use ottla_storage::log::{Edge, Heritage};
 
 use super::plan::{Gap, Plan, Seam};
 use super::{Copied, Task, diverged};
+use crate::buffers::Buffers;
 use crate::catalog::{Cause, Hole};
 use crate::format::{Draft, Kind, Name, Piece};
 
@@ -38,7 +39,7 @@ pub(super) struct Lane<'a> {
 }
 
 impl<'a> Lane<'a> {
-    pub(super) fn new(task: &'a Task, mut plan: Plan) -> Lane<'a> {
+    pub(super) fn new(task: &'a Task, mut plan: Plan, buffers: &Buffers) -> Lane<'a> {
         plan.gaps
             .retain(|gap| !gap.offsets.is_empty() || gap.seam.batch.is_some());
         let starts = plan.gaps.iter().map(|gap| gap.offsets.start);
@@ -50,7 +51,7 @@ impl<'a> Lane<'a> {
                 ..Copied::default()
             },
             plan,
-            draft: Draft::default(),
+            draft: Draft::new(buffers),
             sealed: Vec::new(),
             check: Check::Due,
             has_begun: false,
@@ -209,7 +210,7 @@ impl<'a> Lane<'a> {
     }
 
     pub(super) fn seal(&mut self) {
-        let draft = std::mem::take(&mut self.draft);
+        let draft = self.draft.take();
         self.sealed
             .extend(draft.seal(self.task.of(), self.plan.tail.generation));
     }

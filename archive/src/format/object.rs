@@ -9,8 +9,11 @@ use ottla_protocol::types::{Offset, TopicId};
 use ottla_storage::log::Heritage;
 
 use super::{Kind, Name, Seal, VERSION, checksum};
+use crate::buffers::Buffers;
 
 const MAGIC: &[u8] = b"OTTLAARC";
+/// A draft grows by blocks of one size, which other drafts can use again.
+const BLOCK_BYTES: usize = 1 << 20;
 
 /// What one read of a log gave.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,10 +73,26 @@ pub fn batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatchView<'_>> {
 pub struct Draft {
     offsets: Option<Range<i64>>,
     entries: Vec<u8>,
-    batches: Vec<u8>,
+    /// The batches: full blocks, and what is left over.
+    blocks: Vec<Bytes>,
+    rest: Vec<u8>,
+    last_header: Option<[u8; BATCH_HEADER_BYTES]>,
+    buffers: Buffers,
 }
 
 impl Draft {
+    pub(crate) fn new(buffers: &Buffers) -> Draft {
+        Draft {
+            buffers: buffers.clone(),
+            ..Draft::default()
+        }
+    }
+
+    /// Leaves an empty one.
+    pub(crate) fn take(&mut self) -> Draft {
+        std::mem::replace(self, Draft::new(&self.buffers))
+    }
+
     /// It must begin where the last one ended. Its batches are copied: a slice would keep the whole
     /// answer of a broker in memory.
     pub fn push(&mut self, piece: &Piece) {
@@ -91,24 +110,35 @@ impl Draft {
         self.entries.put_u64(checksum(&piece.batches));
         self.entries.put_u32(heritage.len() as u32);
         self.entries.put_slice(&heritage);
-        self.batches.put_slice(&piece.batches);
+        if let Some(last) = batches(&piece.batches).last() {
+            self.last_header = last.bytes().first_chunk().copied();
+        }
+        let mut bytes = &piece.batches[..];
+        while let Some(filling) = bytes.split_off(..BLOCK_BYTES - self.rest.len()) {
+            let mut block = self.buffers.take(BLOCK_BYTES);
+            block.append(&mut self.rest);
+            block.put_slice(filling);
+            self.blocks.push(self.buffers.lend(block));
+        }
+        self.rest.put_slice(bytes);
     }
 
     pub fn size_bytes(&self) -> usize {
-        self.entries.len() + self.batches.len()
+        self.entries.len() + self.batch_bytes()
+    }
+
+    fn batch_bytes(&self) -> usize {
+        self.blocks.len() * BLOCK_BYTES + self.rest.len()
     }
 
     /// Its name and content, unless it is empty.
     pub fn seal(self, of: (TopicId, i32), generation: u32) -> Option<(Name, Vec<Bytes>)> {
-        let offsets = self.offsets?;
-        let last = batches(&self.batches)
-            .last()
-            .and_then(|last| last.bytes().first_chunk());
-        let last = last.unwrap_or(&[0; BATCH_HEADER_BYTES]).to_vec();
+        let (batch_bytes, offsets) = (self.batch_bytes(), self.offsets?);
+        let last = self.last_header.unwrap_or([0; BATCH_HEADER_BYTES]).to_vec();
         let head = [label(of, generation, &offsets), self.entries, last].concat();
         let kind = Kind::Records(Seal {
             head_bytes: head.len() as u64,
-            size_bytes: (head.len() + self.batches.len()) as u64,
+            size_bytes: (head.len() + batch_bytes) as u64,
             checksum: checksum(&head),
         });
         let name = Name {
@@ -116,7 +146,10 @@ impl Draft {
             offsets,
             kind,
         };
-        Some((name, vec![head.into(), self.batches.into()]))
+        Some((
+            name,
+            [vec![head.into()], self.blocks, vec![self.rest.into()]].concat(),
+        ))
     }
 }
 

@@ -10,7 +10,8 @@ use super::place::{Bulletin, Place};
 use super::{Host, View};
 use crate::backup::{Goal, Task};
 use crate::format::Manifest;
-use crate::store::in_parallel;
+use crate::parallel::in_parallel;
+use crate::settings::Settings;
 
 /// With a short interval, still long enough for a dead broker's share to pass to others.
 const PATIENCE_MIN: Duration = Duration::from_secs(5);
@@ -57,6 +58,11 @@ impl Scribe {
             backup_ms: manifest.time_ms,
             wanted: Vec::new(),
         })?;
+        for lack in &manifest.settings.lacks {
+            if Settings::is_lack_of_cluster(lack) && !last.settings.lacks.contains(lack) {
+                tracing::warn!("backups have {lack}");
+            }
+        }
         let verdict = verdict(&manifest.lacks);
         self.pending = None;
         verdict.map(Some)

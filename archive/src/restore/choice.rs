@@ -27,7 +27,12 @@ pub fn choose(archived: &[Topic], target: &Target, wish: &Wish) -> Outcome<Choic
         let mark = target.marks.get(&wish.new_name(&topic.name))?;
         (mark.topic_id == topic.id).then_some(mark.time_ms)
     });
-    let last = wanted.iter().map(|topic| topic.until_ms).max();
+    // With all topics excluded, what belongs to none still comes back.
+    let timed = match wanted.is_empty() && wish.is_whole() {
+        true => Vec::from_iter(archived),
+        false => wanted.clone(),
+    };
+    let last = timed.iter().map(|topic| topic.until_ms).max();
     let time_ms = wish.time_ms.or(begun).or(last).unwrap_or(0);
     for (text, matches) in &wish.topics {
         check(&wanted, time_ms, &format!("topic \"{text}\""), matches)?;
@@ -37,7 +42,7 @@ pub fn choose(archived: &[Topic], target: &Target, wish: &Wish) -> Outcome<Choic
             name == old
         })?;
     }
-    check(&wanted, time_ms, "topic", |_| true)?;
+    check(&timed, time_ms, "topic", |_| true)?;
     let mut born = Vec::from_iter(wanted.into_iter().filter(|one| born_ms(one) <= time_ms));
     born.sort_by_key(|topic| born_ms(topic));
     let youngest = BTreeMap::from_iter(born.into_iter().map(|topic| (&topic.name, topic)));

@@ -20,7 +20,7 @@ use super::plan::lacking;
 use super::source::Log;
 use crate::catalog::{Catalog, Cause, DAMAGED, Hole, Part};
 use crate::format::{Piece, batches};
-use crate::store::joined;
+use crate::parallel::joined;
 
 const OBJECTS_AHEAD: usize = 2;
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -90,13 +90,18 @@ impl Job<'_> {
             while let Some(read) = ahead.pop_front()
                 && !self.is_in_vain.load(Ordering::Relaxed)
             {
-                let stretches = joined(read)?;
+                let mut stretches = joined(read)?;
                 ahead.extend(reads.next());
-                for stretch in stretches {
-                    match stretch.is_lost {
-                        _ if stretch.end <= reached.end => {}
-                        true => self.skip(cluster, &leaders, stretch.end, reached)?,
-                        false => self.write(cluster, &leaders, stretch, reached)?,
+                stretches.retain(|stretch| stretch.end > reached.end);
+                stretches
+                    .iter_mut()
+                    .for_each(|stretch| self.place(stretch, reached));
+                match &stretches[..] {
+                    [] => {}
+                    [hole] if hole.is_lost => self.skip(cluster, &leaders, hole.end, reached)?,
+                    [.., last] => {
+                        cluster.write_in_order(&leaders, &self.at, &stretches)?;
+                        reached.end = last.end;
                     }
                 }
                 self.report(reached);
@@ -115,6 +120,12 @@ impl Job<'_> {
         Ok(())
     }
 
+    fn place(&self, stretch: &mut Stretch, reached: &Reached) {
+        stretch.from = stretch.from.max(reached.end);
+        stretch.log_start_offset = self.log.offsets.start;
+        stretch.high_watermark = self.log.offsets.end;
+    }
+
     fn write(
         &self,
         cluster: &mut Cluster,
@@ -123,9 +134,7 @@ impl Job<'_> {
         reached: &mut Reached,
     ) -> Outcome {
         let end = stretch.end;
-        stretch.from = stretch.from.max(reached.end);
-        stretch.log_start_offset = self.log.offsets.start;
-        stretch.high_watermark = self.log.offsets.end;
+        self.place(&mut stretch, reached);
         let answers = cluster.write_stretches(leaders, &[(self.at.clone(), stretch)].into());
         answers.into_values().collect::<Outcome>()?;
         reached.end = end;

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_cluster_client::cluster::offsets::At;
 use ottla_cluster_client::fault::{Exit, Fault};
 use ottla_cluster_client::mirror::MIRROR_OF;
+use ottla_cluster_client::users::User;
 use ottla_state::time_text;
 
 use super::Wish;
 use super::source::{Groups, Log, Source, SourceTopic};
 use super::target::{JOURNAL, Mark, Target};
-use crate::settings::{Configs, Settings};
+use crate::settings::{Configs, KEYS_HIDDEN, SECRET, Settings};
 
 const DAY_MS: i64 = 86_400_000;
 const MIN_INSYNC: &str = "min.insync.replicas";
@@ -53,6 +54,7 @@ impl Plan {
         let mut plan = Plan {
             time_ms: source.time_ms,
             notes: source.notes,
+            missing: source.missing,
             obstacles: source.obstacles,
             ..Plan::default()
         };
@@ -245,21 +247,13 @@ impl Plan {
         for lack in now
             .lacks
             .iter()
-            .filter(|lack| !lack.ends_with(crate::settings::SECRET))
+            .filter(|lack| !lack.ends_with(SECRET) && !lack.ends_with(KEYS_HIDDEN))
         {
             let what = "this user cannot see what a restore of the whole cluster would overwrite";
             self.obstacles
                 .push(Fault::new("E1206", Exit::Auth, what).why(lack));
         }
-        // A user of whom an interrupted restore has stored one mechanism gets the other.
-        let others = now.users.iter().filter(|user| !then.users.contains(user));
-        for name in BTreeSet::from_iter(others.map(|user| &user.name)) {
-            if then.users.extract_if(.., |user| user.name == *name).count() > 0 {
-                self.notes
-                    .push(format!("user \"{name}\" exists, and keeps its password"));
-            }
-        }
-        then.users.retain(|user| !now.users.contains(user));
+        self.add_users(then.users, target);
         then.quotas.retain(|quota| {
             let its = now
                 .quotas
@@ -282,8 +276,49 @@ impl Plan {
                 "ACLs are left out ({count}): without an authorizer everybody may do everything"
             ));
         }
-        let to = &mut self.settings;
-        (to.users, to.quotas, to.acls) = (then.users, then.quotas, then.acls);
+        if !then.acls.is_empty() && self.topics.iter().any(|one| one.stage == Stage::InTheWay) {
+            self.notes.push(format!(
+                "the cluster lacks ACLs of the backup; {}",
+                self.without_topics()
+            ));
+        }
+        (self.settings.quotas, self.settings.acls) = (then.quotas, then.acls);
+    }
+
+    pub(super) fn without_topics(&self) -> String {
+        format!(
+            "--exclude '.*' --at {} restores them without topics",
+            time_text(self.time_ms)
+        )
+    }
+
+    fn add_users(&mut self, mut then: Vec<User>, target: &Target) {
+        let (now, hidden) = (&target.settings.users, &target.hidden_users);
+        // A user of whom an interrupted restore has stored one mechanism gets the other. Without
+        // keys it cannot be told from another user of that name, who must get no second password.
+        let is_resumed = self.topics.iter().any(|one| one.stage == Stage::Filled);
+        for User {
+            name, mechanism, ..
+        } in &then
+        {
+            if is_resumed
+                && hidden
+                    .get(name)
+                    .is_some_and(|its| !its.contains(&(*mechanism as i8)))
+            {
+                self.missing
+                    .push(format!("{} of user \"{name}\"", mechanism.name()));
+            }
+        }
+        let others = now.iter().filter(|user| !then.contains(user));
+        for name in BTreeSet::from_iter(others.map(|user| &user.name).chain(hidden.keys())) {
+            if then.extract_if(.., |user| user.name == *name).count() > 0 {
+                self.notes
+                    .push(format!("user \"{name}\" exists, and keeps its password"));
+            }
+        }
+        then.retain(|user| !now.contains(user));
+        self.settings.users = then;
     }
 }
 

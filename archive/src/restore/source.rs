@@ -12,10 +12,11 @@ use ottla_state::question::Basis;
 use ottla_state::topic::Window;
 use ottla_state::{At, Offsets, StateError, time_text};
 
+use super::Wish;
 use super::choice::{Choice, is_wanted};
-use super::{Wish, in_parallel};
 use crate::catalog::{Catalog, Cause, DAMAGED, Object, Part};
 use crate::format::{Manifest, Topic, batches};
+use crate::parallel::on_threads;
 use crate::past::{Archived, TopicCut};
 use crate::settings::{Position, Settings, TopicSettings};
 
@@ -32,6 +33,8 @@ pub struct Source {
     /// Those that belong to no topic, if they are wanted.
     pub settings: Settings,
     pub notes: Vec<String>,
+    /// What the backup was not told of them.
+    pub missing: Vec<String>,
     pub obstacles: Vec<Fault>,
 }
 
@@ -119,6 +122,7 @@ fn logs(
     if cut.bases.iter().skip(count).all(|basis| basis.end == 0) {
         cut.bases.truncate(count);
     }
+    let catalog = &catalog.reusing_memory();
     let may_expire = !wish.keep_retention && settings.limit("retention.ms").is_some();
     let read = |_: &mut (), &(partition, basis): &(i32, &Basis)| {
         let mut log = Log::new(
@@ -131,7 +135,7 @@ fn logs(
         }
         Ok(log)
     };
-    let logs = in_parallel(
+    let logs = on_threads(
         &Vec::from_iter((0..).zip(&cut.bases)),
         wish.parallel,
         || Ok(()),
@@ -396,9 +400,12 @@ impl Source {
         };
         self.notes
             .push(format!("{what} are as of {}", time_text(backup.time_ms)));
-        let lacks = backup.lacks.iter().chain(&backup.settings.lacks);
-        self.notes
-            .extend(lacks.map(|lack| format!("that backup says: {lack}")));
+        for lack in backup.lacks.iter().chain(&backup.settings.lacks) {
+            match Settings::is_lack_of_cluster(lack) {
+                true => self.missing.push(format!("the backup has {lack}")),
+                false => self.notes.push(format!("that backup says: {lack}")),
+            }
+        }
         self.settings = backup.settings.clone();
     }
 }

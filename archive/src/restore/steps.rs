@@ -11,12 +11,14 @@ use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::mirror::{MIRROR_OF, may_pass};
 use ottla_cluster_client::{acls, quotas, topics, users};
 use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use ottla_security::acl::{Acls, ResourceType};
 
+use super::Wish;
 use super::copy::Job;
 use super::plan::{Plan, Stage, TopicPlan};
 use super::target::JOURNAL;
-use super::{Wish, in_parallel};
 use crate::catalog::Catalog;
+use crate::parallel::on_threads;
 use crate::settings::Settings;
 
 const TOPICS_AT_ONCE: usize = 50;
@@ -37,6 +39,7 @@ pub fn carry_out(
     tell: &(dyn Fn(Event) + Sync),
 ) -> Outcome {
     assert!(plan.obstacles.is_empty());
+    let catalog = &catalog.reusing_memory();
     let connect = || Cluster::connect(options.clone());
     begin(&mut connect()?, plan)?;
     let is_in_vain = &AtomicBool::new(false);
@@ -57,11 +60,11 @@ pub fn carry_out(
         }
     }
     let check = |_: &mut (), job: &Job<'_>| job.name_damage(&job.log.parts);
-    in_parallel(&filled, wish.parallel, || Ok(()), check)?;
+    on_threads(&filled, wish.parallel, || Ok(()), check)?;
     // The largest first, so that it is not copied alone at the end.
     jobs.sort_by_cached_key(|job| std::cmp::Reverse(job.log.size_bytes()));
     while !jobs.is_empty() {
-        in_parallel(&jobs, wish.parallel, connect, |cluster, job| {
+        on_threads(&jobs, wish.parallel, connect, |cluster, job| {
             job.run(cluster)
         })?;
         // A broker that has crashed since may have lost what it had acknowledged without a sync.
@@ -126,6 +129,16 @@ fn begin(cluster: &mut Cluster, plan: &Plan) -> Outcome {
 }
 
 fn finish(cluster: &mut Cluster, plan: &Plan, tell: &dyn Fn(Event)) -> Outcome {
+    let settings = &plan.settings;
+    // In one request: the first ACL may take away the right to make the second.
+    let add_acls = |cluster: &mut Cluster| match &settings.acls[..] {
+        [] => Ok(()),
+        all => acls::create(cluster, all),
+    };
+    if plan.topics.is_empty() {
+        apply(cluster, settings, tell)?;
+        return add_acls(cluster);
+    }
     let journal = format!("{JOURNAL}{}", plan.time_ms);
     let mark = |topic: &TopicPlan| ((topic.name.clone(), 0), (0, topic.mark.to_string()));
     let marks = plan.topics.iter().map(mark).collect();
@@ -137,18 +150,38 @@ fn finish(cluster: &mut Cluster, plan: &Plan, tell: &dyn Fn(Event)) -> Outcome {
     for topic in &plan.topics {
         cluster.release(&topic.name)?;
     }
-    apply(cluster, &plan.settings, tell)?;
+    apply(cluster, settings, tell)?;
+    let mut new = Acls::default();
+    for acl in &settings.acls {
+        new.insert(acl.clone());
+    }
+    if new.of(ResourceType::Group, &journal).next().is_none() {
+        add_acls(cluster)?;
+        delete_journal(cluster, &journal);
+        return Ok(());
+    }
+    // These ACLs may forbid the deletion. After it, the same command no longer goes on.
+    delete_journal(cluster, &journal);
+    if let Err(fault) = add_acls(cluster) {
+        let why = fault.why.unwrap_or(fault.what);
+        tell(Event::Missing(format!(
+            "ACLs: {why}; {}",
+            plan.without_topics()
+        )));
+    }
+    Ok(())
+}
+
+fn delete_journal(cluster: &mut Cluster, journal: &str) {
     let request =
-        DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(&journal))]);
+        DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(journal))]);
     let code = |told: &DeleteGroupsResponse| told.results.first().map_or(0, |one| one.error_code);
-    let deleted = cluster.on_coordinator(&journal, i16::MAX, |_| request.clone(), code);
-    // The restored ACLs may forbid it.
+    let deleted = cluster.on_coordinator(journal, i16::MAX, |_| request.clone(), code);
     if !deleted.is_ok_and(|told| code(&told) == 0) {
         cluster.say(&format!(
             "group \"{journal}\" is left over, and may be deleted"
         ));
     }
-    Ok(())
 }
 
 fn apply(cluster: &mut Cluster, settings: &Settings, tell: &dyn Fn(Event)) -> Outcome {
@@ -170,10 +203,6 @@ fn apply(cluster: &mut Cluster, settings: &Settings, tell: &dyn Fn(Event)) -> Ou
     }
     for same in settings.quotas.chunk_by(|a, b| a.entity == b.entity) {
         quotas::alter(cluster, &same[0].entity, same, false)?;
-    }
-    // In one request: the first ACL may take away the right to make the second.
-    if !settings.acls.is_empty() {
-        acls::create(cluster, &settings.acls)?;
     }
     Ok(())
 }

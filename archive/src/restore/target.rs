@@ -58,12 +58,14 @@ pub struct Target {
     pub has_authorizer: bool,
     /// Those that belong to no topic.
     pub settings: Settings,
+    /// Users whose keys are not told, with their mechanisms.
+    pub hidden_users: BTreeMap<String, Vec<i8>>,
 }
 
 impl Target {
     pub(super) fn of(cluster: &mut Cluster, is_whole: bool) -> Outcome<Target> {
         // Records need the same right as users' keys: its lack shows before a topic is made.
-        users::export(cluster).map_err(|fault| match fault.exit {
+        let keys = users::export(cluster).map_err(|fault| match fault.exit {
             Exit::Auth => Fault {
                 what: "this user cannot restore".to_owned(),
                 ..fault
@@ -100,6 +102,15 @@ impl Target {
             let refusal = acls::describe(cluster).err().and_then(|fault| fault.code);
             target.has_authorizer = refusal != Some(ErrorCode::SECURITY_DISABLED);
             target.settings = Settings::of_cluster(cluster)?;
+            if keys.is_none() {
+                for (name, told) in users::credentials(cluster)? {
+                    target
+                        .hidden_users
+                        .entry(name)
+                        .or_default()
+                        .push(told.mechanism);
+                }
+            }
         }
         Ok(target)
     }

@@ -16,10 +16,12 @@ use tokio::sync::watch;
 
 use super::options::Options;
 use super::unusable;
+use crate::buffers::Buffers;
 
 /// A listing of many pages may take so many times as long as one request.
 const TIMEOUTS_PER_CALL: u32 = 10;
 const WHY_CHARS_MAX: usize = 600;
+const TRUST_HINT: &str = "SSL_CERT_FILE names a PEM file with the authorities to trust";
 
 pub(super) struct Bucket {
     s3: AmazonS3,
@@ -52,7 +54,10 @@ impl Bucket {
         let timeout = Duration::from_millis(options.parsed("timeout_ms", 60_000_u32)?.into());
         let _was_there = ottla_security::tls::provider().install_default();
         let s3 = builder(&options, timeout)?.with_bucket_name(name).build();
-        let s3 = s3.map_err(|error| unusable(causes(&error)))?;
+        let s3 = s3.map_err(|error| match causes(&error) {
+            why if why.contains("CA certificates") => unusable(why).hint(TRUST_HINT),
+            why => unusable(why),
+        })?;
         let prefix = Path::parse(prefix).map_err(|error| unusable(error.to_string()))?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
@@ -75,7 +80,12 @@ impl Bucket {
         self.cancelled.send_replace(true);
     }
 
-    pub(super) fn get(&self, path: &str, max_bytes: u64) -> Outcome<Option<Bytes>> {
+    pub(super) fn get(
+        &self,
+        path: &str,
+        max_bytes: u64,
+        buffers: &Buffers,
+    ) -> Outcome<Option<Bytes>> {
         let options = GetOptions::default().with_range(Some(0..max_bytes));
         self.wait(async {
             let found = match self.s3.get_opts(&self.path(path), options).await {
@@ -91,14 +101,14 @@ impl Bucket {
                 other => other?,
             };
             let size = found.meta.size.min(max_bytes) as usize;
-            let (mut bytes, mut body) = (Vec::with_capacity(size), found.into_stream());
+            let (mut bytes, mut body) = (buffers.take(size), found.into_stream());
             while bytes.len() <= size
                 && let Some(chunk) = body.try_next().await?
             {
                 bytes.extend_from_slice(&chunk);
             }
             bytes.truncate(size);
-            Ok(Some(bytes.into()))
+            Ok(Some(buffers.lend(bytes)))
         })
     }
 
@@ -166,6 +176,10 @@ impl Bucket {
             .filter(|c| !c.is_control())
             .take(WHY_CHARS_MAX)
             .collect();
+        if let Some((_, flaw)) = why.split_once("invalid peer certificate: ") {
+            let hint = format!("it must be valid now, for the endpoint's host; {TRUST_HINT}");
+            return failed(&format!("the store's certificate is refused: {flaw}")).hint(hint);
+        }
         // Listings report every status as the same kind of error.
         match text.contains("403 Forbidden") || text.contains("401 Unauthorized") {
             true => Fault::new("E2042", Exit::Auth, "")

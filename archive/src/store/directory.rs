@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::buffers::Buffers;
+
 /// Files lie here until they are whole and synced.
 const PARTIAL: &str = ".partial";
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
@@ -38,15 +40,20 @@ impl Directory {
         Ok(())
     }
 
-    pub(super) fn get(&self, path: &str, max_bytes: u64) -> io::Result<Option<Bytes>> {
+    pub(super) fn get(
+        &self,
+        path: &str,
+        max_bytes: u64,
+        buffers: &Buffers,
+    ) -> io::Result<Option<Bytes>> {
         let path = self.root.join(path);
         // Opening a pipe would wait for ever.
         let Some(about) = if_found(path.metadata())?.filter(|about| about.is_file()) else {
             return Ok(None);
         };
-        let mut bytes = Vec::with_capacity(about.len().min(max_bytes) as usize);
+        let mut bytes = buffers.take(about.len().min(max_bytes) as usize);
         File::open(path)?.take(max_bytes).read_to_end(&mut bytes)?;
-        Ok(Some(bytes.into()))
+        Ok(Some(buffers.lend(bytes)))
     }
 
     pub(super) fn put(&self, path: &str, chunks: &[Bytes]) -> io::Result<()> {

@@ -28,7 +28,7 @@ pub(crate) enum BackupCommand {
 
 #[derive(Debug, Args)]
 struct Location {
-    /// A directory or s3://BUCKET/PREFIX; without it, the cluster's ottla.archive.url
+    /// A directory or s3://BUCKET/PREFIX; without it, the directory that the cluster archives to
     #[arg(env = "OTTLA_BACKUP", hide_env_values = true)]
     archive: Option<String>,
     /// An option of the bucket, such as endpoint=https://HOST or region=eu-west-1; can be repeated
@@ -57,12 +57,13 @@ pub(crate) fn open_store(
     options: &[String],
     client: &ClientArgs,
 ) -> Outcome<Store> {
-    let (url, mut all) = match url {
-        Some(url) => (url.to_owned(), Vec::new()),
+    let url = match url {
+        Some(url) => url.to_owned(),
         None => of_cluster(client).map_err(|fault| {
             fault.hint("name the archive: a directory or s3://BUCKET/PREFIX, or set OTTLA_BACKUP")
         })?,
     };
+    let mut all = Vec::new();
     for option in options {
         // What was typed is not repeated: it may be a secret.
         all.push(key_value(option).map_err(|_| Fault::usage("--archive-option takes NAME=VALUE"))?);
@@ -70,7 +71,7 @@ pub(crate) fn open_store(
     Store::open(&url, &all)
 }
 
-fn of_cluster(client: &ClientArgs) -> Outcome<(String, Vec<(String, String)>)> {
+fn of_cluster(client: &ClientArgs) -> Outcome<String> {
     let mut cluster = client.connect()?;
     let broker = cluster.broker_ids()?.first().copied().unwrap_or_default();
     let url = cluster
@@ -80,9 +81,12 @@ fn of_cluster(client: &ClientArgs) -> Outcome<(String, Vec<(String, String)>)> {
         let what = "no archive is named, and the cluster tells no ottla.archive.url";
         return Err(Fault::new("E2040", Exit::Usage, what));
     }
-    // Whether this machine's own role is used is not for the cluster to say.
-    let no_role = ("instance_credentials".to_owned(), "false".to_owned());
-    Ok((url, vec![no_role]))
+    if url.starts_with("s3:") {
+        let what = format!("no archive is named, and the cluster's is a bucket: {url:?}");
+        return Err(Fault::new("E2040", Exit::Usage, what)
+            .why("your credentials are used only for a bucket that you name"));
+    }
+    Ok(url)
 }
 
 /// What `--topics` means among `names`. A mistyped one must not pass for a topic that is safe.

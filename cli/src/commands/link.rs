@@ -91,13 +91,15 @@ pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
             say(&format!("link \"{name}\" is following"));
         }
         LinkCommand::Promote { link, now } => {
-            let lacking = admin::promote(here, &link.name, *now)?;
+            let (lacking, notes) = admin::promote(here, &link.name, *now)?;
             say(&format!(
                 "link \"{}\" is promoted: its topics are writable",
                 link.name
             ));
+            notes.iter().for_each(|note| say(note));
             say(match lacking.is_empty() {
-                true => "everything that the source had is copied",
+                true if notes.is_empty() => "everything that the source had is copied",
+                true => "apart from that, the copies end where the source does",
                 false => "not copied, as last known; the source may have taken more since:",
             });
             if !lacking.is_empty() || client.output != OutputFormat::Table {

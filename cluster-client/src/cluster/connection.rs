@@ -1,13 +1,13 @@
 //! A connection to one broker whose errors say what to do about them.
 //!
-//! Absent on purpose: pipelining, retries and metadata (see `cluster.rs`).
+//! Absent on purpose: retries and metadata (see `cluster.rs`).
 
 use std::io;
 use std::time::Duration;
 
 use ottla_client::blocking::{CallError, Client};
 use ottla_client::{ClientError, Software};
-use ottla_protocol::messages::{Request, Response};
+use ottla_protocol::messages::{ProduceRequest, ProduceResponse, Request, Response};
 use ottla_security::tls;
 
 use super::ClientOptions;
@@ -77,6 +77,17 @@ impl Connection {
     {
         let answer = self.client.call(version, request);
         answer.map_err(|error| self.to.fault(name_of::<R>(), error))
+    }
+
+    /// A few at once, without a copy of their records.
+    pub(crate) fn produce(
+        &mut self,
+        highest: i16,
+        requests: &[ProduceRequest],
+    ) -> Outcome<Vec<ProduceResponse>> {
+        let version = self.version_of::<ProduceRequest>(highest)?;
+        let answers = self.client.produce(version, requests);
+        answers.map_err(|error| self.to.fault("Produce", error))
     }
 
     /// Sends a request that has no reply (Produce with acks=0).

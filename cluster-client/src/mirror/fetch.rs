@@ -7,15 +7,18 @@ use bytes::Bytes;
 use ottla_protocol::batch::{BatchError, RecordBatchView};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_writer::HERITAGE_TAG;
-use ottla_protocol::messages::FetchRequest;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::mirror::VERBATIM_TAG;
 
 use super::{Limits, Stretch, VERSION_MAX, by_broker, named, no_leader};
 use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
 use crate::cluster::{Cluster, topic_name};
 use crate::fault::{Exit, Fault, Outcome};
+
+/// Several of Apache Kafka's quota windows, which are 11 s by default.
+const QUOTA_PATIENCE: Duration = Duration::from_secs(60);
 
 type Fetched = BTreeMap<At, Outcome<Stretch>>;
 
@@ -105,8 +108,7 @@ impl Cluster {
         if broker < 0 {
             return Ok(answers);
         }
-        let build = |version| request(version, asked, limits);
-        let response = self.on_broker(broker, VERSION_MAX, build)?;
+        let response = self.fetch_within_quota(broker, asked, limits)?;
         if response.error_code != 0 {
             return Err(Fault::broker("fetching", response.error_code, None));
         }
@@ -116,6 +118,36 @@ impl Cluster {
             }
         }
         Ok(answers)
+    }
+
+    /// Beyond a quota Apache Kafka answers with a pause and no partition. That is no failure: a
+    /// caller that began anew would spend the quota on the same records again and again.
+    fn fetch_within_quota(
+        &mut self,
+        broker: i32,
+        asked: &[(&At, i64)],
+        mut limits: Limits,
+    ) -> Outcome<FetchResponse> {
+        let mut patience = QUOTA_PATIENCE;
+        loop {
+            let build = |version| request(version, asked, limits);
+            let response = self.on_broker(broker, VERSION_MAX, build)?;
+            if response.throttle_time_ms <= 0 || !response.responses.is_empty() {
+                return Ok(response);
+            }
+            let pause = Duration::from_millis(response.throttle_time_ms.max(100) as u64);
+            patience = patience.checked_sub(pause).ok_or_else(|| {
+                let why = "the quota lets no batch through: raise this client's consumer_byte_rate";
+                Fault::broker(
+                    "fetching",
+                    ErrorCode::THROTTLING_QUOTA_EXCEEDED.0,
+                    Some(why),
+                )
+            })?;
+            std::thread::sleep(pause);
+            // A whole window's bytes never pass while others use the same quota.
+            limits.total_bytes = limits.total_bytes.div_ceil(4);
+        }
     }
 }
 

@@ -21,6 +21,7 @@ use crate::fault::{Exit, Fault, Outcome};
 
 /// A request is larger only for a single stretch.
 const REQUEST_BYTES: usize = 16 << 20;
+const IN_FLIGHT_MAX: usize = 8;
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// An order for a partition, with its batches.
@@ -50,6 +51,23 @@ impl Cluster {
             .into_iter()
             .map(|(at, one)| (at, one.map(drop)))
             .collect()
+    }
+
+    /// Appends stretches that follow each other; one travels while the one before is synced. The
+    /// log start rises only over what was committed before.
+    pub fn write_in_order(&mut self, leaders: &Leaders, at: &At, stretches: &[Stretch]) -> Outcome {
+        let leader = leaders.get(at).copied().unwrap_or(-1);
+        for some in stretches.chunks(IN_FLIGHT_MAX) {
+            let orders = Vec::from_iter(some.iter().map(|one| (at, append(one))));
+            let mut answers = self.order_of(leader, orders.chunks(1))?.into_iter();
+            for _ in some {
+                verdict(
+                    at,
+                    answers.next().filter(|one| one.0 == *at).map(|one| one.1),
+                )?;
+            }
+        }
+        Ok(())
     }
 
     /// Where the next stretch of each has to begin.
@@ -113,7 +131,10 @@ impl Cluster {
                     size_bytes <= REQUEST_BYTES
                 });
                 let (some, later) = rest.split_at(fitting.count().max(1));
-                match self.order_of(leader, some) {
+                match self
+                    .order_of(leader, [some].into_iter())
+                    .map(BTreeMap::from_iter)
+                {
                     Ok(mut answers) => {
                         for &(at, _) in some {
                             outcomes.insert(at.clone(), verdict(at, answers.remove(at)));
@@ -130,18 +151,22 @@ impl Cluster {
         outcomes
     }
 
-    fn order_of(&mut self, leader: i32, orders: &[Ordered<'_>]) -> Outcome<BTreeMap<At, Answer>> {
-        let mut answers = BTreeMap::new();
+    /// One request for each slice.
+    fn order_of<'a>(
+        &mut self,
+        leader: i32,
+        orders: impl Iterator<Item = &'a [Ordered<'a>]>,
+    ) -> Outcome<Vec<(At, Answer)>> {
+        let mut answers = Vec::new();
         if leader < 0 {
             return Ok(answers);
         }
-        let request = request(orders).with_timeout_ms(self.timeout_ms() / 2);
-        for topic in self
-            .on_broker(leader, VERSION_MAX, |_version| request)?
-            .responses
-        {
+        let timeout_ms = self.timeout_ms() / 2;
+        let requests = Vec::from_iter(orders.map(|some| request(some).with_timeout_ms(timeout_ms)));
+        let told = self.on_connection(leader, |to| to.produce(VERSION_MAX, &requests))?;
+        for topic in told.into_iter().flat_map(|response| response.responses) {
             for answer in topic.partition_responses {
-                answers.insert((topic.name.0.to_string(), answer.index), answer);
+                answers.push(((topic.name.0.to_string(), answer.index), answer));
             }
         }
         Ok(answers)

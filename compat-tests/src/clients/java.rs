@@ -142,7 +142,9 @@ fn metadata(target: &Target<'_>, topic: &str) -> Result<()> {
     ] {
         ensure!(described.contains(part), "no '{part}' in:\n{described}");
     }
-    let under_replicated = topics_ok(target, "--describe --under-replicated-partitions")?;
+    // Without a name the tool fails when another scenario deletes its topic meanwhile.
+    let words = format!("--describe --under-replicated-partitions --topic {topic}");
+    let under_replicated = topics_ok(target, &words)?;
     ensure!(!under_replicated.contains(topic), "{under_replicated}");
     delete(target, topic)
 }

@@ -73,7 +73,8 @@ pub(super) const KEYS: &[Key] = &[
     text(
         "super.users",
         "",
-        "Users that may do everything, separated by semicolons.",
+        "Users that may do everything, separated by semicolons. Without an authorizer, those \
+         whose backups get the stored SCRAM keys.",
     )
     .listed_when_set()
     .sets(|c, v| c.rights.policy.super_users = rights::super_users(v.text()).collect()),

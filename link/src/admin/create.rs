@@ -1,5 +1,5 @@
-//! A new link. No topic that exists is touched before all are checked and a broker has reached the
-//! source.
+//! A new link. No topic that exists is taken over before all are checked and a broker has reached
+//! the source.
 
 use ottla_cluster_client::cluster::Cluster;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
@@ -43,6 +43,7 @@ pub fn create(
         let what = "topics of this cluster have the names of the source's, and other records";
         return Err(Fault::new("E2015", Exit::Conflict, what).why(objections.join("\n")));
     }
+    leave_behind(sides.here, &link)?;
     stored::replace(sides.here, name, &link.first_keys(), false)?;
     if let Err(fault) = begin(&mut sides, &link, &existing) {
         stored::replace(sides.here, name, &Keys::new(), false)?;
@@ -90,6 +91,21 @@ fn examine(sides: &mut Sides<'_>, link: &Link, set_aside: bool) -> Outcome<Vec<E
         return Err(Fault::new("E2014", Exit::Conflict, what).why(why));
     }
     Ok(existing)
+}
+
+/// The copies of an earlier link of this name that do not match go to a name that no link can have.
+fn leave_behind(here: &mut Cluster, link: &Link) -> Outcome {
+    let (name, matches) = (&link.name, link.matcher()?);
+    let copies = stored::copies(here, name)?.into_keys();
+    for (topic, mark) in stored::marks(here, &Vec::from_iter(copies.filter(|it| !matches(it))))? {
+        let mark = mark.replacen(&format!(":{name}:"), &format!(":{name}+old:"), 1);
+        stored::set_mark(here, &topic, mark)?;
+        here.say(&format!(
+            "topic \"{topic}\" is not followed any more; `ottla link promote {name}+old --now` \
+            makes it writable"
+        ));
+    }
+    Ok(())
 }
 
 fn begin(sides: &mut Sides<'_>, link: &Link, existing: &[Existing]) -> Outcome {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ottla_cluster_client::cluster::Cluster;
+use ottla_cluster_client::cluster::offsets::Leaders;
 use ottla_cluster_client::configuration::{self, Resource};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::mirror::MIRROR_OF;
@@ -13,53 +14,66 @@ use ottla_cluster_client::mirror::MIRROR_OF;
 use super::status::{LOOK_EVERY, fresh_round, halt, status};
 use super::{state, stored};
 use crate::definition::{LACKS_PREFIX, State};
-use crate::report::{Health, Progress};
+use crate::report::{Health, Line, Progress};
 
-/// A value in the metadata has at most 32 kB, and a partition takes less than 4 kB.
+/// A value in the metadata has at most 32 kB, and a line takes less than 4 kB.
 const LIST_BYTES: usize = 28_000;
 
-/// The partitions that lack records of the source, or may. `at_once` does not ask the source.
-pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Vec<Progress>> {
+/// What the copies lack, or may: at the ends of partitions, and in words all else.
+type Lacking = (Vec<Progress>, Vec<String>);
+
+/// `at_once` does not ask the source.
+pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking> {
+    let copies = releasable(here, name)?;
     let link = match stored::existing(here, name) {
-        Err(fault) if fault.exit == Exit::NotFound && at_once => {
-            return release_orphans(here, name)?.ok_or(fault);
+        // A deleted link has left them. Nothing is known of their source.
+        Err(fault) if fault.exit == Exit::NotFound && at_once && !copies.is_empty() => {
+            release(here, name)?;
+            return Ok((
+                copies.into_keys().map(Progress::unknown).collect(),
+                Vec::new(),
+            ));
         }
         link => link?,
     };
     if link.lacks.is_empty() {
-        // Before the link is stopped for good: a user who may not release its topics fails here.
-        for topic in status(here, name)?.topics() {
-            let unmarked = [(MIRROR_OF.to_owned(), None)].into();
-            configuration::change(&Resource::Topic(topic), &unmarked, true, here)?;
-        }
         let has_caught_up = match link.state {
             State::Following if !at_once => catch_up(here, name)?,
             State::Paused if !at_once => return Err(behind(name, "it is paused")),
             _ => false,
         };
-        for note in status(here, name)?.notes {
-            here.say(&note);
-        }
         let mut last = halt(here, name, State::Promoting)?;
-        last.partitions
-            .retain(|one| !(has_caught_up && one.is_whole()));
-        stored::change(here, name, lists(&last.partitions))?;
+        if has_caught_up {
+            last.partitions.retain(|one| !one.is_whole());
+        } else {
+            last.notes
+                .extend(last.round.and_then(|round| round.trouble));
+            last.notes
+                .push("the source may have topics and positions that are not here".into());
+        }
+        let partitions = last.partitions.into_iter().map(Line::Partition);
+        let lines = partitions.chain(last.notes.into_iter().map(Line::Note));
+        stored::change(here, name, lists(lines))?;
     }
-    for topic in stored::copies(here, name)?.topics.keys() {
-        here.release(topic)?;
-    }
+    release(here, name)?;
     stored::change(here, name, [state(State::Promoted)])?;
-    Ok(status(here, name)?.partitions)
+    status(here, name).map(|status| (status.partitions, status.notes))
 }
 
-/// The topics that a deleted link has left, if there are any. Nothing is known of their source.
-fn release_orphans(here: &mut Cluster, name: &str) -> Outcome<Option<Vec<Progress>>> {
-    let (copies, mut all) = (stored::copies(here, name)?, Vec::new());
-    for topic in copies.topics.keys() {
-        here.release(topic)?;
-        all.extend(copies.leaders(topic).into_keys().map(Progress::unknown));
+/// The link's partitions. A user who may not release all fails here, before anything is changed.
+fn releasable(here: &mut Cluster, name: &str) -> Outcome<Leaders> {
+    let topics = Vec::from_iter(stored::copies(here, name)?.into_keys());
+    let unmarked = [(MIRROR_OF.to_owned(), None)].into();
+    for topic in &topics {
+        configuration::change(&Resource::Topic(topic), &unmarked, true, here)?;
     }
-    Ok(Some(all).filter(|all| !all.is_empty()))
+    here.existing_topics(&topics)?;
+    here.leaders(&topics.into_iter().collect())
+}
+
+fn release(here: &mut Cluster, name: &str) -> Outcome {
+    let copies = stored::copies(here, name)?;
+    copies.keys().try_for_each(|topic| here.release(topic))
 }
 
 /// False if the source is gone.
@@ -69,8 +83,8 @@ fn catch_up(here: &mut Cluster, name: &str) -> Outcome<bool> {
         let round = fresh_round(here, name)?;
         match round.trouble {
             None => reach_ends(here, name, round.number)?,
-            Some(cause) if round.is_source_gone => {
-                here.say(&format!("the source is gone: {cause}"));
+            Some(_) if round.is_source_gone => {
+                here.say("the source is gone");
                 return Ok(false);
             }
             Some(cause) => return Err(behind(name, &cause)),
@@ -124,9 +138,9 @@ fn behind(name: &str, why: &str) -> Fault {
 }
 
 /// At least one key, also where nothing is lacking.
-fn lists(partitions: &[Progress]) -> Vec<(String, Option<String>)> {
+fn lists(lines: impl Iterator<Item = Line>) -> Vec<(String, Option<String>)> {
     let (mut lists, mut list) = (Vec::new(), String::new());
-    for row in partitions.iter().flat_map(serde_json::to_string) {
+    for row in lines.flat_map(|line| serde_json::to_string(&line)) {
         if list.len() > LIST_BYTES {
             lists.push(std::mem::take(&mut list));
         }

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::cluster::offsets::{LATEST, Leaders};
+use ottla_cluster_client::cluster::offsets::LATEST;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 
 use super::stored;
 use crate::definition::{Link, ROUND, State};
+use crate::layout::Layout;
 use crate::report::{Health, Line, Progress, Round};
 
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -47,16 +48,23 @@ impl Status {
 
 pub fn status(here: &mut Cluster, name: &str) -> Outcome<Status> {
     let link = stored::existing(here, name)?;
-    let lists = link
-        .lacks
-        .values()
-        .flat_map(|list| serde_json::from_str::<Vec<Progress>>(list));
-    let partitions = lists.flatten().collect();
+    let (mut partitions, mut notes) = (Vec::new(), Vec::new());
+    let lists = link.lacks.values();
+    for line in lists
+        .flat_map(|list| serde_json::from_str::<Vec<Line>>(list))
+        .flatten()
+    {
+        match line {
+            Line::Partition(one) => partitions.push(one),
+            Line::Note(note) => notes.push(note),
+            _ => {}
+        }
+    }
     let mut status = Status {
         link,
         partitions,
         round: None,
-        notes: Vec::new(),
+        notes,
         is_settled: true,
     };
     if status.link.lacks.is_empty() {
@@ -78,11 +86,10 @@ fn gather(here: &mut Cluster, status: &mut Status) -> Outcome {
     }
     // After the reports, so that the topics which a reported round has made are among them.
     let copies = stored::copies(here, name)?;
-    let leaders: Leaders = copies
-        .topics
-        .keys()
-        .flat_map(|topic| copies.leaders(topic))
-        .collect();
+    status.notes.extend(status.link.missed_of(&copies));
+    let names = Vec::from_iter(copies.into_keys());
+    let layout = Layout::from(here.metadata(Some(&names), false)?);
+    let leaders = layout.leaders();
     let mut all = BTreeMap::from_iter(
         leaders
             .keys()
@@ -95,7 +102,7 @@ fn gather(here: &mut Cluster, status: &mut Status) -> Outcome {
                 Line::Partition(one) if leaders.get(&one.at).is_none_or(|id| *id == broker) => {
                     all.insert(one.at.clone(), one);
                 }
-                Line::Partition(_) => {}
+                Line::Partition(_) | Line::Ready | Line::Copy { .. } => {}
                 Line::Round(round) => drop(status.round.get_or_insert(round)),
                 Line::Note(note) => status.notes.push(note),
                 Line::Writing => status.is_settled = false,

@@ -1,6 +1,7 @@
 //! The requests that read and change links ([`ottla_protocol::link`]) and find their topics.
 
 use ottla_cluster_client::cluster::{Cluster, accepted, str_bytes};
+use ottla_cluster_client::configuration::{self, Resource};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::mirror::MIRROR_OF;
 use ottla_protocol::error::ErrorCode;
@@ -9,8 +10,7 @@ use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 
-use crate::definition::{Keys, Link, link_of};
-use crate::layout::Layout;
+use crate::definition::{Keys, Link};
 use crate::report::Line;
 
 const RESOURCE_TOPIC: i8 = 2;
@@ -148,15 +148,24 @@ pub(super) fn marks(cluster: &mut Cluster, names: &[String]) -> Outcome<Keys> {
     Ok(marks)
 }
 
-/// This cluster with only the topics that carry the link's mark.
-pub(super) fn copies(here: &mut Cluster, link: &str) -> Outcome<Layout> {
-    let mut layout = Layout::from(here.metadata(None, false)?);
-    let names = Vec::from_iter(layout.topics.keys().cloned());
-    for result in describe_topics(here, &names, Some(MIRROR_OF))? {
-        let mut marks = result.configs.iter().filter_map(|one| one.value.as_deref());
-        if !marks.any(|mark| link_of(mark) == Some(link)) {
-            layout.topics.remove(result.resource_name.as_str());
-        }
+pub(super) fn set_mark(here: &mut Cluster, topic: &str, mark: String) -> Outcome {
+    let marked = [(MIRROR_OF.to_owned(), Some(mark))].into();
+    configuration::change(&Resource::Topic(topic), &marked, false, here)
+}
+
+/// The ids of the topics that carry the link's mark, by name. The link need not exist any more.
+pub(super) fn copies(here: &mut Cluster, link: &str) -> Outcome<Keys> {
+    let (_, lines) = read(here, None, link)?;
+    if lines.is_empty() && !link.is_empty() {
+        return Err(Fault::new(
+            "E2018",
+            Exit::Unreachable,
+            "the broker is still starting",
+        ));
     }
-    Ok(layout)
+    let copies = lines.into_iter().filter_map(|line| match line {
+        Line::Copy { id, name } => Some((name, id)),
+        _ => None,
+    });
+    Ok(copies.collect())
 }

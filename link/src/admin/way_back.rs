@@ -7,13 +7,14 @@ use std::time::Instant;
 
 use ottla_cluster_client::cluster::Cluster;
 use ottla_cluster_client::cluster::offsets::{At, Leaders};
-use ottla_cluster_client::configuration::{self, Resource};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::mirror::{Limits, MIRROR_OF, Stretch, may_pass};
 use ottla_cluster_client::topics;
 
 use super::status::LOOK_EVERY;
+use super::stored::set_mark;
 use crate::compare::{Batch, batches, parting};
+use crate::definition::unproven_mark;
 use crate::layout::{Layout, Topic};
 
 const NO_MIRROR: &str = "E2005";
@@ -90,17 +91,12 @@ impl Sides<'_> {
 
     /// What a producer has added since the comparison is found by the copier, which then stops.
     pub(super) fn go_on(&mut self, topic: &Existing, mark: String) -> Outcome {
-        self.mark(&topic.name, mark)?;
+        set_mark(self.here, &topic.name, mark)?;
         self.here.say(&format!(
             "topic \"{}\" goes on where it ends, read-only",
             topic.name
         ));
         Ok(())
-    }
-
-    fn mark(&mut self, topic: &str, mark: String) -> Outcome {
-        let marked = [(MIRROR_OF.to_owned(), Some(mark))].into();
-        configuration::change(&Resource::Topic(topic), &marked, false, self.here)
     }
 
     /// The topic is deleted last, and the link makes it again.
@@ -125,8 +121,7 @@ impl Sides<'_> {
         )?;
         // A user who may not write copies fails here, while the topic is as it was.
         end_of(self.here, &(aside.clone(), 0))?;
-        // Without the id of a source's topic it keeps out the link as well as producers.
-        self.mark(name, format!("link:{link}:"))?;
+        set_mark(self.here, name, unproven_mark(link))?;
         for (index, from) in (0..).zip(&topic.own_from) {
             copy(
                 self.here,

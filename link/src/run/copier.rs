@@ -1,8 +1,6 @@
 //! One conversation with one broker of the source: fetch, make sure whose records these are, write.
-//!
-//! Fetch names topics, so the ids of cluster and topic are asked for after it and before anything
-//! is written. After a failure or under a new leader epoch the source must also still have the
-//! batch with which the copy ends: a log that was truncated may have grown again since.
+
+mod check;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -10,22 +8,19 @@ use std::time::{Duration, Instant};
 
 use ottla_cluster_client::cluster::Cluster;
 use ottla_cluster_client::cluster::offsets::{At, Leaders};
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_cluster_client::fault::Outcome;
 use ottla_cluster_client::mirror::{Limits, Stretch};
 use ottla_protocol::types::TopicId;
 use parking_lot::Mutex;
 
 use super::planner::Remote;
 use super::{Run, now_ms};
-use crate::admin::stored;
-use crate::compare::batches;
-use crate::definition::{Link, STOPPED_PREFIX, State};
-use crate::layout::{Layout, Leader, LocalTopic};
+use crate::definition::{Link, State};
+use crate::layout::{Leader, LocalTopic};
 use crate::report::{Health, sentence};
 
 const POLL: Duration = Duration::from_millis(500);
 const WHILE_PAUSED: Duration = Duration::from_secs(2);
-const SOURCE_ENDS_EARLIER: &str = "E2003";
 /// A broker gives the first batch whole, whatever the limit.
 const ONE_BATCH: Limits = Limits {
     wait: Duration::ZERO,
@@ -131,10 +126,10 @@ impl<'a> Copier<'a> {
         for (at, fetched) in news {
             match self.check(link, &layout, (&at, &share[&at]), fetched) {
                 Ok(stretch) => drop(sound.insert(at, stretch)),
-                Err((health, cause)) => self.rest(&at, health, &cause),
+                Err(check::Objection(health, cause)) => self.rest(&at, health, &cause),
             }
         }
-        self.write(&sound);
+        self.write(link, &sound);
         Ok(())
     }
 
@@ -188,73 +183,10 @@ impl<'a> Copier<'a> {
             .fetch_stretches(&brokers, &ends.collect(), limits)
     }
 
-    fn check(
-        &mut self,
-        link: &Link,
-        layout: &Layout,
-        (at, topic): (&At, &LocalTopic),
-        fetched: Outcome<Stretch>,
-    ) -> Result<Stretch, (Health, String)> {
-        let passing = |fault: Fault| (Health::Retrying, sentence(&fault));
-        if let Some(cause) = layout.stops(link, topic) {
-            return Err((Health::Stopped, cause));
-        }
-        let leader = layout
-            .leader(at)
-            .filter(|leader| leader.broker == self.broker);
-        if leader.is_none() {
-            // A follower may well end before the copy.
-            return Err((
-                Health::Retrying,
-                "the leader at the source has changed".to_owned(),
-            ));
-        }
-        let Place { end, checked, .. } = self.places[at];
-        let how = match fetched {
-            Ok(stretch) if stretch.high_watermark < end => {
-                let cause = format!("the source has not committed all below offset {end} yet");
-                return Err((Health::Retrying, cause));
-            }
-            Ok(stretch) if checked == leader || self.continues(at, end).map_err(passing)? => {
-                self.places
-                    .entry(at.clone())
-                    .and_modify(|place| place.checked = leader);
-                return Ok(stretch);
-            }
-            Ok(_) => "has other records",
-            Err(fault) if fault.id == SOURCE_ENDS_EARLIER => "ends",
-            Err(fault) => return Err(passing(fault)),
-        };
-        let cause = format!(
-            "the source was truncated: partition {} {how} below offset {end}",
-            at.1
-        );
-        // Retention at the source will remove the evidence.
-        let stop = [(format!("{STOPPED_PREFIX}{}", topic.id), Some(cause.clone()))];
-        stored::change(&mut self.here, &link.name, stop).map_err(passing)?;
-        Err((Health::Stopped, cause))
-    }
-
-    /// Also true where one side has removed the copy's last batch: nothing speaks against it then.
-    fn continues(&mut self, at: &At, end: i64) -> Outcome<bool> {
-        if end == 0 {
-            return Ok(true);
-        }
-        let from = BTreeMap::from([(at.clone(), end - 1)]);
-        let last = |cluster: &mut Cluster, broker| {
-            let mut fetched = cluster.fetch_stretches(&all_on(broker, [at]), &from, ONE_BATCH);
-            let stretch = fetched.remove(at).transpose()?;
-            Outcome::Ok(stretch.and_then(|stretch| batches(stretch.batches).next()))
-        };
-        let ours = last(&mut self.here, self.run.node.id())?;
-        let both = ours.zip(last(&mut self.source, self.broker)?);
-        Ok(both.and_then(|(ours, theirs)| ours.is_same(&theirs)) != Some(false))
-    }
-
-    fn write(&mut self, stretches: &BTreeMap<At, Stretch>) {
+    fn write(&mut self, link: &Link, stretches: &BTreeMap<At, Stretch>) {
         let run = self.run;
         let leaders = all_on(run.node.id(), stretches.keys());
-        let tried = run.write(|| {
+        let write = || {
             for (at, written) in self.here.write_stretches(&leaders, stretches) {
                 match written {
                     Ok(()) => self.advance(&at, &stretches[&at]),
@@ -262,8 +194,12 @@ impl<'a> Copier<'a> {
                 }
             }
             Ok(())
-        });
-        for (at, held) in stretches.iter().filter(|_| tried.is_err()) {
+        };
+        // What was fetched during a pause is not checked for losses, though the pause may be over.
+        if link.state == State::Following && run.write(write).is_ok() {
+            return;
+        }
+        for (at, held) in stretches {
             run.note(at, |one| {
                 one.advance(held.from, held.high_watermark, None, now_ms())
             });
@@ -272,25 +208,12 @@ impl<'a> Copier<'a> {
 
     fn advance(&mut self, at: &At, stretch: &Stretch) {
         let Stretch {
-            from,
             end,
             high_watermark,
             ..
         } = *stretch;
         if let Some(place) = self.places.get_mut(at) {
             (place.end, place.marks) = (end, Some((stretch.log_start_offset, high_watermark)));
-        }
-        if stretch.is_lost && from > 0 {
-            let last = end - 1;
-            let cause =
-                format!("the source removed offsets {from} to {last} before they came here");
-            tracing::warn!(
-                link = self.run.name,
-                topic = at.0,
-                partition = at.1,
-                "{cause}"
-            );
-            self.run.fail(at, Health::Well, &cause);
         }
         let stamp_ms = stretch.headers().last().map(|header| header.max_timestamp);
         self.run.note(at, |progress| {

@@ -60,12 +60,7 @@ pub(super) fn run(run: &Arc<Run>) {
 /// From now on these are reported, and no others.
 fn led_here(run: &Run, link: &Link) -> Share {
     let mut led = Share::new();
-    let copies = run
-        .node
-        .mirrors()
-        .into_iter()
-        .filter(|topic| topic.belongs_to(link));
-    for topic in copies.map(Arc::new) {
+    for topic in run.node.copies(&link.name).into_iter().map(Arc::new) {
         let own = topic
             .partitions()
             .filter(|(_, leader)| *leader == run.node.id());

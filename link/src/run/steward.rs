@@ -45,7 +45,10 @@ pub(super) fn run(run: &Run) {
     let (mut put, mut last_trouble) = (Put::new(), None);
     run.repeat(|link| {
         if !run.node.is_steward() || link.state != State::Following {
-            run.of_steward.lock().clear();
+            let is_steward = run.node.is_steward();
+            run.of_steward
+                .lock()
+                .retain(|line| is_steward && matches!(line, Line::Note(_)));
             return Some(PAUSE_MIN);
         }
         let mut round = Round {
@@ -103,11 +106,15 @@ fn report(run: &Run, round: Round, notes: Vec<String>, last_trouble: &mut Option
         );
     }
     last_trouble.clone_from(&round.trouble);
-    let lines = notes
-        .into_iter()
-        .map(Line::Note)
-        .chain([Line::Round(round)]);
-    *run.of_steward.lock() = lines.collect();
+    let mut lines = run.of_steward.lock();
+    // What was left out is still left out when the source is gone.
+    lines.retain(|line| !round.has_reached_source && matches!(line, Line::Note(_)));
+    lines.extend(
+        notes
+            .into_iter()
+            .map(Line::Note)
+            .chain([Line::Round(round)]),
+    );
 }
 
 impl Steward<'_> {
@@ -120,10 +127,7 @@ impl Steward<'_> {
 
     fn round(&mut self, layout: &Layout, put: &mut Put) -> Outcome {
         let (link, node, matches) = (self.link, &self.run.node, self.link.matcher()?);
-        let copies = node
-            .mirrors()
-            .into_iter()
-            .filter(|copy| copy.belongs_to(link));
+        let copies = node.copies(&link.name).into_iter();
         let copies = BTreeMap::from_iter(copies.map(|copy| (copy.name.clone(), copy)));
         let (mut names, mut leaders) = (Vec::new(), Leaders::new());
         for name in layout.topics.keys() {

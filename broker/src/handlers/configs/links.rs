@@ -14,7 +14,7 @@ use crate::errors::Failure;
 use crate::handlers::wire::{owned, text};
 use crate::links;
 
-/// A link that does not exist has no rows.
+/// A link that does not exist has no keys; its report names the topics that it has left.
 pub(super) fn rows(configs: &Configs<'_>, image: &MetadataImage, name: &str) -> Vec<Row> {
     let row = |key: &str, value: &str| {
         let row = Row::default().with_name(text(key));
@@ -23,11 +23,9 @@ pub(super) fn rows(configs: &Configs<'_>, image: &MetadataImage, name: &str) -> 
     if name.is_empty() {
         return links::names(image).map(|name| row(name, "")).collect();
     }
-    let Some(keys) = links::keys(image, name) else {
-        return Vec::new();
-    };
-    let public = keys
-        .iter()
+    let public = links::keys(image, name)
+        .into_iter()
+        .flatten()
         .filter(|(key, _)| !key.starts_with(CLIENT_PREFIX));
     let report = configs.links.get().map(|runner| runner.report(name));
     let report = report.iter().flatten().map(|line| row(REPORT, line));

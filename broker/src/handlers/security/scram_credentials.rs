@@ -42,11 +42,19 @@ fn by_user<'a, T>(
     users
 }
 
+/// With an authorizer the guard has decided. Without one, anybody can get a token of a super user
+/// or speak for one, so only its own login counts.
+fn may_read_keys(ctx: &RequestContext<'_>) -> bool {
+    let (rights, who) = (&ctx.broker.config.rights, ctx.client.identity());
+    rights.has_authorizer || (!who.by_token && rights.policy.super_users.contains(&who.principal))
+}
+
 pub fn describe(
     cluster: Cluster<'_>,
-    _ctx: &RequestContext<'_>,
+    ctx: &RequestContext<'_>,
     request: DescribeUserScramCredentialsRequest,
 ) -> Reply<DescribeUserScramCredentialsResponse> {
+    let tells_keys = request.unknown_tagged_fields.contains_key(&KEYS_TAG) && may_read_keys(ctx);
     let image = cluster.metadata.image();
     let known = &image.credentials.scram;
     let mut names = Vec::from_iter(request.users.iter().flatten().map(|user| &*user.name));
@@ -64,7 +72,7 @@ pub fn describe(
         (result.error_code, result.error_message) = code_and_message(&found);
         let infos = found.into_iter().flatten().map(|(mechanism, credential)| {
             let mut info = described::CredentialInfo::default();
-            if request.unknown_tagged_fields.contains_key(&KEYS_TAG) {
+            if tells_keys {
                 info = info.with_unknown_tagged_field(KEYS_TAG, credential.keys().into());
             }
             info.with_mechanism(*mechanism as i8)

@@ -37,7 +37,7 @@ pub(crate) struct RestoreArgs {
     /// Only these topics, as regular expressions for whole names; then no users, ACLs or quotas
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
     topics: Vec<String>,
-    /// Not these topics
+    /// Not these topics; '.*' leaves cluster settings, users, ACLs and quotas
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
     exclude: Vec<String>,
     /// Restore this topic under another name; others only if --topics names them
@@ -64,7 +64,7 @@ pub(crate) struct RestoreArgs {
     /// Go around what the archive lacks, name it, and end with exit code 7
     #[arg(long)]
     allow_missing: bool,
-    /// Partitions at once; each takes about 150 MiB of memory
+    /// Partitions at once; each takes about 100 MiB of memory
     #[arg(long, value_name = "N", default_value_t = 4,
           value_parser = clap::value_parser!(u8).range(1..=64))]
     parallel: u8,
@@ -237,9 +237,7 @@ fn summary(plan: &Plan) -> String {
         .iter()
         .filter(|one| one.0 > 0)
         .map(|one| counted(one.0 as u64, one.1));
-    format!(
-        "{} as of {}",
-        Vec::from_iter(some).join(", "),
-        time_text(plan.time_ms)
-    )
+    let all = Vec::from_iter(some).join(", ");
+    let all = if all.is_empty() { "nothing" } else { &all };
+    format!("{all} as of {}", time_text(plan.time_ms))
 }

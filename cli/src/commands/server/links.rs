@@ -14,7 +14,7 @@ use ottla_cluster_client::mirror::MIRROR_OF;
 use ottla_config::Config;
 use ottla_config::alter::check_new_topic;
 use ottla_controller::record::ConfigResource;
-use ottla_link::definition::{Keys, Link};
+use ottla_link::definition::{Keys, Link, link_of};
 use ottla_link::layout::LocalTopic;
 use ottla_link::report::Progress;
 use ottla_link::run::{Links, Node};
@@ -91,13 +91,13 @@ impl Node for Host {
         self.read(|image| Some(Link::from_keys(name, &owned(links::keys(image, name)?))))
     }
 
-    fn mirrors(&self) -> Vec<LocalTopic> {
+    fn copies(&self, link: &str) -> Vec<LocalTopic> {
         self.read(|image| {
             let mirrors = image.topics.iter().filter_map(|topic| {
                 let set = image
                     .configs
                     .of(&ConfigResource::Topic(Arc::clone(&topic.name)));
-                set.contains_key(MIRROR_OF).then(|| LocalTopic {
+                (link_of(set.get(MIRROR_OF)?)? == link).then(|| LocalTopic {
                     name: topic.name.to_string(),
                     id: topic.id,
                     settings: owned(set),

@@ -1,0 +1,49 @@
+//! The same work for many items on a few threads, since most of a request to a store is waiting.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use ottla_cluster_client::fault::Outcome;
+
+/// So many requests of one job are under way at a time.
+pub(crate) const PARALLEL: usize = 4;
+
+pub(crate) fn in_parallel<I: Sync, T: Send>(
+    items: &[I],
+    work: impl Fn(&I) -> Outcome<T> + Sync,
+) -> Outcome<Vec<T>> {
+    on_threads(items, PARALLEL, || Ok(()), |(), item| work(item))
+}
+
+/// The results in the order of `items`. After a failure no further item is begun.
+/// `begin` makes what a thread keeps between its items.
+pub(crate) fn on_threads<I: Sync, S, T: Send>(
+    items: &[I],
+    threads: usize,
+    begin: impl Fn() -> Outcome<S> + Sync,
+    work: impl Fn(&mut S, &I) -> Outcome<T> + Sync,
+) -> Outcome<Vec<T>> {
+    let next = AtomicUsize::new(0);
+    let worker = || -> Outcome<Vec<(usize, T)>> {
+        let mut own = begin()?;
+        std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
+            .take_while(|at| *at < items.len())
+            .map(|at| Ok((at, work(&mut own, &items[at])?)))
+            .collect()
+    };
+    let worker = || worker().inspect_err(|_| next.store(items.len(), Ordering::Relaxed));
+    std::thread::scope(|scope| {
+        let mut results = BTreeMap::new();
+        let threads = 0..threads.max(1).min(items.len());
+        for thread in Vec::from_iter(threads.map(|_| scope.spawn(worker))) {
+            results.extend(joined(thread)?);
+        }
+        Ok(results.into_values().collect())
+    })
+}
+
+pub(crate) fn joined<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
+    thread
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
