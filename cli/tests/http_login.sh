@@ -69,7 +69,12 @@ routes=$(jq -r '.paths | to_entries[] | "\(.value | keys[] | ascii_upcase) \(.ke
     sed 's/{topic}/salaries/; s/{[a-z]*}/1/g')
 [ "$(wc -l <<<"$routes")" -gt 25 ]
 while read -r method path; do is 401 - "$path" -X "$method"; done <<<"$routes"
-is 200 - /metrics
+is 200 - '/metrics?detail=partition'
+has '^kafka_brokers 1'
+lacks salaries
+is 200 admin /metrics
+has salaries
+is 403 reader /metrics
 is 401 - /admin/topics -u reader:wrong
 is 401 nobody /admin/topics
 is 401 - /admin/topics -H "$(bearer -3600)"

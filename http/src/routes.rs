@@ -31,7 +31,7 @@ use crate::problem::{Answer, Problem};
 use crate::registry;
 use crate::state::Node;
 use crate::table::{API, Api, ROUTES, Right, Route};
-use crate::visit::Visit;
+use crate::visit::{Stranger, Visit};
 
 /// Clients find their requests again by these.
 const ECHOED: [HeaderName; 2] = [
@@ -124,15 +124,21 @@ async fn receive(
     peer: &Peer,
     request: &mut Request,
 ) -> Answer<()> {
-    if matches!(route.right, Right::Open) {
-        return Ok(());
-    }
     let given = request.headers_mut().remove(header::AUTHORIZATION);
+    match route.right {
+        Right::Open => return Ok(()),
+        Right::InPart(_) if !node.config.http_needs_login() => return Ok(()),
+        Right::InPart(_) if given.is_none() || node.must_be_ready().is_err() => {
+            request.extensions_mut().insert(Stranger);
+            return Ok(());
+        }
+        _ => {}
+    }
     let visit = Visit {
         user: identify(node, given, peer.address.ip()).await?,
         node: Arc::clone(node),
     };
-    if let Right::OnCluster(operation) = route.right {
+    if let Right::OnCluster(operation) | Right::InPart(operation) = route.right {
         visit.must_be_allowed(operation, ResourceType::Cluster, CLUSTER)?;
     }
     request.extensions_mut().insert(visit);

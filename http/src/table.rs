@@ -30,6 +30,8 @@ pub(crate) enum Right {
     /// Its Kafka requests are checked like any others.
     Login,
     OnCluster(Operation),
+    /// The same where a login is needed; without one, and during a start, a part is answered.
+    InPart(Operation),
 }
 
 /// A table of routes, with what its rows have in common.
@@ -175,6 +177,13 @@ impl Route {
         Route {
             right: Right::Open,
             ..self.access(Access::AnyName)
+        }
+    }
+
+    const fn open_in_part(self, whole_needs: Operation) -> Route {
+        Route {
+            right: Right::InPart(whole_needs),
+            ..self.open()
         }
     }
 
@@ -453,9 +462,10 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET", "/metrics", || get(metrics::scrape))
         .help(
             "Metrics for Prometheus, also while the broker starts: plain text, or OpenMetrics if \
-             the request accepts it.",
+             the request accepts it. Where HTTP needs a login, series that name a topic or a group \
+             need one with `DESCRIBE` on the cluster.",
         )
-        .open()
+        .open_in_part(Operation::Describe)
         .query::<metrics::Scrape>("")
         .media(&["text/plain", "application/openmetrics-text"])
         .prints("...\ncommitlog_messages_produced_total{topic=\"events\",partition=\"0\"} 1\n..."),

@@ -25,6 +25,10 @@ pub(crate) struct Visit {
     pub(crate) user: Option<Identity>,
 }
 
+/// Marks a request that gets only the open part of a route.
+#[derive(Clone)]
+pub(crate) struct Stranger;
+
 impl Deref for Visit {
     type Target = Node;
 

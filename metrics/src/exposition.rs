@@ -51,7 +51,11 @@ pub enum Detail {
     UpTo(usize),
     /// Partition series always.
     Partition,
+    /// For strangers: no series that names a topic or a group.
+    Nameless,
 }
+
+const NAMING_LABELS: [&str; 3] = ["topic", "group", "consumergroup"];
 
 /// Everything gathered for one answer; rows read from it.
 pub(super) struct Gathered<'a> {
@@ -166,6 +170,7 @@ pub fn render(
 ) -> String {
     let in_detail = match detail {
         Detail::Partition => true,
+        Detail::Nameless => false,
         Detail::UpTo(limit) => observation.partitions.len() <= limit,
     };
     let by_topic = sum_by_topic(&observation.partitions);
@@ -176,8 +181,10 @@ pub fn render(
         by_topic,
         in_detail,
     };
+    let names = |metric: &Metric| metric.labels.iter().any(|one| NAMING_LABELS.contains(one));
     let families = METRICS
         .iter()
+        .filter(|metric| detail != Detail::Nameless || !names(metric))
         .map(|metric| {
             let mut samples = Samples::default();
             (metric.read)(&gathered, &mut samples);

@@ -36,8 +36,9 @@ const COMMANDS: [(&str, &[&str]); 6] = [
 ];
 const ROUTES: [(&str, &str); 3] = [
     ("health.json", "/health"),
-    ("metrics.txt", "/metrics"),
     ("logs.txt", "/api/v1/logs"),
+    // After a route that asks for the login: without one it would leave out topics and groups.
+    ("metrics.txt", "/metrics"),
 ];
 /// Brokers hide the values they know to be secret. Keys that end so are hidden whatever they say.
 const SECRET_ENDINGS: [&str; 7] = [

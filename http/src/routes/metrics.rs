@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::Extension;
 use axum::body::Bytes;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
@@ -15,6 +16,7 @@ use crate::input::{Query, accepted};
 use crate::problem::Answer;
 use crate::process;
 use crate::state::{Node, This, in_turn};
+use crate::visit::Stranger;
 
 /// With more partitions than are shown one by one an answer takes a core for many milliseconds,
 /// during which producers may wait for it. So it also serves those who ask soon after.
@@ -41,11 +43,13 @@ pub(crate) struct Scrape {
 
 pub(crate) async fn scrape(
     node: This,
+    stranger: Option<Extension<Stranger>>,
     headers: HeaderMap,
     Query(query): Query<Scrape>,
 ) -> Answer<Response> {
     let format = TextFormat::accepted(accepted(&headers));
     let detail = match query.detail {
+        _ if stranger.is_some() => Detail::Nameless,
         Some(Depth::Partition) => Detail::Partition,
         None => Detail::UpTo(node.config.monitoring.metrics_partition_limit),
     };
@@ -66,6 +70,7 @@ fn render(node: &Node, detail: Detail, format: TextFormat) -> Bytes {
     let mut observation = node.observation();
     let (groups, offsets) = match detail {
         Detail::Partition => (usize::MAX, usize::MAX),
+        Detail::Nameless => (0, 0),
         Detail::UpTo(partitions) => (node.config.monitoring.metrics_group_limit, partitions),
     };
     if let Ok(broker) = node.broker() {
