@@ -14,7 +14,9 @@ use thiserror::Error;
 use crate::types::{LeaderEpoch, Offset, ProducerId};
 
 mod builder;
+mod checksum;
 pub use builder::BatchBuilder;
+use checksum::checksum;
 
 #[cfg(test)]
 mod tests;
@@ -261,7 +263,7 @@ impl<'a> RecordBatchView<'a> {
 
     /// Reads the whole batch, so the caller decides when to pay.
     pub fn crc_is_valid(&self) -> bool {
-        crc32c::crc32c(&self.bytes[ATTRIBUTES_AT..]) == self.header.crc
+        checksum(&self.bytes[ATTRIBUTES_AT..]) == self.header.crc
     }
 
     pub fn base_offset(&self) -> Offset {
@@ -348,7 +350,7 @@ impl RecordBatch {
     fn set_timestamps(&mut self, attributes: i16, max_timestamp: i64) {
         self.bytes[ATTRIBUTES_AT..][..2].copy_from_slice(&attributes.to_be_bytes());
         self.bytes[MAX_TIMESTAMP_AT..][..8].copy_from_slice(&max_timestamp.to_be_bytes());
-        let crc = crc32c::crc32c(&self.bytes[ATTRIBUTES_AT..]);
+        let crc = checksum(&self.bytes[ATTRIBUTES_AT..]);
         self.bytes[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
         self.header.attributes = attributes;
         self.header.max_timestamp = max_timestamp;

@@ -39,8 +39,6 @@ pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
             Lane::Cluster if !has_authorizer => 0,
             Lane::Archive if broker.config.archive.url.is_none() => 0,
             Lane::Archive => ARCHIVE_THREADS,
-            // Passes last long: they leave a core to producers.
-            Lane::Pass => (cores() - 1).clamp(1, THREADS_MAX),
             _ => cores().min(THREADS_MAX),
         };
         for _ in 0..count {

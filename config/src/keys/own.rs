@@ -292,7 +292,7 @@ pub(super) const KEYS: &[Key] = &[
         "ottla.state.memory.bytes",
         "268435456",
         "Memory for the keys of a partition whose state is rebuilt, 80 bytes each; with more keys \
-         its log is read several times. A partition for each core but one is rebuilt at a time, \
+         its log is read several times. A partition for each core is rebuilt at a time, \
          and four at most.",
     )
     .at_least(1024)

@@ -311,7 +311,7 @@ impl BatchBuilder {
         header.put_i16(self.producer_epoch);
         header.put_i32(self.base_sequence);
         header.put_i32(self.record_count);
-        let crc = crc32c::crc32c(&bytes[ATTRIBUTES_AT..]);
+        let crc = super::checksum(&bytes[ATTRIBUTES_AT..]);
         bytes[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
         RecordBatch::from_bytes(bytes)
     }

@@ -37,7 +37,7 @@ pub(super) fn digest(
                 end = pass.gather(run, basis.start..end)?;
                 pass.add_lasts(run)?;
             }
-            Ok(())
+            Ok(true)
         })?;
         for kept in &pass.by_depth[pass.met.depth()..] {
             digest += *kept;

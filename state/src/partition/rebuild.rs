@@ -181,7 +181,12 @@ impl Rebuild<'_> {
     }
 
     fn last_of(&self, key: &[u8]) -> Result<Option<i64>, Refusal> {
-        match (self.rest().of_key(key)?.last(), self.snapshot) {
+        let last = match self.via {
+            // It has no cheap way back; see `digest`.
+            Via::Archive => self.rest().of_key(key)?.last(),
+            _ => self.rest().last_of(key)?,
+        };
+        match (last, self.snapshot) {
             (None, Some(snapshot)) => Ok(snapshot
                 .offsets_of([KeyHash::of(snapshot.hash_key(), key)])?
                 .last()),

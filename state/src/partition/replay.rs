@@ -59,7 +59,7 @@ impl<'a> Replay<'a> {
     /// The batches that count, checked, in the runs of [`source::backwards`].
     pub(super) fn backwards(
         &mut self,
-        mut visit: impl FnMut(&[RecordBatchView<'_>]) -> Result<(), Refusal>,
+        mut visit: impl FnMut(&[RecordBatchView<'_>]) -> Result<bool, Refusal>,
     ) -> Result<(), Refusal> {
         source::backwards(self.source, self.range.clone(), |run| {
             let mut counted = Vec::with_capacity(run.len());
@@ -76,28 +76,33 @@ impl<'a> Replay<'a> {
         })
     }
 
-    /// The offsets of one key. Most batches are only searched for its bytes.
+    /// The offsets of one key.
     pub(super) fn of_key(mut self, key: &[u8]) -> Result<Offsets, Refusal> {
-        // Keys begin alike more often than they end so, and a search is slow where much is alike.
-        let ending = &key[key.len().saturating_sub(4)..];
-        let (finder, mut found) = (Finder::new(ending), Offsets::default());
-        let may_hold = |batch: RecordBatchView<'_>| {
-            let bytes = batch.records();
-            let next = |at: &usize| Some(at + 1 + finder.find(bytes.get(at + 1..)?)?);
-            let mut places = std::iter::successors(finder.find(bytes), next);
-            batch.compression() != Ok(Compression::None)
-                || places
-                    .by_ref()
-                    .take(CANDIDATES_MAX)
-                    .any(|at| bytes[..at + ending.len()].ends_with(key))
-                || places.next().is_some()
-        };
-        self.each_in(may_hold, |record| {
+        let mut found = Offsets::default();
+        self.each_in(may_hold(key), |record| {
             if record.key() == Some(key) {
                 found.insert(record.offset.0);
             }
         })?;
         Ok(found)
+    }
+
+    /// The last of them. Nothing older is read, so a key that changes often is found at once.
+    pub(super) fn last_of(mut self, key: &[u8]) -> Result<Option<i64>, Refusal> {
+        let (source, range) = (self.source, self.range.clone());
+        let (may_hold, mut last) = (may_hold(key), None);
+        self.backwards(|run| {
+            for &batch in run.iter().filter(|batch| may_hold(**batch)) {
+                source::records(source, batch, range.start, |record| {
+                    if record.offset.0 < range.end && record.key() == Some(key) {
+                        last = Some(record.offset.0);
+                    }
+                    Ok(record.offset.0)
+                })?;
+            }
+            Ok(last.is_none())
+        })?;
+        Ok(last)
     }
 
     /// After [`Replay::each`]: the records whose transactions are open at the cut, or torn by it.
@@ -168,5 +173,23 @@ impl<'a> Replay<'a> {
         })?;
         open.values().for_each(|offsets| fates.undecided |= offsets);
         Ok(fates)
+    }
+}
+
+/// Most batches need only be searched for the bytes of a key.
+fn may_hold(key: &[u8]) -> impl Fn(RecordBatchView<'_>) -> bool {
+    // Keys begin alike more often than they end so, and a search is slow where much is alike.
+    let ending = &key[key.len().saturating_sub(4)..];
+    let finder = Finder::new(ending);
+    move |batch| {
+        let bytes = batch.records();
+        let next = |at: &usize| Some(at + 1 + finder.find(bytes.get(at + 1..)?)?);
+        let mut places = std::iter::successors(finder.find(bytes), next);
+        batch.compression() != Ok(Compression::None)
+            || places
+                .by_ref()
+                .take(CANDIDATES_MAX)
+                .any(|at| bytes[..at + ending.len()].ends_with(key))
+            || places.next().is_some()
     }
 }

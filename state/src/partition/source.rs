@@ -86,11 +86,12 @@ pub(super) fn batches(
     })
 }
 
-/// The same in short runs, the newest run first. Within a run the batches ascend.
+/// The same in short runs, the newest run first, while `visit` answers true. Within a run the
+/// batches ascend.
 pub(super) fn backwards(
     source: &dyn Source,
     mut range: Range<i64>,
-    mut visit: impl FnMut(&[RecordBatchView<'_>]) -> Result<(), Refusal>,
+    mut visit: impl FnMut(&[RecordBatchView<'_>]) -> Result<bool, Refusal>,
 ) -> Result<(), Refusal> {
     // How many offsets may fill a stretch. If they are too many, the oldest are read again.
     let mut stride = 16;
@@ -116,7 +117,9 @@ pub(super) fn backwards(
             source.reached(run[0].0)?;
             let run = run.iter().map(|(_, bytes)| RecordBatchView::parse(bytes));
             let run: Result<Vec<_>, _> = run.collect();
-            visit(&run.map_err(|error| source.damaged(error.to_string()))?)?;
+            if !visit(&run.map_err(|error| source.damaged(error.to_string()))?)? {
+                return Ok(());
+            }
         }
         let growth = if size_bytes * 2 < STRETCH_BYTES { 2 } else { 1 };
         (stride, range.end) = ((range.end - start).saturating_mul(growth), start);
