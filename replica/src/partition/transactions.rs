@@ -95,6 +95,7 @@ impl Partition {
         epochs: Epochs,
         times: (Instant, i64),
     ) -> Result<(Option<Appended>, Promise), PartitionError> {
+        let mut marker = *marker;
         let known = self.with_soon(|inner, _| {
             inner.check_leads()?;
             let entry = inner.producer(marker.producer_id)?;
@@ -103,6 +104,12 @@ impl Partition {
             let first = entry
                 .as_ref()
                 .and_then(|entry| entry.current_transaction_first_offset);
+            // A new coordinator's repeat is written, since it fences the old one. With the stamp it
+            // would pass for the end of the transaction once compaction has taken the first marker.
+            let last_ms = entry.as_ref().map(|entry| entry.last_timestamp);
+            if first.is_none() && last_ms >= marker.stamp_ms {
+                marker.stamp_ms = None;
+            }
             let is_needless = inner.is_mirror() && first.is_none();
             let known = is_needless
                 || entry.is_some_and(|entry| match epochs {
@@ -155,5 +162,39 @@ impl Inner {
             true => Standing::Open,
             false => Standing::Begins(entry.and_then(ProducerEntry::last_marker)),
         })
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::testing::TestReplicas;
+
+    #[test]
+    fn only_the_first_marker_of_a_transaction_has_its_stamp() {
+        let test = TestReplicas::with_config(&[]);
+        test.create_topic("t", 1);
+        let (partition, now) = (test.partition("t", 0), test.replicas.clock.now());
+        let told = [(0, 100, 110), (1, 100, 900), (2, 100, 950), (2, 990, 995)];
+        let written = (0..)
+            .zip(told)
+            .map(|(number, (coordinator_epoch, stamp_ms, now_ms))| {
+                let marker = Marker {
+                    producer_id: ProducerId(7),
+                    producer_epoch: 0,
+                    committed: true,
+                    coordinator_epoch,
+                    stamp_ms: Some(stamp_ms),
+                };
+                let epochs = Epochs::Shared(Some(number));
+                partition
+                    .end_transaction(&marker, epochs, (now, now_ms))
+                    .unwrap();
+                partition
+                    .producers(|_, entry| entry.last_timestamp)
+                    .unwrap()[0]
+            });
+        assert_eq!(Vec::from_iter(written), [100, 900, 950, 990]);
     }
 }
