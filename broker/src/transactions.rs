@@ -3,7 +3,8 @@
 //!
 //! A command is carried out under its shard's lock and answered when what it wrote is committed
 //! (`command.rs`). Once it is committed how a transaction ends, its partitions are told
-//! (`endings.rs`): by [`Transactions::run`], which whoever owns the broker calls whenever
+//! (`endings.rs`): by the request that waits for it, as far as that can at once, and by
+//! [`Transactions::run`], which whoever owns the broker calls whenever
 //! [`Transactions::on_news`] rings. Lock order: a shard, then a group's shard, then a partition.
 
 pub mod command;
@@ -47,8 +48,16 @@ pub struct Inner {
     endings: BTreeMap<Arc<str>, Telling>,
     /// Requests that wait until an id has nothing open any more.
     waiting: BTreeMap<Arc<str>, Vec<Arc<Waiter>>>,
-    /// The deadline that [`Transactions::run`] knows of.
-    deadline_ms: Option<i64>,
+}
+
+/// When [`Transactions::run`] comes by itself. To wake its thread for each transaction would cost
+/// as much as the transaction's markers.
+#[derive(Default)]
+struct Plan {
+    /// `None` while it runs, too.
+    next: Option<Instant>,
+    /// A transaction has ended since its last round.
+    is_busy: bool,
 }
 
 type Ring = Box<dyn Fn() + Send + Sync>;
@@ -60,6 +69,7 @@ pub struct Transactions {
     on_news: Arc<OnceLock<Ring>>,
     /// What other brokers have said of markers.
     answers: Arc<Mutex<Vec<Answered>>>,
+    plan: Mutex<Plan>,
     time: SteadyClock,
 }
 
@@ -76,6 +86,7 @@ impl Transactions {
             }),
             on_news,
             answers: Arc::new(Mutex::new(Vec::new())),
+            plan: Mutex::new(Plan::default()),
             time: SteadyClock::new(clock),
         }
     }
@@ -83,6 +94,16 @@ impl Transactions {
     /// `ring` is called when [`Transactions::run`] has something to do; it must not block.
     pub fn on_news(&self, ring: impl Fn() + Send + Sync + 'static) {
         let _ = self.on_news.set(Box::new(ring));
+    }
+
+    /// Sees to it that [`Transactions::run`] is called by then.
+    fn look_by(&self, at: Instant, has_ended: bool) {
+        let mut plan = self.plan.lock();
+        plan.is_busy |= has_ended;
+        if plan.next.is_none_or(|next| next > at) {
+            drop(plan);
+            self.news.raise();
+        }
     }
 
     /// Loads the coordinators of partitions that are led here from now on.
@@ -114,7 +135,6 @@ impl Transactions {
             end,
             open: true,
             waiting: BTreeMap::new(),
-            deadline_ms: None,
         })
     }
 
@@ -152,7 +172,7 @@ impl Transactions {
         self.time.ms(now)
     }
 
-    /// Runs one command on a locked shard's machine. `ids`: whose transactions it may have ended.
+    /// Runs one command on a locked shard's machine; answers wait for what it writes.
     fn turn<T>(
         &self,
         broker: &Broker,
@@ -161,20 +181,31 @@ impl Transactions {
         now: Instant,
         command: impl FnOnce(&mut TransactionCoordinator, &mut Scene<'_>) -> T,
     ) -> T {
-        let config = broker.live_config();
         let mut journal = LogJournal::new(broker, &shard.partition, now);
-        let mut scene = Scene {
+        let result = self.in_scene(broker, &mut journal, now, |scene| {
+            command(&mut inner.machine, scene)
+        });
+        inner.end = journal.end().unwrap_or(inner.end);
+        result
+    }
+
+    fn in_scene<T>(
+        &self,
+        broker: &Broker,
+        journal: &mut LogJournal<'_>,
+        now: Instant,
+        act: impl FnOnce(&mut Scene<'_>) -> T,
+    ) -> T {
+        let config = broker.live_config();
+        act(&mut Scene {
             now_ms: self.time.ms(now),
             limits: TransactionLimits {
                 max_timeout_ms: config.transactions.max_timeout_ms,
                 id_expiration_ms: config.transactions.id_expiration_ms,
             },
-            journal: &mut journal,
+            journal,
             new_producer_id: &mut || broker.producer_ids.take(),
-        };
-        let result = command(&mut inner.machine, &mut scene);
-        inner.end = journal.end().unwrap_or(inner.end);
-        result
+        })
     }
 }
 

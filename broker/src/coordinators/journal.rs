@@ -10,6 +10,7 @@ use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
 use ottla_replica::flusher::Job;
+use ottla_replica::partition::state::FlushDue;
 use ottla_replica::partition::{Appended, Partition, PartitionError};
 use ottla_storage::log::AppendError;
 
@@ -21,6 +22,7 @@ pub(crate) struct LogJournal<'a> {
     partition: &'a Arc<Partition>,
     now: Instant,
     end: Option<Offset>,
+    is_hurried: bool,
 }
 
 impl<'a> LogJournal<'a> {
@@ -34,7 +36,14 @@ impl<'a> LogJournal<'a> {
             partition,
             now,
             end: None,
+            is_hurried: true,
         }
+    }
+
+    /// For records that nobody waits for: they share the sync of the next ones.
+    pub(crate) fn unhurried(mut self) -> LogJournal<'a> {
+        self.is_hurried = false;
+        self
     }
 
     /// The end of what was appended; `None`: nothing was.
@@ -49,7 +58,10 @@ impl<'a> LogJournal<'a> {
         })?;
         let now_ms = self.broker.clock.wall_ms();
         match self.partition.append_own(batch, (self.now, now_ms)) {
-            Ok(appended) => {
+            Ok(mut appended) => {
+                if !self.is_hurried && appended.flush == FlushDue::Now {
+                    appended.flush = self.partition.put_off_flush(self.now);
+                }
                 self.end = Some(appended.promise.end);
                 arrange(self.broker, self.partition, appended);
                 Ok(())

@@ -15,6 +15,7 @@ use ottla_protocol::types::Offset;
 use ottla_replica::purgatory::{LOOK_AGAIN, ProduceWait, Waiter};
 
 use super::Shard;
+use super::endings::SOON;
 use crate::broker::Broker;
 use crate::reply::{Parked, Reply};
 
@@ -90,8 +91,14 @@ where
             return Err(ErrorCode::NOT_COORDINATOR);
         }
         let result = transactions.turn(&self.broker, &shard, &mut inner, now, &mut self.command);
-        if inner.note_ending(&self.id) || inner.machine.next_deadline_ms() != inner.deadline_ms {
-            transactions.news.raise();
+        if inner.note_ending(&self.id) {
+            match self.until {
+                // This command tells the partitions, unless its client goes away.
+                Until::Told => transactions.look_by(now + SOON, true),
+                Until::Committed => transactions.news.raise(),
+            }
+        } else if let Some(at_ms) = inner.machine.next_deadline_ms() {
+            transactions.look_by(transactions.time.instant(at_ms), false);
         }
         let is_held_up = matches!(result, Err(ErrorCode::CONCURRENT_TRANSACTIONS));
         if is_held_up && now < self.give_up_at {
@@ -103,9 +110,13 @@ where
         Ok(Stage::Written(shard, end, result))
     }
 
-    /// Whether the partitions are still being told.
+    /// Tells the partitions that can be told now; whether others are left.
     fn is_telling(&self, shard: &Shard, now: Instant) -> bool {
         let mut inner = shard.inner.lock();
+        if inner.open {
+            let transactions = &self.broker.transactions;
+            transactions.tell_now(&self.broker, (shard, &mut inner), &self.id, now);
+        }
         let waits = inner.open && now < self.give_up_at && inner.endings.contains_key(&self.id);
         if waits {
             inner.wait(&self.id, &self.waiter);

@@ -20,11 +20,15 @@ use ottla_storage::log::Marker;
 use super::participants::{WireMarker, WireMarkerResults, mark};
 use super::{Inner, Shard, Transactions};
 use crate::broker::Broker;
+use crate::coordinators::journal::LogJournal;
 use crate::couriers::Errand;
 use crate::errors::ToErrorCode;
 
 /// Before a partition that could not be told is told again.
 const AGAIN: Duration = Duration::from_millis(50);
+
+/// While transactions end, a round is never further away than this.
+pub(super) const SOON: Duration = Duration::from_millis(20);
 
 type Key = (String, i32);
 
@@ -64,7 +68,17 @@ struct Round<'a> {
     next: Option<Instant>,
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
+    fn new(broker: &'a Arc<Broker>, now: Instant) -> Round<'a> {
+        Round {
+            broker,
+            transactions: &broker.transactions,
+            now,
+            now_ms: broker.clock.wall_ms(),
+            next: None,
+        }
+    }
+
     fn come_back(&mut self, at: Instant) {
         self.next = Some(self.next.map_or(at, |next| next.min(at)));
     }
@@ -89,13 +103,10 @@ impl Transactions {
     pub fn run(&self, broker: &Arc<Broker>, now: Instant) -> Option<Instant> {
         self.news.take();
         let mut answers = std::mem::take(&mut *self.answers.lock());
-        let mut round = Round {
-            broker,
-            transactions: self,
-            now,
-            now_ms: broker.clock.wall_ms(),
-            next: None,
-        };
+        let mut round = Round::new(broker, now);
+        if std::mem::take(&mut *self.plan.lock()).is_busy {
+            round.come_back(now + SOON);
+        }
         for shard in self.shards.all() {
             if !shard.answers() {
                 round.come_back(now + LOOK_AGAIN);
@@ -107,19 +118,45 @@ impl Transactions {
                 inner.answered(answer, now);
             }
             self.time_passes(&shard, &mut inner, &mut round);
-            let endings = std::mem::take(&mut inner.endings);
-            for (id, mut telling) in endings {
-                telling.go_on(&shard, &id, &mut round);
-                if !telling.is_over() || !self.end(&shard, &mut inner, &id, &telling, &mut round) {
-                    inner.endings.insert(id, telling);
-                }
+            for (id, telling) in std::mem::take(&mut inner.endings) {
+                self.go_on((&shard, &mut inner), id, telling, &mut round);
             }
-            inner.deadline_ms = inner.machine.next_deadline_ms();
-            if let Some(at_ms) = inner.deadline_ms {
+            if let Some(at_ms) = inner.machine.next_deadline_ms() {
                 round.come_back(self.time.instant(at_ms));
             }
         }
+        self.plan.lock().next = round.next;
         round.next
+    }
+
+    /// What a round would do for one id.
+    pub(super) fn tell_now(
+        &self,
+        broker: &Arc<Broker>,
+        (shard, inner): (&Shard, &mut Inner),
+        id: &str,
+        now: Instant,
+    ) {
+        if let Some((id, telling)) = inner.endings.remove_entry(id) {
+            let mut round = Round::new(broker, now);
+            self.go_on((shard, inner), id, telling, &mut round);
+            if let Some(at) = round.next {
+                self.look_by(at, false);
+            }
+        }
+    }
+
+    fn go_on(
+        &self,
+        (shard, inner): (&Shard, &mut Inner),
+        id: Arc<str>,
+        mut telling: Telling,
+        round: &mut Round<'_>,
+    ) {
+        telling.go_on(shard, &id, round);
+        if !telling.is_over() || !self.end(shard, inner, &id, &telling, round) {
+            inner.endings.insert(id, telling);
+        }
     }
 
     fn time_passes(&self, shard: &Shard, inner: &mut Inner, round: &mut Round<'_>) {
@@ -136,7 +173,8 @@ impl Transactions {
         }
     }
 
-    /// All partitions know: the log says so, and who waits goes on.
+    /// All partitions know: the log says so, and who waits goes on. Nobody waits for that record:
+    /// were it lost, the partitions would only be told once more.
     fn end(
         &self,
         shard: &Shard,
@@ -146,12 +184,16 @@ impl Transactions {
         round: &mut Round<'_>,
     ) -> bool {
         let producer = telling.ending.producer;
-        let ended = self.turn(round.broker, shard, inner, round.now, |machine, scene| {
-            machine.ended(scene, id, producer)
+        let mut journal = LogJournal::new(round.broker, &shard.partition, round.now).unhurried();
+        let ended = self.in_scene(round.broker, &mut journal, round.now, |scene| {
+            inner.machine.ended(scene, id, producer)
         });
         if ended.is_err() {
             round.come_back(round.now + AGAIN);
             return false;
+        }
+        if let Some(at_ms) = inner.machine.next_deadline_ms() {
+            round.come_back(self.time.instant(at_ms));
         }
         let waiting = inner.waiting.remove(id).unwrap_or_default();
         waiting.iter().for_each(|waiter| waiter.fire());

@@ -19,6 +19,8 @@ use super::insync::{Assignment, InSync};
 
 /// How long a flush waits that found no descriptor.
 const POSTPONED: Duration = Duration::from_millis(200);
+/// How long one waits that nobody waits for.
+const PUT_OFF: Duration = Duration::from_millis(20);
 
 /// When appended data must reach the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -306,6 +308,15 @@ impl PartitionState {
         self.phase = FlushPhase::Idle;
         self.timer_set = true;
         FlushDue::At(now + POSTPONED)
+    }
+
+    /// The caller was to queue the partition, and does not. Returns what to arrange instead.
+    pub fn flush_put_off(&mut self, now: Instant) -> FlushDue {
+        self.phase = FlushPhase::Idle;
+        match std::mem::replace(&mut self.timer_set, true) {
+            true => FlushDue::No,
+            false => FlushDue::At(now + PUT_OFF),
+        }
     }
 
     /// A checkpoint could not be tried: it is due again.

@@ -488,6 +488,13 @@ impl Partition {
         })
     }
 
+    /// Instead of queueing the flush that an append has asked for: the next append asks again, or
+    /// a timer soon.
+    pub fn put_off_flush(&self, now: Instant) -> FlushDue {
+        let due = self.with_soon(|inner, _| Ok(inner.state.flush_put_off(now)));
+        due.unwrap_or(FlushDue::Now)
+    }
+
     /// The flush timer rang; true when the partition must be queued.
     pub fn flush_timer_rang(&self) -> bool {
         self.with(|inner, _| inner.log().is_ok() && inner.state.timer_rang())

@@ -266,6 +266,39 @@ fn a_producer_that_is_gone_blocks_readers_no_longer_than_its_timeout() {
 }
 
 #[test]
+fn a_commit_tells_its_partitions_itself_and_a_round_does_when_its_client_is_gone() {
+    for is_gone in [false, true] {
+        let client = Client::new();
+        let producer = client.init();
+        assert_eq!(client.produce(NEW, producer, 0), 0);
+        let (broker, now) = (&client.broker.broker, client.broker.now);
+        let request = EndTxnRequest::default()
+            .with_transactional_id(id())
+            .with_producer_id(wire_id(producer))
+            .with_producer_epoch(producer.epoch)
+            .with_committed(true);
+        let Reply::Parked(mut parked) = client.broker.begin(5, &request) else {
+            panic!("it waits for the coordinator's disk");
+        };
+        let next = broker.transactions.run(broker, now).unwrap();
+        assert!(next <= now + Duration::from_millis(20));
+        assert_eq!(client.seen(), [0, 1]);
+        for is_synced in [false, true] {
+            while broker.replicas.flush.run_one() {}
+            match is_gone {
+                true => drop(broker.transactions.run(broker, next)),
+                false => assert_eq!(parked.resume(now).is_some(), is_synced),
+            }
+        }
+        assert_eq!(client.seen(), [2, 2]);
+        assert!(
+            broker.replicas.flush.is_empty(),
+            "the last record asks for no sync"
+        );
+    }
+}
+
+#[test]
 fn an_operator_ends_what_hangs_and_the_coordinator_shows_what_is_open() {
     let client = Client::new();
     let producer = client.init();

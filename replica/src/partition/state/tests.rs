@@ -39,6 +39,21 @@ fn class_commit_shows_records_only_after_the_flush() {
 }
 
 #[test]
+fn a_flush_that_is_put_off_comes_with_the_next_append_or_by_one_timer() {
+    let now = Instant::now();
+    let mut state = state(policy(Durability::Commit));
+    assert_eq!(state.appended(Offset(11), 1, now).1, FlushDue::Now);
+    assert_eq!(state.flush_put_off(now), FlushDue::At(now + PUT_OFF));
+    assert_eq!(state.appended(Offset(12), 1, now).1, FlushDue::Now);
+    let to = state.flush_begins();
+    assert_eq!(state.flushed(to, now), (2, FlushDue::No));
+    assert_eq!(state.appended(Offset(13), 1, now).1, FlushDue::Now);
+    assert_eq!(state.flush_put_off(now), FlushDue::No, "the timer is set");
+    assert_eq!(state.high_watermark(), Offset(12));
+    assert!(state.timer_rang());
+}
+
+#[test]
 fn class_memory_shows_records_at_once_and_never_asks_for_a_flush() {
     let now = Instant::now();
     let mut state = state(policy(Durability::Memory));
