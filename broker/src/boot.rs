@@ -178,7 +178,7 @@ impl Arrival {
                 .is_broker
                 .then(|| registration(config, home, chance, port_of)),
             is_alone: company.is_none(),
-            driver: ControllerDriver::new(controller, company.map(|(company, _)| company)),
+            driver: ControllerDriver::new(controller, company.map(|(company, _)| company), now),
             is_asked: false,
             answer: Arc::default(),
         })

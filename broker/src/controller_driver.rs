@@ -7,8 +7,8 @@
 //! logs.
 //!
 //! The leader also watches the brokers: one that is silent for a session, or whose process is known
-//! to have ended, is fenced. Every broker is a member of the quorum, so its messages are its
-//! heartbeats. A broker that finds itself fenced asks to be let back in.
+//! to have ended, is fenced; [`Heartbeats`] says when. A broker that finds itself fenced asks to be
+//! let back in.
 //!
 //! It has no thread: the glue calls [`ControllerDriver::turn`] in a loop, the simulator
 //! [`ControllerDriver::run_once`] when it likes.
@@ -30,7 +30,8 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::broker::{Broker, ControllerHandle, Done, Lent};
-use crate::peers::Standing;
+use crate::peers::heartbeats::{Heartbeats, Office};
+use crate::peers::{Greeting, Standing};
 use crate::publisher::{Publisher, concerns_partitions};
 use crate::suspects::Suspects;
 
@@ -58,6 +59,8 @@ pub trait Peers: Send + Sync {
     /// A message of raft; it may be lost.
     fn send(&self, to: BrokerId, message: Vec<u8>);
     fn pass_on(&self, to: BrokerId, command: &Command, done: Box<dyn FnOnce(Passed) + Send>);
+    /// Greets everybody before the time: a heartbeat would say something new.
+    fn greet(&self);
 }
 
 /// What others have to tell a controller.
@@ -66,14 +69,7 @@ pub enum News {
         from: BrokerId,
         message: Vec<u8>,
     },
-    Greeted {
-        node: BrokerId,
-        incarnation: Uuid,
-        wants_to_vote: bool,
-        is_joining: bool,
-        /// The term in which it leads the quorum.
-        leads_in: Option<u64>,
-    },
+    Greeted(Box<Greeting>),
     /// Its process does not run.
     Ended(BrokerId),
     /// Of a command that was passed on.
@@ -106,12 +102,12 @@ pub struct Mailbox {
     stopping: AtomicBool,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
     pub publisher: Publisher,
+    pub heartbeats: Heartbeats,
     suspects: Suspects,
-    lease: Arc<Lease>,
 }
 
 impl Mailbox {
-    fn new(quorum: QuorumState) -> Arc<Mailbox> {
+    fn new(quorum: QuorumState, heartbeats: Heartbeats) -> Arc<Mailbox> {
         Arc::new(Mailbox {
             posted: Mutex::new(Some(Vec::new())),
             news: Mutex::default(),
@@ -122,8 +118,8 @@ impl Mailbox {
             stopping: AtomicBool::new(false),
             wake: OnceLock::new(),
             publisher: Publisher::default(),
+            heartbeats,
             suspects: Suspects::default(),
-            lease: Arc::default(),
         })
     }
 
@@ -143,11 +139,14 @@ impl Mailbox {
         self.woken();
     }
 
-    /// A node is there, however busy this one's controller and its disk are.
-    pub fn heard(&self, node: BrokerId, me: BrokerId, session: Duration, now: Instant) {
-        let quorum = self.quorum.load();
-        let voters: Vec<_> = quorum.voters.iter().map(|voter| voter.id).collect();
-        self.lease.heard(node, (me, &voters), session, now);
+    /// A node is there, however busy this one's controller and its disk are. True if it should be
+    /// greeted at once: it has no lease yet.
+    pub fn greeted(&self, greeting: Greeting, now: Instant) -> bool {
+        let from = (greeting.node, greeting.incarnation);
+        let heartbeat = greeting.heartbeat.clone();
+        let is_first = heartbeat.is_some_and(|said| self.heartbeats.heard(from, said, now));
+        self.tell(News::Greeted(Box::new(greeting)));
+        is_first
     }
 
     /// The position of the metadata that this node knows.
@@ -252,7 +251,7 @@ impl ControllerHandle for Mailbox {
     }
 
     fn lease(&self) -> &Arc<Lease> {
-        &self.lease
+        self.heartbeats.lease()
     }
 }
 
@@ -263,6 +262,8 @@ pub struct Company {
     pub voters: Vec<BrokerId>,
     /// How long a broker may be silent.
     pub session: Duration,
+    /// Of this process, as its greetings name it.
+    pub incarnation: Uuid,
 }
 
 /// The controller and the answers it owes.
@@ -274,10 +275,8 @@ pub struct ControllerDriver {
     company: Option<Company>,
     /// Commands for a leader that is not known yet.
     leaderless: Vec<Posted>,
-    heard: BTreeMap<BrokerId, Instant>,
     /// Nodes whose process has ended, as far as this one knows.
     ended: BTreeSet<BrokerId>,
-    led_since: Option<Instant>,
     /// When this node last did something, and since when it does so without a long pause: what was
     /// said meanwhile may not have been heard yet.
     last_turn: Option<Instant>,
@@ -288,16 +287,19 @@ pub struct ControllerDriver {
 }
 
 impl ControllerDriver {
-    pub fn new(controller: Controller, company: Option<Company>) -> ControllerDriver {
+    pub fn new(controller: Controller, company: Option<Company>, now: Instant) -> ControllerDriver {
+        let (incarnation, session) = match &company {
+            Some(company) => (company.incarnation, company.session),
+            None => (Uuid::nil(), Duration::ZERO),
+        };
+        let heartbeats = Heartbeats::new(controller.node_id(), incarnation, session, now);
         ControllerDriver {
-            mailbox: Mailbox::new(controller.quorum()),
+            mailbox: Mailbox::new(controller.quorum(), heartbeats),
             controller,
             owed: BTreeMap::new(),
             company,
             leaderless: Vec::new(),
-            heard: BTreeMap::new(),
             ended: BTreeSet::new(),
-            led_since: None,
             last_turn: None,
             awake_since: None,
             asked_back_at: None,
@@ -324,7 +326,7 @@ impl ControllerDriver {
     pub fn turn(&mut self, now: Instant, now_ms: i64) -> Result<(), ControllerError> {
         let news = std::mem::take(&mut *self.mailbox.news.lock());
         for news in news {
-            self.hear(news, now);
+            self.hear(news);
         }
         let mut waiting = std::mem::take(&mut self.leaderless);
         waiting.extend(self.mailbox.take());
@@ -348,8 +350,9 @@ impl ControllerDriver {
             () if self.controller.is_untouched() => Standing::Founded,
             () => Standing::Member,
         };
+        let quorum = self.quorum(now);
+        self.tell_office(&quorum, now);
         if !events.is_empty() {
-            let quorum = self.quorum(now);
             self.mailbox.quorum.store(Arc::new(quorum));
             let applied = self.controller.image().applied;
             self.mailbox.applied.store(applied.0, Ordering::Release);
@@ -360,13 +363,31 @@ impl ControllerDriver {
         Ok(())
     }
 
+    fn tell_office(&self, quorum: &QuorumState, now: Instant) {
+        let Some(company) = &self.company else {
+            return;
+        };
+        let image = self.controller.image();
+        let decides = self.controller.is_leader() && image.term == quorum.leader_epoch;
+        let fenced = image.brokers.iter().filter(|broker| broker.fenced);
+        let office = Office {
+            term: quorum.leader_epoch,
+            leader: quorum.leader,
+            voters: quorum.voters.iter().map(|voter| voter.id).collect(),
+            fenced: decides.then(|| fenced.map(|broker| broker.id).collect()),
+        };
+        if self.mailbox.heartbeats.holds_office(office, now) {
+            company.peers.greet();
+        }
+    }
+
     /// With what the leader has heard of the others.
     fn quorum(&self, now: Instant) -> QuorumState {
         let mut quorum = self.controller.quorum();
         if self.controller.is_leader() {
             let own = self.controller.node_id();
             for replica in quorum.voters.iter_mut().chain(&mut quorum.observers) {
-                let heard = self.heard.get(&replica.id).copied();
+                let heard = self.mailbox.heartbeats.heard_at(replica.id);
                 let heard = heard.or_else(|| (replica.id == own).then_some(now));
                 let silent = heard.map(|at| now.saturating_duration_since(at).as_millis() as u64);
                 replica.silent_ms = silent;
@@ -387,10 +408,9 @@ impl ControllerDriver {
         Ok(())
     }
 
-    fn hear(&mut self, news: News, now: Instant) {
+    fn hear(&mut self, news: News) {
         match news {
             News::Raft { from, message } => {
-                self.heard.insert(from, now);
                 self.ended.remove(&from);
                 match self.controller.step(from, &message) {
                     Ok(()) => {}
@@ -403,19 +423,13 @@ impl ControllerDriver {
                     }
                 }
             }
-            News::Greeted {
-                node,
-                incarnation,
-                wants_to_vote,
-                is_joining,
-                leads_in,
-            } => {
-                self.heard.insert(node, now);
+            News::Greeted(greeting) => {
+                let (node, is_joining) = (greeting.node, greeting.standing == Standing::Empty);
                 self.ended.remove(&node);
                 self.controller
-                    .greeted(node, incarnation, wants_to_vote, is_joining);
-                if let Some(term) = leads_in {
-                    self.controller.leader_lives(node, term);
+                    .greeted(node, greeting.incarnation, greeting.votes, is_joining);
+                if let Some(said) = greeting.heartbeat {
+                    self.controller.peer_lives(node, said.term, said.leader);
                 }
             }
             News::Ended(node) => {
@@ -496,11 +510,6 @@ impl ControllerDriver {
         }
     }
 
-    fn session(&self) -> Duration {
-        let company = self.company.as_ref();
-        company.map_or(PATIENCE, |company| company.session)
-    }
-
     fn note_turn(&mut self, now: Instant) {
         let last = self.last_turn.replace(now);
         let paused = last.is_none_or(|last| now.saturating_duration_since(last) > PAUSE);
@@ -512,35 +521,31 @@ impl ControllerDriver {
     /// The leader fences who is silent.
     fn watch_brokers(&mut self, now: Instant, now_ms: i64) {
         if !self.controller.is_leader() {
-            self.led_since = None;
             return;
         }
-        let led_since = *self.led_since.get_or_insert(now);
         let awake_since = self.awake_since.unwrap_or(now);
-        let session = self.session();
         let image = self.controller.image();
         let own = self.controller.node_id();
-        let mut silent = Vec::new();
         for broker in image.brokers.alive().filter(|broker| broker.id != own) {
-            // All nodes greet each other: who was silent before this leadership is so now.
-            let heard = self.heard.get(&broker.id).copied();
-            let heard = heard.unwrap_or(led_since).max(awake_since);
-            let has_ended = self.ended.contains(&broker.id);
-            if has_ended || now.saturating_duration_since(heard) > session {
-                silent.push((broker.id, broker.epoch, has_ended));
+            let (id, has_ended) = (broker.id, self.ended.contains(&broker.id));
+            let heartbeats = &self.mailbox.heartbeats;
+            if !heartbeats.condemns(id, has_ended, awake_since, now) {
+                continue;
             }
-        }
-        for (broker_id, broker_epoch, has_ended) in silent {
-            let broker = broker_id;
-            tracing::warn!(%broker, has_ended, "a broker is gone: others lead in its place");
-            let fence = Command::FenceBroker {
-                broker_id,
-                broker_epoch,
+            tracing::warn!(broker = %id, has_ended, "a broker is gone: others lead in its place");
+            self.ended.remove(&id);
+            let mailbox = Arc::clone(&self.mailbox);
+            let fence = Posted {
+                command: Command::FenceBroker {
+                    broker_id: id,
+                    broker_epoch: broker.epoch,
+                },
+                done: Box::new(move |_| mailbox.heartbeats.judged(id)),
+                // Another leader judges by what it has heard itself.
+                is_foreign: true,
+                give_up_at: None,
             };
-            self.controller.submit(fence, now_ms);
-            // Not again before it is carried out.
-            self.ended.remove(&broker_id);
-            self.heard.insert(broker_id, now);
+            self.place(fence, now, now_ms);
         }
     }
 
@@ -555,6 +560,10 @@ impl ControllerDriver {
         let recently = |at: Instant| now.saturating_duration_since(at) < ASK_AGAIN;
         if self.mailbox.stopping.load(Ordering::Acquire) || self.asked_back_at.is_some_and(recently)
         {
+            return;
+        }
+        // It would get a lease while its partitions still believe that they lead.
+        if !self.mailbox.publisher.has_caught_up() {
             return;
         }
         self.asked_back_at = Some(now);

@@ -3,13 +3,14 @@
 //!
 //! Every node connects to the voters, and whoever has a connection uses it in both directions. On a
 //! connection go frames, `[length u32][kind u8][body]`: a message of raft as it is, or a [`Word`]
-//! as JSON. A node greets first and again every half second, so that a peer which has vanished is
-//! noticed. Who belongs to another cluster, or uses a node id that somebody else has, is told so.
+//! as JSON. A node greets first and again four times a second, with its [`heartbeats`]. Who belongs
+//! to another cluster, or uses a node id that somebody else has, is told so.
 //!
 //! All of it runs on a thread of its own: neither clients nor disks delay an election.
 
 mod entry;
 pub mod formation;
+pub mod heartbeats;
 mod link;
 mod word;
 
@@ -24,7 +25,7 @@ use ottla_config::Address;
 use ottla_controller::Command;
 use ottla_protocol::types::BrokerId;
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use uuid::Uuid;
 
 use crate::broker::ControllerHandle as _;
@@ -61,7 +62,7 @@ struct Place {
 pub struct Network {
     entry: Arc<Entry>,
     node: BrokerId,
-    incarnation: Uuid,
+    pub(crate) incarnation: Uuid,
     session: Duration,
     answers_at: Option<(String, u16)>,
     /// It may vote on the metadata.
@@ -75,6 +76,8 @@ pub struct Network {
     changed: Condvar,
     asked: Mutex<BTreeMap<u64, (u64, PassedOn)>>,
     numbers: AtomicU64,
+    /// Has every link greet at once.
+    hurry: watch::Sender<()>,
 }
 
 /// The thread of the network; it ends when this is dropped.
@@ -117,6 +120,7 @@ impl Network {
             changed: Condvar::new(),
             asked: Mutex::default(),
             numbers: AtomicU64::new(0),
+            hurry: watch::Sender::new(()),
         })
     }
 
@@ -157,7 +161,7 @@ impl Network {
         if self.mailbox.set(Arc::clone(mailbox)).is_ok() {
             let known = self.known.lock();
             for greeting in known.greetings.values() {
-                mailbox.tell(greeting.news());
+                mailbox.tell(News::Greeted(Box::new(greeting.clone())));
             }
         }
     }
@@ -214,14 +218,16 @@ impl Network {
         self.changed.wait_for(&mut known, at_most);
     }
 
-    pub fn greeting(&self) -> Greeting {
+    /// For the other end of a link.
+    fn greeting(&self, link: u64, now: Instant) -> Bytes {
         let (mut standing, cluster_id) = self.standing.lock().clone();
-        let mut quorum = None;
+        let (mut quorum, mut heartbeat) = (None, None);
         if let Some(mailbox) = self.mailbox.get() {
             standing = mailbox.standing();
             quorum = Some(mailbox.quorum()).filter(|quorum| quorum.leader == Some(self.node));
+            heartbeat = Some(mailbox.heartbeats.heartbeat(self.node_at(link), now));
         }
-        Greeting {
+        let greeting = Greeting {
             node: self.node,
             incarnation: self.incarnation,
             cluster_id,
@@ -229,7 +235,16 @@ impl Network {
             votes: self.votes,
             quorum,
             answers_at: self.answers_at.clone(),
-        }
+            heartbeat,
+        };
+        Word::Greeting(Box::new(greeting)).frame()
+    }
+
+    fn node_at(&self, link: u64) -> Option<BrokerId> {
+        let known = self.known.lock();
+        let mut nodes = known.routes.iter();
+        let found = nodes.find(|(_, routes)| routes.iter().any(|route| route.link == link));
+        found.map(|(node, _)| *node)
     }
 
     fn next_number(&self) -> u64 {
@@ -244,14 +259,14 @@ impl Network {
         frames: &mpsc::Sender<Bytes>,
         now: Instant,
     ) -> Result<(), String> {
-        let own = self.greeting();
+        let cluster_id = self.standing.lock().1.clone();
         if greeting.node == self.node {
             return Err(format!(
                 "node id {} is used by another node of this cluster: give each its own node.id",
                 self.node
             ));
         }
-        if let (Some(ours), Some(theirs)) = (&own.cluster_id, &greeting.cluster_id)
+        if let (Some(ours), Some(theirs)) = (&cluster_id, &greeting.cluster_id)
             && ours != theirs
         {
             return Err(format!(
@@ -279,18 +294,15 @@ impl Network {
             });
         }
         known.refusal = None;
-        let (news, node) = (greeting.news(), greeting.node);
-        let quorum = greeting.quorum.clone();
-        let is_news = known.greetings.insert(greeting.node, greeting.clone()) != Some(greeting);
+        known.greetings.insert(greeting.node, greeting.clone());
         drop(known);
-        if is_news {
-            self.changed.notify_all();
-        }
+        self.changed.notify_all();
         if let Some(mailbox) = self.mailbox.get() {
-            mailbox.heard(node, self.node, self.session, now);
-            mailbox.suspects().clear(node);
-            mailbox.seen_by_leader(quorum);
-            mailbox.tell(news);
+            mailbox.suspects().clear(greeting.node);
+            mailbox.seen_by_leader(greeting.quorum.clone());
+            if mailbox.greeted(greeting, now) {
+                let _ = frames.try_send(self.greeting(link, now));
+            }
         }
         Ok(())
     }
@@ -382,6 +394,10 @@ impl Network {
 }
 
 impl Peers for Network {
+    fn greet(&self) {
+        self.hurry.send_replace(());
+    }
+
     fn send(&self, to: BrokerId, message: Vec<u8>) {
         let known = self.known.lock();
         let route = known.routes.get(&to).and_then(|routes| routes.last());

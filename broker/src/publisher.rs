@@ -73,6 +73,12 @@ impl Publisher {
         self.held.load(Ordering::Acquire) && self.steps.lock().len() >= HELD_MAX
     }
 
+    /// Partitions know all that was applied.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        let is_change = |step: &Step| matches!(step, Step::Applied { .. });
+        !self.steps.lock().iter().any(is_change) && !self.running.is_locked()
+    }
+
     fn woken(&self) {
         if let Some(wake) = self.wake.get() {
             wake();

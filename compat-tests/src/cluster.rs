@@ -105,11 +105,13 @@ impl Cluster {
         broker.with_context(|| format!("broker {number} does not run"))
     }
 
-    pub fn pid(&self, number: i32) -> Result<u32> {
+    pub fn broker(&self, number: i32) -> Result<&Broker> {
         let broker = self.brokers[number as usize - 1].as_ref();
-        broker
-            .with_context(|| format!("broker {number} does not run"))?
-            .pid()
+        broker.with_context(|| format!("broker {number} does not run"))
+    }
+
+    pub fn pid(&self, number: i32) -> Result<u32> {
+        self.broker(number)?.pid()
     }
 
     /// The broker that leads the metadata quorum.

@@ -8,7 +8,7 @@ use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
 use ottla_compat_tests::power::{self, Disk};
 use ottla_compat_tests::rust_client::{self as client, Producer};
-use ottla_compat_tests::wire::{Raw, record_batch};
+use ottla_compat_tests::wire::{Raw, header, record_batch};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -190,6 +190,30 @@ fn a_leader_in_a_minority_says_why_it_takes_nothing() -> Result<()> {
         .as_ref()
         .is_some_and(|why| why.contains("majority"));
     ensure!(answer.error == 19 && says_why, "{answer:?}");
+    Ok(())
+}
+
+#[test]
+fn a_coordinator_that_may_be_replaced_tells_no_offsets() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(folder.path(), 3)?;
+    client::create_topic(&cluster.bootstrap, TOPIC, 1, &[])?;
+    client::committed(&cluster.bootstrap, "g", TOPIC)?;
+    // OffsetFetch v2 for all topics; its answer ends with the error.
+    let request = header(9, 2, 1).string("g").i32(-1).framed();
+    let error_at = |port: u16| {
+        let answer = Raw::connect(&format!("127.0.0.1:{port}"))?.call(&request)?;
+        anyhow::Ok(answer[answer.len() - 1])
+    };
+    let is_coordinator = |one: &i32| error_at(cluster.settings(*one).port).is_ok_and(|e| e == 0);
+    let (coordinators, others): (Vec<_>, Vec<_>) = ALL.into_iter().partition(is_coordinator);
+    ensure!(coordinators.len() == 1, "{coordinators:?}");
+    for other in others {
+        cluster.take(other)?.kill()?;
+    }
+    std::thread::sleep(Duration::from_secs(2));
+    let error = error_at(cluster.settings(coordinators[0]).port)?;
+    ensure!(error == 15, "error {error}");
     Ok(())
 }
 

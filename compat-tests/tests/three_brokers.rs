@@ -6,11 +6,13 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::broker::{Broker, Settings, free_port, ottla_binary};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
+use ottla_compat_tests::power;
 use ottla_compat_tests::rust_client::{self as client, Producer};
+use ottla_compat_tests::wire::{self, Raw};
 use rdkafka::consumer::Consumer as _;
-use std::process::Command;
+use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// What happens to the leader of the first partition.
 #[derive(Clone, Copy, Debug)]
@@ -254,5 +256,72 @@ fn a_broker_joins_the_only_voter() -> Result<()> {
         let (code, said) = ottla(broker.bootstrap(), &["produce", "t", "hello"])?;
         ensure!(code == 0, "{roles}: {said}");
     }
+    Ok(())
+}
+
+/// Every sync of the thread that keeps the broker's metadata log takes two seconds, longer than a
+/// session and than an election may wait.
+fn slow_down_controller(pid: u32) -> Result<Child> {
+    let mut threads = std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
+    let name = |thread: &std::fs::DirEntry| std::fs::read_to_string(thread.path().join("comm"));
+    let thread = threads.find(|thread| name(thread).is_ok_and(|name| name.trim() == "controller"));
+    let delay = "inject=fdatasync:delay_enter=2000000";
+    let mut strace = Command::new("strace");
+    strace.args([
+        "-qq",
+        "-o",
+        "/dev/null",
+        "-e",
+        "fdatasync",
+        "-e",
+        delay,
+        "-p",
+    ]);
+    Ok(strace
+        .arg(thread.context("its thread")?.file_name())
+        .spawn()?)
+}
+
+#[test]
+fn slow_syncs_of_the_metadata_log_cause_no_election_and_end_no_lease() -> Result<()> {
+    if !power::can_inject("slow_syncs_of_the_metadata_log_cause_no_election_and_end_no_lease") {
+        return Ok(());
+    }
+    let folder = tempfile::tempdir()?;
+    let cluster = Cluster::start(folder.path(), 3)?;
+    client::create_topic(&cluster.bootstrap, TOPIC, 1, &[])?;
+    cluster.wait_until_whole(TOPIC)?;
+    let leader = cluster.places(TOPIC)?[0].leader;
+    let mut connection = Raw::connect(&format!("127.0.0.1:{}", cluster.settings(leader).port))?;
+    let mut request = wire::produce_request(TOPIC, 0, &wire::record_batch(&[b"v"]));
+    let acks = request.windows(4).position(|bytes| bytes == [0xff; 4]);
+    request[acks.context("no id, and acks=all")? + 2..][..2].copy_from_slice(&1i16.to_be_bytes());
+    let term = || {
+        let (_, page) = cluster.broker(1)?.http_get("/metrics")?;
+        let mut lines = page.lines();
+        let line = lines.find(|line| line.starts_with("kafka_server_raft_metrics_current_epoch"));
+        line.map(str::to_owned).context("no term")
+    };
+    let before = term()?;
+    let tracers = (1..=3).map(|number| slow_down_controller(cluster.pid(number)?));
+    let tracers = tracers.collect::<Result<Vec<_>>>()?;
+    std::thread::sleep(Duration::from_millis(500));
+    let began = Instant::now();
+    let went: Result<()> = std::thread::scope(|scope| {
+        let change = scope.spawn(|| client::create_topic(&cluster.bootstrap, "slow", 1, &[]));
+        while !change.is_finished() {
+            let (error, _) = wire::produce_result(&connection.call(&request)?, TOPIC)?;
+            ensure!(error == 0, "acks=1 got error {error}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        change.join().expect("no panic")
+    });
+    for mut tracer in tracers {
+        tracer.kill()?;
+        tracer.wait()?;
+    }
+    went?;
+    ensure!(began.elapsed() > Duration::from_secs(2), "no sync was slow");
+    ensure!(term()? == before, "an election\n{}", cluster.log_tails());
     Ok(())
 }

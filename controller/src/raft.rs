@@ -60,7 +60,7 @@ pub use quorum::{ControllerOptions, Event, QuorumState, ReplicaState};
 
 /// Ticks, in election timeouts, after which a snapshot that was sent counts as lost.
 const SNAPSHOT_PATIENCE: u32 = 10;
-/// Ticks, in election timeouts, for which a leader may wait for its disk and say nothing.
+/// Ticks, in election timeouts, for which a node may wait for its disk and say nothing.
 const DISK_PATIENCE: u32 = 3;
 /// How often a disk that takes nothing is tried.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
@@ -82,8 +82,8 @@ pub struct Controller {
     snapshots_sent: BTreeMap<u64, u32>,
     /// Nodes that have said what they want to be; see `members.rs`.
     newcomers: BTreeMap<u64, Newcomer>,
-    /// Ticks since the last message of the leader's controller.
-    leader_silent: u32,
+    /// Ticks since the last message of each node's controller.
+    silent: BTreeMap<u64, u32>,
     replies: Vec<Event>,
     messages: Vec<Event>,
     next_ticket: u64,
@@ -152,7 +152,7 @@ impl Controller {
             proposals: Proposals::new(options.seed, options.commands_max),
             snapshots_sent: BTreeMap::new(),
             newcomers: BTreeMap::new(),
-            leader_silent: 0,
+            silent: BTreeMap::new(),
             replies: Vec::new(),
             messages: Vec::new(),
             next_ticket: 0,
@@ -184,7 +184,9 @@ impl Controller {
             }
             let elapsed = self.node.raft.election_elapsed;
             self.node.tick();
-            self.leader_silent = self.leader_silent.saturating_add(1);
+            for ticks in self.silent.values_mut() {
+                *ticks = ticks.saturating_add(1);
+            }
             // Without leadership the count goes back to zero only when it reached the timeout.
             let elected = elapsed > 0 && self.node.raft.election_elapsed == 0;
             if elected && self.node.raft.state != StateRole::Leader {
@@ -255,11 +257,8 @@ impl Controller {
         let message = wire::decode(from, self.options.node_id, message)?;
         self.check_newcomer(&message)?;
         self.check_against_log(&message)?;
-        let sender = message.from;
+        self.silent.insert(message.from, 0);
         let result = self.node.step(message).map_err(StepError::Raft);
-        if self.node.raft.leader_id == sender {
-            self.leader_silent = 0;
-        }
         self.after_raft();
         result
     }

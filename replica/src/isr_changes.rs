@@ -89,10 +89,13 @@ pub fn answered(
     results: Option<&[Result<(), AlterPartitionError>]>,
 ) {
     for (at, (partition, change)) in changes.iter().enumerate() {
-        let result = results.and_then(|results| results.get(at));
-        if !matches!(result, Some(Ok(()))) {
-            tracing::debug!(?partition, ?result, "the ISR stays as it is");
-            partition.isr_refused(change.partition_epoch);
+        match results.and_then(|results| results.get(at)) {
+            Some(Ok(())) => {}
+            Some(Err(error)) => {
+                tracing::debug!(?partition, ?error, "the ISR stays as it is");
+                partition.isr_refused(change.partition_epoch);
+            }
+            None => partition.isr_unanswered(change),
         }
     }
 }

@@ -538,6 +538,19 @@ impl Partition {
         self.with(|inner, _| inner.state.insync.refused(partition_epoch));
     }
 
+    /// Whether another broker may lead although this one believes that it does: it has no lease,
+    /// and no followers that would have stopped fetching.
+    pub fn may_be_deposed(&self, now: Instant) -> bool {
+        let has_lapsed = self.lease.get().is_some_and(|lease| !lease.holds(now));
+        let is_followed = || self.with_soon(|inner, _| Ok(inner.state.insync.is_followed(now)));
+        has_lapsed && !is_followed().unwrap_or(false)
+    }
+
+    /// Nobody knows what came of a proposal.
+    pub fn isr_unanswered(&self, change: &IsrChange) {
+        self.with(|inner, _| inner.state.insync.unanswered(change));
+    }
+
     /// How far the followers are behind this leader; nothing where another broker leads.
     pub fn lags(&self, now: Instant) -> Vec<(BrokerId, Duration)> {
         let lags = self.with_soon(|inner, _| {

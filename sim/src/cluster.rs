@@ -7,11 +7,13 @@
 //! that fail, wall clocks that jump. Then all of it ends, and without help everybody must be in
 //! sync, with the same bytes, and with everything that a client was told.
 //!
-//! A [`Defect`] breaks one rule on purpose: the simulation is worth something if it notices.
+//! A [`Defect`] breaks one rule on purpose.
 
 mod carrier;
 mod clients;
+mod defects;
 mod faults;
+mod greetings;
 mod judge;
 mod puller;
 mod seat;
@@ -24,15 +26,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker::broker::ControllerHandle as _;
-use ottla_broker::controller_driver::News;
 use ottla_broker::couriers::Kind;
-use ottla_broker::peers::Standing;
 use ottla_config::Config;
 use ottla_controller::command::{CreateTopics, NewTopic, TopicDefaults};
 use ottla_controller::image::PartitionImage;
-use ottla_controller::{Command, CommandReply};
-use ottla_protocol::types::{BrokerId, Offset};
-use ottla_replica::clock::Clock as _;
+use ottla_controller::{Command, CommandReply, MetadataImage};
+use ottla_protocol::types::{BrokerId, Offset, TopicId};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
@@ -47,75 +46,17 @@ use crate::model::{Model, Violation};
 use crate::producer::Producer;
 use crate::transactor::{self, Ledger, Transactor};
 use clients::{Client, Role};
+pub use defects::Defect;
 use faults::Plan;
+use greetings::Underway;
 use puller::{Leader, Puller};
 use seat::{Process, Seat};
 use wires::Wires;
 
 /// For how long things go wrong.
 const STORM: Duration = Duration::from_secs(40);
-const GREET_EVERY: Duration = Duration::from_millis(500);
 /// Everything must have begun by then.
 const BEGIN_MAX: Duration = Duration::from_secs(60);
-
-/// A rule that is broken on purpose.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Defect {
-    /// A follower asks for more before it has synced what it got: the leader counts it as kept.
-    FollowersDoNotWaitForTheirDisk,
-    /// Followers do not say what the last record they have belongs to: nobody notices that it is
-    /// another history.
-    FetchesNameNoEpoch,
-    /// A broker that starts again is taken for the process that ran before.
-    RestartsGoUnnoticed,
-    /// A node with an empty disk takes part in elections at once.
-    EmptyDisksVote,
-    /// Producers count on what one replica has.
-    OneAckIsEnough,
-    /// Writes are acknowledged while only one replica is in sync.
-    OneReplicaIsEnough,
-    /// A marker does not say that it ends one transaction only, and comes again.
-    MarkersHaveNoGeneration,
-    /// Consumed offsets are committed beside the transaction.
-    OffsetsAreCommittedBeside,
-    /// In class `memory` a broker that lost its power is relied on like one that was stopped.
-    UncleanStartsAreTrusted,
-    /// When nobody is left, all replicas report the same end.
-    LogsAreNotCompared,
-    /// Markers on other brokers carry the time of their append.
-    MarkersHaveNoStamp,
-    /// Followers note when records reached them, not when their leader appended them.
-    FollowersKeepTheirOwnTimes,
-    /// `ottla.state.window.ms` does not reach the topic.
-    CompactionIgnoresTheWindow,
-    /// Leaders do not say since when their logs begin where they do.
-    WindowsAreNotTold,
-    /// Nobody looks for the other markers of a transaction.
-    TornTransactionsCount,
-}
-
-impl Defect {
-    pub const ALL: [Defect; 10] = [
-        Defect::FollowersDoNotWaitForTheirDisk,
-        Defect::FetchesNameNoEpoch,
-        Defect::RestartsGoUnnoticed,
-        Defect::EmptyDisksVote,
-        Defect::OneAckIsEnough,
-        Defect::OneReplicaIsEnough,
-        Defect::MarkersHaveNoGeneration,
-        Defect::OffsetsAreCommittedBeside,
-        Defect::UncleanStartsAreTrusted,
-        Defect::LogsAreNotCompared,
-    ];
-    /// Those that show in the worlds of [`states`].
-    pub const OF_STATES: [Defect; 5] = [
-        Defect::MarkersHaveNoStamp,
-        Defect::FollowersKeepTheirOwnTimes,
-        Defect::CompactionIgnoresTheWindow,
-        Defect::WindowsAreNotTold,
-        Defect::TornTransactionsCount,
-    ];
-}
 
 /// What a run did; for reports and coverage marks.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -159,6 +100,7 @@ struct World {
     /// Connections that clients have given up, with what is still to be read there.
     ghosts: Vec<(Link, usize, u64)>,
     next_greeting: Duration,
+    greetings: Vec<Underway>,
     /// A disk was lost, and not everybody had everything since.
     is_copy_missing: bool,
     summary: Summary,
@@ -167,6 +109,8 @@ struct World {
     /// What the history has of the metadata: up to where, and of each topic.
     noted: Offset,
     known: BTreeMap<String, Vec<PartitionImage>>,
+    /// The highest high watermark that the first partition of each topic has had.
+    committed: BTreeMap<TopicId, Offset>,
 }
 
 /// What a broken promise looks like, and what had happened before.
@@ -209,12 +153,9 @@ impl World {
             plan = plan.in_class_memory();
         }
         let clock = Arc::new(SimClock::default());
-        let min_isr = match defect {
-            Some(Defect::OneReplicaIsEnough) => "1",
-            _ => "2",
-        };
+        let settings = defect.map(Defect::settings).unwrap_or_default();
         let seat = |n: i32| {
-            let config = config(n, plan.brokers, min_isr, &[]);
+            let config = config(n, plan.brokers, settings);
             Seat::new(BrokerId(n), config, &clock, seed ^ n.unsigned_abs() as u64)
         };
         let mut model = Model::default();
@@ -230,12 +171,14 @@ impl World {
             ledger: Ledger::default(),
             ghosts: Vec::new(),
             next_greeting: Duration::ZERO,
+            greetings: Vec::new(),
             is_copy_missing: false,
             summary: Summary::default(),
             trace: seed,
             history: Vec::new(),
             noted: Offset(0),
             known: BTreeMap::new(),
+            committed: BTreeMap::new(),
             defect,
             has_leases: defect.is_some() || seed % 3 != 2,
             plan,
@@ -252,6 +195,7 @@ impl World {
         }
         self.calm_down();
         self.judge()?;
+        self.judge_failover()?;
         let hashes = self.seats.iter().map(|seat| seat.disk.trace_hash());
         self.summary.trace_hash = hashes.fold(self.trace, mix);
         self.summary.acked = self.model.acked();
@@ -267,11 +211,15 @@ impl World {
         self.history.push(format!("{ms} ms: {what}"));
     }
 
+    fn newest_image(&self) -> Option<Arc<MetadataImage>> {
+        let brokers = self.seats.iter().filter_map(|seat| seat.broker());
+        let images = brokers.map(|broker| broker.metadata.image());
+        images.max_by_key(|image| image.applied)
+    }
+
     /// What the metadata says of the topics, whenever it says something new.
     fn note_metadata(&mut self) -> Result<(), Violation> {
-        let images = self.seats.iter().filter_map(|seat| seat.broker());
-        let images = images.map(|broker| broker.metadata.image());
-        let Some(image) = images.max_by_key(|image| image.applied) else {
+        let Some(image) = self.newest_image() else {
             return Ok(());
         };
         if image.applied <= self.noted {
@@ -401,11 +349,7 @@ impl World {
         let passed = [1, 2, 5, 10][self.rng.random_range(0..4)];
         self.clock.advance(Duration::from_millis(passed));
         self.deliver_letters();
-        self.note_metadata()?;
-        if self.clock.elapsed() >= self.next_greeting {
-            self.next_greeting = self.clock.elapsed() + GREET_EVERY;
-            self.greet();
-        }
+        self.deliver_greetings();
         let mut order: Vec<usize> = (0..self.seats.len()).collect();
         order.shuffle(&mut self.rng);
         for at in order {
@@ -419,6 +363,10 @@ impl World {
                 self.run_errands(at)?;
             }
         }
+        self.greet();
+        self.note_metadata()?;
+        self.check_leases()?;
+        self.check_isrs()?;
         self.hear_ghosts();
         for at in 0..self.clients.len() {
             // A transaction takes many answers, one after the other.
@@ -431,36 +379,16 @@ impl World {
     }
 
     fn deliver_letters(&mut self) {
-        while let Some(letter) = self.wires.next() {
+        while let Some(mut letter) = self.wires.next() {
             let seat = seat_of(&self.seats, letter.to);
+            if let (Some(defect), Some(seat)) = (self.defect, seat)
+                && !defect.falsify(&mut letter.what, seat)
+            {
+                continue;
+            }
             // A frozen process reads it later: its mailbox waits.
             self.wires
                 .deliver(letter, seat.and_then(|seat| seat.mailbox()));
-        }
-    }
-
-    /// Whoever is connected hears from the others.
-    fn greet(&mut self) {
-        for from in self.seats.iter().filter(|seat| !seat.is_frozen()) {
-            let Some(greeting) = from.greeting() else {
-                continue;
-            };
-            for to in self.seats.iter().filter(|to| to.id != from.id) {
-                let Some(mailbox) = to.mailbox().filter(|_| self.are_connected(from, to)) else {
-                    continue;
-                };
-                let session = Duration::from_millis(1_500);
-                if self.has_leases {
-                    mailbox.heard(greeting.node, to.id, session, to.clock.now());
-                }
-                mailbox.tell(News::Greeted {
-                    node: greeting.node,
-                    incarnation: greeting.incarnation,
-                    wants_to_vote: greeting.votes,
-                    is_joining: greeting.standing == Standing::Empty,
-                    leads_in: greeting.quorum.as_ref().map(|quorum| quorum.leader_epoch),
-                });
-            }
         }
     }
 
@@ -486,7 +414,7 @@ impl World {
             let me = &self.seats[at];
             let others = self.seats.iter().filter(|other| other.id != me.id);
             let connected = others.filter(|other| self.are_connected(me, other));
-            let greetings = connected.filter_map(|other| Some((other.id, other.greeting()?)));
+            let greetings = connected.filter_map(|other| Some((other.id, other.greeting(me.id)?)));
             let greetings: BTreeMap<_, _> = greetings.collect();
             let mut chance = me.chance(&mut self.rng, defect);
             self.seats[at].begin(&greetings, &self.wires, &mut chance, defect)
@@ -632,7 +560,7 @@ fn create(topics: &[String]) -> CreateTopics {
     }
 }
 
-fn config(node: i32, brokers: i32, min_isr: &str, more: &[(&str, &str)]) -> Config {
+fn config(node: i32, brokers: i32, more: &[(&str, &str)]) -> Config {
     let voters = (1..=brokers).map(|n| format!("{n}@broker-{n}:9093"));
     let voters = voters.collect::<Vec<_>>().join(",");
     let node = node.to_string();
@@ -648,11 +576,11 @@ fn config(node: i32, brokers: i32, min_isr: &str, more: &[(&str, &str)]) -> Conf
         ("controller.quorum.voters", &voters),
         ("log.dirs", "simulated"),
         ("auto.create.topics.enable", "false"),
-        ("min.insync.replicas", min_isr),
+        ("min.insync.replicas", "2"),
         ("replica.lag.time.max.ms", "3000"),
         ("offsets.topic.num.partitions", "1"),
         ("transaction.state.log.num.partitions", "1"),
-        ("transaction.state.log.min.isr", min_isr),
+        ("transaction.state.log.min.isr", "2"),
     ];
     Config::from_pairs(pairs.iter().chain(more).copied())
         .expect("the simulated configuration is valid")

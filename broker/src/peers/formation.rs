@@ -63,6 +63,7 @@ mod tests {
                 votes: true,
                 quorum: None,
                 answers_at: None,
+                heartbeat: None,
             };
             (node, greeting)
         };

@@ -15,12 +15,13 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use super::Network;
 use super::entry::{Stream, send};
 use super::word::{Frame, FrameError, Greeting, Word, next_frame};
+use super::{Network, heartbeats};
 use crate::controller_driver::News;
 
-const GREET_EVERY: Duration = Duration::from_millis(500);
+/// After a refusal; a connection that ends sooner may have been one.
+const REFUSED_PAUSE: Duration = Duration::from_millis(500);
 /// A peer that says nothing for so long is not there.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 const CONNECT_MAX: Duration = Duration::from_secs(1);
@@ -125,13 +126,13 @@ async fn keep(network: Arc<Network>, number: usize) {
                     why => matches!(why, End::Unwanted(_) | End::Refused),
                 };
                 // Whoever hangs up at once again and again does not want this node either.
-                brief = if began.elapsed() < GREET_EVERY {
+                brief = if began.elapsed() < REFUSED_PAUSE {
                     brief + 1
                 } else {
                     0
                 };
                 if is_refused || brief > BRIEF_MAX {
-                    sleep(GREET_EVERY).await;
+                    sleep(REFUSED_PAUSE).await;
                 }
                 // A process that has ended is known at the next attempt.
                 continue;
@@ -175,7 +176,7 @@ async fn converse(network: &Arc<Network>, stream: Stream, place: Option<usize>) 
     let link = network.next_number();
     let (mut reader, writer) = tokio::io::split(stream);
     let (frames, queue) = mpsc::channel(FRAMES_MAX);
-    let mut writing = tokio::spawn(write(Arc::clone(network), writer, queue));
+    let mut writing = tokio::spawn(write(Arc::clone(network), link, writer, queue));
     let mut input = BytesMut::new();
     let mut from = None;
     let end = loop {
@@ -222,7 +223,7 @@ fn hear(
                     return Err(End::Itself);
                 }
                 network
-                    .greeted(link, greeting, frames, Instant::now())
+                    .greeted(link, *greeting, frames, Instant::now())
                     .map_err(End::Unwanted)?;
             }
             (Frame::Word(Word::Refused { why }), _) => {
@@ -244,17 +245,19 @@ fn hear(
 /// Greets first and now and then, and sends what is queued; ends when nobody can queue any more.
 async fn write(
     network: Arc<Network>,
+    link: u64,
     mut writer: WriteHalf<Stream>,
     mut queue: mpsc::Receiver<Bytes>,
 ) -> io::Result<()> {
-    let mut greet = interval(GREET_EVERY);
+    let mut greet = interval(heartbeats::interval(network.session));
+    let mut hurry = network.hurry.subscribe();
     greet.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
-            _ = greet.tick() => {
-                let greeting = Word::Greeting(network.greeting());
-                send(&mut writer, &greeting.frame()).await?;
+            _ = greet.tick() => send(&mut writer, &network.greeting(link, Instant::now())).await?,
+            _ = hurry.changed() => {
+                send(&mut writer, &network.greeting(link, Instant::now())).await?;
             }
             frame = queue.recv() => match frame {
                 Some(frame) => send(&mut writer, &frame).await?,

@@ -7,7 +7,7 @@ use ottla_protocol::types::{BrokerId, Offset};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::controller_driver::News;
+use super::heartbeats::Heartbeat;
 
 const RAFT: u8 = 1;
 const WORD: u8 = 2;
@@ -43,23 +43,14 @@ pub struct Greeting {
     /// Where its clients connect: if that is refused, its process has ended.
     #[serde(default)]
     pub answers_at: Option<(String, u16)>,
-}
-
-impl Greeting {
-    pub(super) fn news(&self) -> News {
-        News::Greeted {
-            node: self.node,
-            incarnation: self.incarnation,
-            wants_to_vote: self.votes,
-            is_joining: self.standing == Standing::Empty,
-            leads_in: self.quorum.as_ref().map(|quorum| quorum.leader_epoch),
-        }
-    }
+    /// Once its controller runs.
+    #[serde(default)]
+    pub heartbeat: Option<Heartbeat>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Word {
-    Greeting(Greeting),
+    Greeting(Box<Greeting>),
     /// The last word to a node that is not wanted.
     Refused {
         why: String,
@@ -153,9 +144,10 @@ mod tests {
             votes: true,
             quorum: None,
             answers_at: None,
+            heartbeat: None,
         };
         let sent = [
-            Word::Greeting(greeting.clone()).frame(),
+            Word::Greeting(Box::new(greeting.clone())).frame(),
             raft_frame(b"message"),
         ];
         let (mut input, mut has_greeted, mut seen) = (BytesMut::new(), false, Vec::new());
@@ -163,7 +155,7 @@ mod tests {
             input.put_u8(byte);
             match next_frame(&mut input, has_greeted).unwrap() {
                 Some(Frame::Word(Word::Greeting(told))) => {
-                    assert_eq!(told, greeting);
+                    assert_eq!(*told, greeting);
                     has_greeted = true;
                 }
                 Some(Frame::Raft(message)) => seen.push(message),

@@ -126,6 +126,7 @@ impl Neighbours {
                 peers: Arc::clone(&self.network) as _,
                 voters: known.or_else(found).unwrap_or_default(),
                 session: self.session,
+                incarnation: self.network.incarnation,
             },
             joins: matches!(self.beginning, Some(Beginning::Join(_))),
             others: self,

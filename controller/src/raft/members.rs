@@ -42,14 +42,23 @@ impl Controller {
         self.newcomers.insert(raft_id(node), newcomer);
     }
 
-    /// The process of a node says that its controller leads in this term. While that waits for its
-    /// disk it sends nothing; it is not replaced for it, unless it takes too long.
-    pub fn leader_lives(&mut self, node: BrokerId, term: u64) {
+    /// A heartbeat of a node's process says who leads in its term. While its controller waits for
+    /// the disk it sends nothing, and the heartbeat stands in for raft's, in both directions. A
+    /// disk that takes too long is a reason for an election, though.
+    pub fn peer_lives(&mut self, node: BrokerId, term: u64, leader: Option<BrokerId>) {
         let patience = DISK_PATIENCE * self.options.election_ticks as u32;
-        let raft = &mut self.node.raft;
-        let follows = raft.state == StateRole::Follower && raft.leader_id == raft_id(node);
-        if follows && raft.term == term && self.leader_silent < patience {
+        let (peer, raft) = (raft_id(node), &mut self.node.raft);
+        let agrees = raft.term == term && leader.map(raft_id) == Some(raft.leader_id);
+        let silent = self.silent.get(&peer);
+        if !agrees || silent.is_none_or(|ticks| *ticks >= patience) {
+            return;
+        }
+        if raft.state == StateRole::Follower && raft.leader_id == peer {
             raft.election_elapsed = 0;
+        } else if raft.state == StateRole::Leader
+            && let Some(progress) = raft.mut_prs().get_mut(peer)
+        {
+            progress.recent_active = true;
         }
     }
 

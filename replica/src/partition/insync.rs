@@ -95,6 +95,8 @@ pub(super) struct InSync {
     assignment: Assignment,
     /// Asked for and not answered yet.
     proposed: Option<Vec<BrokerId>>,
+    /// That proposal, if its answer was lost: it is made again.
+    unanswered: Option<IsrChange>,
     followers: BTreeMap<BrokerId, Known>,
     min_isr: usize,
     /// Ends of batches above the high watermark.
@@ -107,6 +109,7 @@ impl InSync {
         InSync {
             assignment,
             proposed: None,
+            unanswered: None,
             followers: BTreeMap::new(),
             min_isr: 1,
             ends: VecDeque::new(),
@@ -153,7 +156,7 @@ impl InSync {
             self.led_since = Some(now);
         }
         if assignment.partition_epoch != self.assignment.partition_epoch {
-            self.proposed = None;
+            (self.proposed, self.unanswered) = (None, None);
         }
         self.assignment = assignment;
     }
@@ -265,7 +268,7 @@ impl InSync {
         now: Instant,
     ) -> Option<IsrChange> {
         if self.proposed.is_some() || !self.assignment.is_led_here() || !self.is_replicated() {
-            return None;
+            return self.unanswered.take();
         }
         let me = self.assignment.me;
         let stays = |id: &BrokerId| {
@@ -285,8 +288,13 @@ impl InSync {
         };
         let is_in = |id: &BrokerId| self.assignment.isr.contains(id);
         let joins = |id: &BrokerId| {
+            // Where nothing is written, one that has fallen silent still has everything.
+            let is_there = |known: &Known| {
+                Some(&known.epoch) == registrations.get(id)
+                    && now.saturating_duration_since(known.fetched_at) < patience.silent
+            };
             self.may_join(*id, high_watermark, began)
-                && self.followers.get(id).map(|known| &known.epoch) == registrations.get(id)
+                && self.followers.get(id).is_some_and(is_there)
         };
         let replicas = self.assignment.replicas.iter().copied();
         let isr: Vec<BrokerId> = replicas
@@ -327,6 +335,16 @@ impl InSync {
         }
     }
 
+    /// The proposal may have taken effect, or yet may. So whom it adds goes on holding the high
+    /// watermark, until the controller has answered the same proposal.
+    pub(super) fn unanswered(&mut self, change: &IsrChange) {
+        let adds = |(id, _): &(BrokerId, BrokerEpoch)| !self.assignment.isr.contains(id);
+        match self.assignment.partition_epoch == change.partition_epoch {
+            true if change.isr.iter().any(adds) => self.unanswered = Some(change.clone()),
+            _ => self.refused(change.partition_epoch),
+        }
+    }
+
     /// Whether all followers in sync have fetched within `span`. A successor would be one of them,
     /// and stops fetching before it leads.
     pub(super) fn is_followed_within(&self, span: Duration, now: Instant) -> bool {
@@ -337,6 +355,11 @@ impl InSync {
             .iter()
             .filter(|id| **id != self.assignment.me);
         others.all(|id| self.followers.get(id).is_some_and(has_fetched))
+    }
+
+    /// Whether all who could lead instead still fetch here.
+    pub(super) fn is_followed(&self, now: Instant) -> bool {
+        self.assignment.elr.is_empty() && self.is_followed_within(SILENCE, now)
     }
 
     /// For how long each follower has not had everything.

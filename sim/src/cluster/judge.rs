@@ -1,5 +1,5 @@
 //! The end of a world: everybody is in sync again without help, all have the same bytes, and
-//! everything that clients were told is there.
+//! everything that clients were told is there. And what must hold of ISRs on the way.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,6 +25,8 @@ use crate::transactor;
 
 /// Within this time everything must be as if nothing had happened.
 const HEAL_MAX: Duration = Duration::from_secs(120);
+/// An election, and a session.
+const FAILOVER_MAX: Duration = Duration::from_secs(5);
 const JUDGE: u16 = 9_999;
 const LOG_BYTES_MAX: u64 = 1 << 30;
 
@@ -90,6 +92,59 @@ impl World {
         }
         self.judge_ledger()?;
         self.judge_groups()
+    }
+
+    /// At any moment: who is in an ISR has all that was ever committed, and so could lead.
+    pub(super) fn check_isrs(&mut self) -> Result<(), Violation> {
+        // Whoever knew the newest metadata may be down.
+        let Some(image) = self.newest_image().filter(|one| one.applied >= self.noted) else {
+            return Ok(());
+        };
+        for topic in image.topics.iter() {
+            let partition = &topic.partitions[0];
+            let marks = |id: BrokerId| {
+                let broker = seat_of(&self.seats, id)?.broker()?;
+                let replica = broker.replicas.partitions.get(&topic.name, 0)?;
+                // One whose log may be short is about to leave.
+                let doubted = broker.replicas.isr_changes.doubted();
+                replica
+                    .marks()
+                    .ok()
+                    .filter(|_| !doubted.contains(&(topic.id, 0)))
+            };
+            let committed = self.committed.entry(topic.id).or_default();
+            if let Some(leader) = marks(partition.leader) {
+                *committed = leader.high_watermark.max(*committed);
+            }
+            let lacks =
+                |id: &&BrokerId| marks(**id).is_some_and(|own| own.log_end_offset < *committed);
+            if let Some(id) = partition.isr.iter().find(lacks) {
+                let what = format!("{id} is in the ISR of {} below {committed}", topic.name);
+                return Err(Violation::Answer { what });
+            }
+        }
+        Ok(())
+    }
+
+    /// In the healed cluster a leader freezes: soon it is fenced, and by that out of every ISR.
+    pub(super) fn judge_failover(&mut self) -> Result<(), Violation> {
+        let leader = self.known[&self.topics[0]][0].leader;
+        let give_up_at = self.clock.elapsed() + FAILOVER_MAX;
+        self.seats[leader.0 as usize - 1].frozen_until = give_up_at;
+        self.note(format!("broker {leader} freezes in the end"));
+        while self.clock.elapsed() < give_up_at {
+            self.turn()?;
+            let image = self.newest_image();
+            if let Some(image) = image.filter(|image| !image.brokers.is_alive(leader)) {
+                let mut partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
+                match partitions.any(|one| one.isr.contains(&leader) && one.isr.len() > 1) {
+                    true => break,
+                    false => return Ok(()),
+                }
+            }
+        }
+        let what = format!("broker {leader} is not replaced: {}", self.state());
+        Err(Violation::Stuck { what })
     }
 
     /// What committed transactions wrote, and the offset that was committed with the last of them.

@@ -127,15 +127,19 @@ impl Seat {
         }
     }
 
-    /// What others hear of it; `None` while no process runs.
-    pub(super) fn greeting(&self) -> Option<Greeting> {
+    fn incarnation(&self) -> Uuid {
+        Uuid::from_u128(self.number.into())
+    }
+
+    /// What another node hears of it; `None` while no process runs.
+    pub(super) fn greeting(&self, to: BrokerId) -> Option<Greeting> {
         if self.is_down() {
             return None;
         }
         let standing = self.mailbox().map(|mailbox| mailbox.standing());
         Some(Greeting {
             node: self.id,
-            incarnation: Uuid::from_u128(self.number.into()),
+            incarnation: self.incarnation(),
             cluster_id: self.cluster_id.clone(),
             standing: standing.unwrap_or(Standing::Empty),
             votes: true,
@@ -144,6 +148,9 @@ impl Seat {
                 .map(|mailbox| mailbox.quorum())
                 .filter(|quorum| quorum.leader == Some(self.id)),
             answers_at: None,
+            heartbeat: self
+                .mailbox()
+                .map(|mailbox| mailbox.heartbeats.heartbeat(Some(to), self.clock.now())),
         })
     }
 
@@ -204,6 +211,7 @@ impl Seat {
             peers,
             voters: voters.map(|voter| voter.id).collect(),
             session,
+            incarnation: self.incarnation(),
         };
         let company = Some((company, joins));
         let (now, config) = (self.clock.now(), &self.config);
@@ -301,6 +309,9 @@ impl Up {
             }
         }
         leading::propose_isr(broker, is_round, now);
+        if let Some(defect) = defect {
+            defect.mislead(broker, is_round, now);
+        }
         Ok(!self.has_left(now))
     }
 
@@ -328,6 +339,10 @@ impl Up {
             until: broker.clock.now() + LEAVE_MAX,
             has_told: false,
         });
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        self.leaving.is_some()
     }
 
     fn has_left(&mut self, now: Instant) -> bool {

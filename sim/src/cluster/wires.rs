@@ -45,7 +45,7 @@ pub(super) enum What {
 pub(super) struct Letter {
     pub(super) from: BrokerId,
     pub(super) to: BrokerId,
-    what: What,
+    pub(super) what: What,
 }
 
 struct State {
@@ -56,6 +56,8 @@ struct State {
     /// By ticket: who asked whom.
     asked: BTreeMap<u64, (BrokerId, BrokerId, PassedOn)>,
     cuts: BTreeSet<(BrokerId, BrokerId)>,
+    /// Nodes that greet before their time.
+    hurried: BTreeSet<BrokerId>,
     /// One of so many messages gets lost; 0: none.
     loss_every: u32,
     delay_max_ms: u64,
@@ -83,6 +85,7 @@ impl Wires {
                 numbers: 0,
                 asked: BTreeMap::new(),
                 cuts: BTreeSet::new(),
+                hurried: BTreeSet::new(),
                 loss_every: 0,
                 delay_max_ms: 2,
             }),
@@ -109,13 +112,35 @@ impl Wires {
         !self.state.lock().cuts.contains(&(from, to))
     }
 
+    pub(super) fn hurry(&self, node: BrokerId) {
+        self.state.lock().hurried.insert(node);
+    }
+
+    pub(super) fn take_hurried(&self) -> BTreeSet<BrokerId> {
+        std::mem::take(&mut self.state.lock().hurried)
+    }
+
+    /// How long a message takes that leaves now.
+    pub(super) fn delay(&self) -> Duration {
+        self.state.lock().delay()
+    }
+
     fn post(&self, from: BrokerId, to: BrokerId, what: What) {
         let state = &mut *self.state.lock();
         let is_raft = matches!(what, What::Raft(_));
         if is_raft && state.loss_every > 0 && state.rng.random_ratio(1, state.loss_every) {
             return;
         }
-        let delay = Duration::from_micros(state.rng.random_range(50..=state.delay_max_ms * 1_000));
+        if let What::Command { command, .. } = &what
+            && matches!(command, Command::AlterPartitions(_))
+        {
+            // It comes once more, as from a connection that was given up; nobody has ticket 0.
+            let late = Duration::from_millis(state.rng.random_range(0..5_000));
+            let (ticket, command) = (0, command.clone());
+            let what = What::Command { ticket, command };
+            state.put(self.clock.elapsed() + late, Letter { from, to, what });
+        }
+        let delay = state.delay();
         state.put(self.clock.elapsed() + delay, Letter { from, to, what });
     }
 
@@ -207,6 +232,10 @@ impl Wires {
 }
 
 impl State {
+    fn delay(&mut self) -> Duration {
+        Duration::from_micros(self.rng.random_range(50..=self.delay_max_ms * 1_000))
+    }
+
     fn put(&mut self, due: Duration, letter: Letter) {
         self.numbers += 1;
         self.letters.insert((due, self.numbers), letter);
@@ -226,6 +255,10 @@ impl State {
 }
 
 impl Peers for Socket {
+    fn greet(&self) {
+        self.wires.hurry(self.node);
+    }
+
     fn send(&self, to: BrokerId, message: Vec<u8>) {
         self.wires.post(self.node, to, What::Raft(message));
     }

@@ -53,6 +53,10 @@ pub fn handle(
     let mut found = Vec::new();
     for wanted in wanted(version, &request) {
         let read = match groups.coordinators.of(&wanted.group) {
+            // Its successor may have newer offsets, and a consumer would read records again.
+            Ok(shard) if shard.partition.may_be_deposed(ctx.now) => {
+                Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+            }
             Ok(shard) => {
                 let coordinators = &groups.coordinators;
                 let read = coordinators.fetch_offsets(ctx.broker, &shard, &wanted);

@@ -167,14 +167,12 @@ impl Bus {
                 continue;
             };
             let joins = controller.is_joining();
-            let leads_in = controller.is_leader().then_some(controller.node.raft.term);
+            let (term, leader) = (controller.node.raft.term, controller.leader());
             for other in self.nodes.iter_mut() {
                 if let Some(other) = &mut other.controller {
                     let incarnation = Uuid::from_u128(starts);
                     other.greeted(BrokerId(node as i32), incarnation, true, joins);
-                    if let Some(term) = leads_in {
-                        other.leader_lives(BrokerId(node as i32), term);
-                    }
+                    other.peer_lives(BrokerId(node as i32), term, leader);
                 }
             }
         }
@@ -542,4 +540,23 @@ fn a_leader_that_waits_for_its_disk_is_replaced_only_when_that_takes_long() {
         }
         assert!(!followed(&bus), "seed {seed}");
     }
+}
+
+#[test]
+fn a_leader_stays_while_the_follower_that_it_needs_waits_for_its_disk() {
+    let mut bus = Bus::new(1, 3);
+    bus.run(&create("a"));
+    bus.settle();
+    let leader = bus.wait_for_leader();
+    bus.stop((leader + 1) % 3, Crash::Process);
+    bus.waiting = Some((leader + 2) % 3);
+    let mut leads_after = |ms: u64| {
+        for _ in 0..ms / 200 {
+            bus.run_ms(200);
+            bus.greet();
+        }
+        bus.leader() == Some(leader)
+    };
+    assert!(leads_after(2_800));
+    assert!(!leads_after(2_400), "that disk has failed");
 }

@@ -141,6 +141,19 @@ fn a_follower_that_is_silent_leaves_and_counts_until_the_controller_says_so() {
 }
 
 #[test]
+fn a_silent_follower_that_has_everything_stays_out_until_it_fetches() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.fetch(3, 0);
+    world.pass(2_500);
+    world.fetch(2, 0);
+    assert_eq!(world.propose(), Some(vec![1, 2]));
+    world.insync.assign(assignment(1, &[1, 2]), world.now);
+    assert_eq!(world.propose(), None);
+    world.fetch(3, 0);
+    assert_eq!(world.propose(), Some(vec![1, 2, 3]));
+}
+
+#[test]
 fn a_follower_that_never_catches_up_leaves_in_the_end() {
     let mut world = World::new(&[1, 2, 3]);
     for _ in 0..31 {
@@ -183,6 +196,30 @@ fn who_joins_holds_the_high_watermark_from_the_moment_it_is_proposed() {
     assert_eq!(world.high_watermark(), (3, 30), "it may be in sync already");
     world.insync.refused(PartitionEpoch(0));
     assert_eq!(world.high_watermark(), (4, 40));
+}
+
+#[test]
+fn who_may_have_joined_holds_the_high_watermark_until_the_controller_has_answered() {
+    let mut world = World::new(&[1, 2]);
+    world.fetch(2, 0);
+    world.fetch(3, 0);
+    assert_eq!(world.propose(), Some(vec![1, 2, 3]));
+    world.insync.unanswered(&IsrChange {
+        topic_id: TopicId(uuid::Uuid::nil()),
+        partition: 0,
+        leader_epoch: LeaderEpoch(3),
+        partition_epoch: PartitionEpoch(0),
+        isr: [1, 2, 3]
+            .map(|id| (BrokerId(id), BrokerEpoch(id.into())))
+            .into(),
+    });
+    world.append();
+    world.fetch(2, 1);
+    assert_eq!(world.high_watermark(), (0, 0));
+    assert_eq!(world.propose(), Some(vec![1, 2, 3]));
+    assert_eq!(world.propose(), None);
+    world.insync.refused(PartitionEpoch(0));
+    assert_eq!(world.high_watermark(), (1, 10));
 }
 
 #[test]

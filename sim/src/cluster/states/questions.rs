@@ -43,13 +43,15 @@ impl States {
         let at = self.any_cut(topic);
         self.asked_ms = self.world.clock.wall_ms();
         self.has_asked_deposed = false;
+        let committed = |home| (home, self.truth.of(home).log.len() as i64);
+        let committed: BTreeMap<Home, i64> = homes().map(committed).collect();
         let answers = self.ask(TOPICS[topic], &at);
         self.broken.take().map_or(Ok(()), Err)?;
         let judged = match answers {
             Ok(answers) => self.judge(topic, &at, &answers),
             Err(refusal @ StateError::OutsideWindow { .. }) => {
                 self.count("refusals", true);
-                self.may_refuse(topic, &at)
+                self.may_refuse(topic, &at, &committed)
                     .then_some(())
                     .ok_or_else(|| format!("{refusal:?}"))
             }
@@ -173,7 +175,8 @@ impl States {
         })
     }
 
-    fn may_refuse(&self, topic: usize, at: &At) -> bool {
+    /// `committed`: where the logs were committed up to when the question was asked.
+    fn may_refuse(&self, topic: usize, at: &At, committed: &BTreeMap<Home, i64>) -> bool {
         let mut own = homes().filter(|home| home.0 == topic);
         let cuts = match at {
             At::Time(time_ms) => {
@@ -184,9 +187,14 @@ impl States {
                 self.cuts(topic, None, Some(*time_ms), true)
             }
             At::Offsets(cut) => self.cuts(topic, Some(cut), None, true),
-            // Only what is removed while the answers come can overtake the latest cut.
+            // Only what is removed while the answers come can overtake the latest cut, which is as
+            // old as the first record that was not committed yet.
             At::Latest | At::Age(_) => {
-                return own.any(|home| self.horizon_ms(home) > self.asked_ms);
+                return own.any(|home| {
+                    let horizon_ms = self.horizon_ms(home);
+                    horizon_ms > self.asked_ms
+                        || committed[&home] < self.truth.cuts_at(home, horizon_ms).1
+                });
             }
         };
         own.any(|home| {

@@ -1,0 +1,150 @@
+//! Three voters and a broker without a vote, whose heartbeats are carried by hand.
+
+use super::*;
+
+/// A lease lasts for 1,400 ms of it.
+const SESSION: Duration = Duration::from_millis(1_600);
+const ALL: [i32; 4] = [1, 2, 3, 4];
+
+struct Nodes {
+    start: Instant,
+    nodes: Vec<Heartbeats>,
+}
+
+impl Nodes {
+    /// Node 1 leads.
+    fn new() -> Nodes {
+        let start = Instant::now();
+        let node = |id| Heartbeats::new(BrokerId(id), Uuid::from_u128(1), SESSION, start);
+        let nodes = Nodes {
+            start,
+            nodes: ALL.map(node).into(),
+        };
+        nodes.elect(&ALL, (1, 1), 0);
+        nodes
+    }
+
+    fn at(&self, ms: u64) -> Instant {
+        self.start + Duration::from_millis(ms)
+    }
+
+    fn node(&self, id: i32) -> &Heartbeats {
+        &self.nodes[id as usize - 1]
+    }
+
+    fn elect(&self, among: &[i32], (term, leader): (u64, i32), ms: u64) {
+        for id in among {
+            let office = Office {
+                term,
+                leader: Some(BrokerId(leader)),
+                voters: [1, 2, 3].map(BrokerId).into(),
+                fenced: (*id == leader).then(BTreeSet::new),
+            };
+            self.node(*id).holds_office(office, self.at(ms));
+        }
+    }
+
+    fn carry(&self, from: i32, to: i32, (sent_ms, heard_ms): (u64, u64)) {
+        let sender = self.node(from);
+        let said = sender.heartbeat(Some(BrokerId(to)), self.at(sent_ms));
+        self.node(to)
+            .heard((sender.me, sender.incarnation), said, self.at(heard_ms));
+    }
+
+    /// A heartbeat to each of `voters`, and their answers.
+    fn beat(&self, from: i32, voters: &[i32], ms: u64) {
+        for voter in voters {
+            self.carry(from, *voter, (ms, ms));
+            self.carry(*voter, from, (ms, ms));
+        }
+    }
+
+    fn holds(&self, id: i32, ms: u64) -> bool {
+        self.node(id).lease.holds(self.at(ms))
+    }
+
+    fn condemns(&self, leader: i32, broker: i32, ms: u64) -> bool {
+        self.node(leader)
+            .condemns(BrokerId(broker), false, self.start, self.at(ms))
+    }
+}
+
+#[test]
+fn a_lease_counts_from_sending_however_late_the_answer_is_read() {
+    let nodes = Nodes::new();
+    assert!(!nodes.holds(2, 0));
+    nodes.carry(2, 1, (100, 150));
+    nodes.carry(1, 2, (300, 900));
+    assert!(nodes.holds(2, 1_499) && !nodes.holds(2, 1_500));
+    assert!(!nodes.condemns(1, 2, 1_750) && nodes.condemns(1, 2, 1_751));
+    // It was frozen, and reads what waited in its socket.
+    nodes.carry(1, 2, (600, 5_000));
+    assert!(!nodes.holds(2, 5_000));
+}
+
+#[test]
+fn a_lease_needs_the_leader_and_a_majority() {
+    for (broker, voters, holds) in [
+        (2, &[1][..], true),
+        (2, &[3], false),
+        (1, &[3], true),
+        (4, &[1], false),
+        (4, &[2, 3], false),
+        (4, &[1, 3], true),
+    ] {
+        let nodes = Nodes::new();
+        nodes.beat(broker, voters, 100);
+        assert_eq!(nodes.holds(broker, 200), holds, "{broker} by {voters:?}");
+    }
+}
+
+#[test]
+fn a_deposed_leader_grants_nothing_not_even_to_itself() {
+    let nodes = Nodes::new();
+    nodes.elect(&[2, 3], (2, 2), 50);
+    nodes.beat(4, &[1, 3], 100);
+    nodes.beat(1, &[3], 100);
+    assert!(!nodes.holds(4, 200) && !nodes.holds(1, 200));
+}
+
+#[test]
+fn a_broker_gets_no_lease_from_the_proposal_to_fence_it_until_it_is_let_back_in() {
+    let nodes = Nodes::new();
+    assert!(nodes.condemns(1, 2, 2_000) && !nodes.condemns(1, 2, 2_001));
+    nodes.beat(2, &[1], 2_002);
+    assert!(!nodes.holds(2, 2_003));
+    let mut office = nodes.node(1).state.lock().office.clone();
+    office.fenced = Some([BrokerId(2)].into());
+    nodes.node(1).holds_office(office, nodes.at(2_004));
+    nodes.node(1).judged(BrokerId(2));
+    nodes.beat(2, &[1], 2_005);
+    assert!(!nodes.holds(2, 2_006));
+    nodes.elect(&[1], (1, 1), 2_007);
+    nodes.beat(2, &[1], 2_008);
+    assert!(nodes.holds(2, 2_009));
+}
+
+#[test]
+fn an_answer_to_an_earlier_process_is_no_lease() {
+    let mut nodes = Nodes::new();
+    nodes.carry(2, 1, (900, 900));
+    nodes.nodes[1] = Heartbeats::new(BrokerId(2), Uuid::from_u128(2), SESSION, nodes.at(1_000));
+    nodes.elect(&[2], (1, 1), 1_000);
+    nodes.carry(1, 2, (1_100, 1_100));
+    assert!(!nodes.holds(2, 1_100));
+}
+
+#[test]
+fn a_new_leader_fences_only_whom_no_earlier_one_can_have_given_a_lease() {
+    let nodes = Nodes::new();
+    nodes.beat(4, &[1, 2, 3], 0);
+    nodes.beat(1, &[2, 3], 0);
+    // Node 2 hears neither of them any more, node 3 only the broker.
+    nodes.beat(4, &[1, 3], 1_500);
+    nodes.elect(&[2, 3], (2, 2), 1_700);
+    assert!(!nodes.condemns(2, 1, 1_700), "node 3 has not told yet");
+    nodes.beat(3, &[2], 1_700);
+    assert!(!nodes.holds(1, 1_700) && nodes.condemns(2, 1, 1_700));
+    assert!(nodes.holds(4, 1_700) && !nodes.condemns(2, 4, 1_700));
+    assert!(!nodes.holds(4, 3_301) && nodes.condemns(2, 4, 3_301));
+}

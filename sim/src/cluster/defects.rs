@@ -1,0 +1,180 @@
+//! Rules that are broken on purpose: the simulation is worth something if it notices. The brokers
+//! are as they ship; a defect changes what they are configured with, told or asked.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_broker::broker::Broker;
+use ottla_controller::Command;
+use ottla_controller::command::{AlterPartitions, IsrChange};
+use ottla_replica::assignments::assignment;
+
+use super::seat::Seat;
+use super::wires::What;
+
+/// A follower that lags so far is left out.
+const SLOW: Duration = Duration::from_millis(100);
+/// How a message of raft begins that carries a snapshot: our format, then its first field.
+const SNAPSHOT: [u8; 3] = [1, 0x08, 7];
+
+/// A rule that is broken on purpose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Defect {
+    /// A follower asks for more before it has synced what it got: the leader counts it as kept.
+    FollowersDoNotWaitForTheirDisk,
+    /// Followers do not say what the last record they have belongs to: nobody notices that it is
+    /// another history.
+    FetchesNameNoEpoch,
+    /// A broker that starts again is taken for the process that ran before.
+    RestartsGoUnnoticed,
+    /// A node with an empty disk takes part in elections at once.
+    EmptyDisksVote,
+    /// Producers count on what one replica has.
+    OneAckIsEnough,
+    /// Writes are acknowledged while only one replica is in sync.
+    OneReplicaIsEnough,
+    /// A marker does not say that it ends one transaction only, and comes again.
+    MarkersHaveNoGeneration,
+    /// Consumed offsets are committed beside the transaction.
+    OffsetsAreCommittedBeside,
+    /// In class `memory` a broker that lost its power is relied on like one that was stopped.
+    UncleanStartsAreTrusted,
+    /// When nobody is left, all replicas report the same end.
+    LogsAreNotCompared,
+    /// A broker renews its lease whenever it hears another node.
+    LeasesCountFromHearing,
+    /// A silent broker keeps its leaderships and its places in the ISRs.
+    SilentBrokersAreNotFenced,
+    /// Snapshots of the metadata do not name a new member, so raft ignores them.
+    SnapshotsMissNewMembers,
+    /// A replica outside the ISR and the ELR may be elected.
+    AnybodyMayLead,
+    /// A follower is taken into the ISR before it has reached the high watermark.
+    FollowersJoinEarly,
+    /// A leader leaves a slow follower out of the high watermark without asking the controller.
+    LeadersShrinkAlone,
+    /// A follower that is proposed for the ISR does not hold the high watermark yet.
+    ProposedFollowersDoNotCount,
+    /// The controller takes a proposal that was made from an earlier ISR.
+    StaleProposalsCount,
+    /// Markers on other brokers carry the time of their append.
+    MarkersHaveNoStamp,
+    /// Followers note when records reached them, not when their leader appended them.
+    FollowersKeepTheirOwnTimes,
+    /// `ottla.state.window.ms` does not reach the topic.
+    CompactionIgnoresTheWindow,
+    /// Leaders do not say since when their logs begin where they do.
+    WindowsAreNotTold,
+    /// Nobody looks for the other markers of a transaction.
+    TornTransactionsCount,
+}
+
+impl Defect {
+    pub const ALL: [Defect; 18] = [
+        Defect::FollowersDoNotWaitForTheirDisk,
+        Defect::FetchesNameNoEpoch,
+        Defect::RestartsGoUnnoticed,
+        Defect::EmptyDisksVote,
+        Defect::OneAckIsEnough,
+        Defect::OneReplicaIsEnough,
+        Defect::MarkersHaveNoGeneration,
+        Defect::OffsetsAreCommittedBeside,
+        Defect::UncleanStartsAreTrusted,
+        Defect::LogsAreNotCompared,
+        Defect::LeasesCountFromHearing,
+        Defect::SilentBrokersAreNotFenced,
+        Defect::SnapshotsMissNewMembers,
+        Defect::AnybodyMayLead,
+        Defect::FollowersJoinEarly,
+        Defect::LeadersShrinkAlone,
+        Defect::ProposedFollowersDoNotCount,
+        Defect::StaleProposalsCount,
+    ];
+    /// Those that show in the worlds of [`states`].
+    pub const OF_STATES: [Defect; 5] = [
+        Defect::MarkersHaveNoStamp,
+        Defect::FollowersKeepTheirOwnTimes,
+        Defect::CompactionIgnoresTheWindow,
+        Defect::WindowsAreNotTold,
+        Defect::TornTransactionsCount,
+    ];
+
+    pub(super) fn settings(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Defect::OneReplicaIsEnough => &[
+                ("min.insync.replicas", "1"),
+                ("transaction.state.log.min.isr", "1"),
+            ],
+            Defect::SilentBrokersAreNotFenced => &[("broker.session.timeout.ms", "3600000")],
+            Defect::AnybodyMayLead => &[("unclean.leader.election.enable", "true")],
+            _ => &[],
+        }
+    }
+
+    /// What the defect does to the partitions that a broker leads, in each of its turns.
+    pub(super) fn mislead(self, broker: &Arc<Broker>, is_round: bool, now: Instant) {
+        let image = broker.metadata.image();
+        let epoch_of = |id| Some((id, image.brokers.get(id)?.epoch));
+        for replica in broker.replicas.partitions.all() {
+            let topic = image.topics.by_id(replica.topic_id);
+            let known = topic.and_then(|topic| topic.partition(replica.index));
+            let Some(known) = known.filter(|known| known.leader == broker.node_id) else {
+                continue;
+            };
+            match self {
+                Defect::ProposedFollowersDoNotCount => replica.isr_refused(known.partition_epoch),
+                Defect::LeadersShrinkAlone => {
+                    let mut role = assignment(&broker.replicas, known);
+                    for (follower, lag) in replica.lags(now) {
+                        role.isr.retain(|id| *id != follower || lag < SLOW);
+                    }
+                    replica.assign(role, now);
+                }
+                Defect::FollowersJoinEarly if is_round => {
+                    let replicas = known.replicas.iter().copied();
+                    let alive = replicas.filter(|id| image.brokers.is_alive(*id));
+                    let change = IsrChange {
+                        topic_id: replica.topic_id,
+                        partition: replica.index,
+                        leader_epoch: known.leader_epoch,
+                        partition_epoch: known.partition_epoch,
+                        isr: alive.filter_map(epoch_of).collect(),
+                    };
+                    if let Some((broker_id, broker_epoch)) = epoch_of(known.leader)
+                        && change.isr.len() > known.isr.len()
+                    {
+                        let command = Command::AlterPartitions(AlterPartitions {
+                            broker_id,
+                            broker_epoch,
+                            partitions: vec![change],
+                        });
+                        broker.controller.submit(command, Box::new(drop));
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// What the defect makes of a letter before `receiver` reads it; false: as good as lost.
+    pub(super) fn falsify(self, what: &mut What, receiver: &Seat) -> bool {
+        match (self, what) {
+            (Defect::SnapshotsMissNewMembers, What::Raft(message)) => {
+                !message.starts_with(&SNAPSHOT)
+            }
+            (Defect::StaleProposalsCount, What::Command { command, .. }) => {
+                let image = receiver.broker().map(|broker| broker.metadata.image());
+                if let (Command::AlterPartitions(asked), Some(image)) = (command, image) {
+                    for change in &mut asked.partitions {
+                        let topic = image.topics.by_id(change.topic_id);
+                        if let Some(now) = topic.and_then(|one| one.partition(change.partition)) {
+                            change.partition_epoch = now.partition_epoch;
+                        }
+                    }
+                }
+                true
+            }
+            _ => true,
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Greetings and the leases that their heartbeats earn. They travel on connections: not over a cut
+//! in either direction, late in bad weather, and a frozen process reads them when it goes on.
+
+use std::time::Duration;
+
+use ottla_broker::broker::ControllerHandle as _;
+use ottla_broker::peers::{Greeting, heartbeats};
+use ottla_replica::clock::Clock as _;
+
+use super::{Defect, World, seat_of};
+use crate::model::Violation;
+
+const SESSION: Duration = Duration::from_millis(1_500);
+
+/// A greeting on its way from one process to another: their seats, and their numbers there.
+pub(super) struct Underway {
+    from: (usize, u64),
+    to: (usize, u64),
+    due: Duration,
+    greeting: Greeting,
+}
+
+impl World {
+    pub(super) fn greet(&mut self) {
+        let now = self.clock.elapsed();
+        let is_round = now >= self.next_greeting;
+        if is_round {
+            self.next_greeting = now + heartbeats::interval(SESSION);
+        }
+        let hurried = self.wires.take_hurried();
+        for (at, from) in self.seats.iter().enumerate() {
+            if from.is_frozen() || !(is_round || hurried.contains(&from.id)) {
+                continue;
+            }
+            for (other, to) in self.seats.iter().enumerate() {
+                if other != at
+                    && self.are_connected(from, to)
+                    && let Some(greeting) = from.greeting(to.id)
+                {
+                    self.greetings.push(Underway {
+                        from: (at, from.number),
+                        to: (other, to.number),
+                        due: now + self.wires.delay(),
+                        greeting,
+                    });
+                }
+            }
+        }
+    }
+
+    pub(super) fn deliver_greetings(&mut self) {
+        let (seats, now) = (&self.seats, self.clock.elapsed());
+        let runs = |(at, number): (usize, u64)| seats[at].number == number && !seats[at].is_down();
+        self.greetings.retain(|one| runs(one.from) && runs(one.to));
+        let is_read = |one: &mut Underway| one.due <= now && !seats[one.to.0].is_frozen();
+        for one in self.greetings.extract_if(.., is_read) {
+            let to = &seats[one.to.0];
+            let Some(mailbox) = to.mailbox() else {
+                continue;
+            };
+            if mailbox.greeted(one.greeting, to.clock.now()) {
+                self.wires.hurry(to.id);
+            }
+            if self.defect == Some(Defect::LeasesCountFromHearing) {
+                let end = to.clock.now() + SESSION - SESSION / 8;
+                mailbox.lease().lasts_until(Some(end));
+            }
+        }
+    }
+
+    /// Whoever is fenced, and leads because it does not know it yet, has no lease. In a world
+    /// without leases everybody has one.
+    pub(super) fn check_leases(&self) -> Result<(), Violation> {
+        if !self.has_leases {
+            let mailboxes = self.seats.iter().filter_map(|seat| seat.mailbox());
+            mailboxes.for_each(|mailbox| mailbox.lease().lasts_until(None));
+            return Ok(());
+        }
+        let Some(image) = self.newest_image().filter(|one| one.applied >= self.noted) else {
+            return Ok(());
+        };
+        for fenced in image.brokers.iter().filter(|broker| broker.fenced) {
+            let seat = seat_of(&self.seats, fenced.id);
+            // One that stops has asked for it.
+            let Some(up) = seat
+                .and_then(|seat| seat.up())
+                .filter(|up| !up.is_leaving())
+            else {
+                continue;
+            };
+            let broker = &up.node.broker;
+            let known = broker.metadata.image();
+            let known = known.brokers.get(fenced.id);
+            if known.is_some_and(|known| known.epoch == fenced.epoch && !known.fenced)
+                && broker.controller.lease().holds(broker.clock.now())
+            {
+                let what = format!("broker {} is fenced, and still has its lease", fenced.id);
+                return Err(Violation::Answer { what });
+            }
+        }
+        Ok(())
+    }
+}
