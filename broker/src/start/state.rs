@@ -22,6 +22,8 @@ use crate::state::keeper::{IndexKeeper, SnapshotKeeper};
 const THREADS_MAX: usize = 4;
 /// Each also holds an object of the archive.
 const ARCHIVE_THREADS: usize = 2;
+/// So long nothing is appended where there are no producers.
+const QUIET: Duration = Duration::from_millis(20);
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
@@ -39,6 +41,8 @@ pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
             Lane::Cluster if !has_authorizer => 0,
             Lane::Archive if broker.config.archive.url.is_none() => 0,
             Lane::Archive => ARCHIVE_THREADS,
+            // Passes last long: they leave a core to producers, if there are any.
+            Lane::Pass => (cores() - 1).clamp(1, THREADS_MAX),
             _ => cores().min(THREADS_MAX),
         };
         for _ in 0..count {
@@ -51,10 +55,15 @@ pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
         crews.push(crew);
     }
     let bells: Vec<_> = crews.iter().map(Crew::bell).collect();
-    broker
-        .states
-        .jobs
-        .on_work(move |lane| bells[lane as usize].ring());
+    let spare = spare(broker)?;
+    let spare_bell = spare.bell();
+    crews.push(spare);
+    broker.states.jobs.on_work(move |lane| {
+        bells[lane as usize].ring();
+        if lane == Lane::Pass {
+            spare_bell.ring();
+        }
+    });
     let mut keepers = Crew::new();
     let (mut indexes, mut snapshots) = (IndexKeeper::default(), SnapshotKeeper::default());
     add(&mut keepers, "state-indexes", broker, move |broker| {
@@ -65,6 +74,27 @@ pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
     })?;
     crews.push(keepers);
     Ok(crews)
+}
+
+/// Makes passes on the core that is left to producers, while nothing is appended.
+fn spare(broker: &Arc<Broker>) -> io::Result<Crew> {
+    let mut crew = Crew::new();
+    if (2..=THREADS_MAX).contains(&cores()) {
+        add(&mut crew, "state-spare", broker, |broker| {
+            while is_quiet(broker) && broker.states.jobs.run_one(broker, Lane::Pass) {}
+            LONG
+        })?;
+    }
+    Ok(crew)
+}
+
+fn is_quiet(broker: &Broker) -> bool {
+    let appended = || -> u64 {
+        let dirs = broker.replicas.log_dirs.iter();
+        dirs.map(|dir| dir.dirty.appended_bytes()).sum()
+    };
+    let before = appended();
+    threads::pause(QUIET, || broker.states.is_stopping()) && appended() == before
 }
 
 /// It gets what time the other threads leave.

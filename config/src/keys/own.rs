@@ -293,7 +293,7 @@ pub(super) const KEYS: &[Key] = &[
         "268435456",
         "Memory for the keys of a partition whose state is rebuilt, 80 bytes each; with more keys \
          its log is read several times. A partition for each core is rebuilt at a time, \
-         and four at most.",
+         and four at most; one core is left to producers while they write.",
     )
     .at_least(1024)
     .cluster_wide()

@@ -270,22 +270,6 @@ impl InSync {
         if self.proposed.is_some() || !self.assignment.is_led_here() || !self.is_replicated() {
             return self.unanswered.take();
         }
-        let me = self.assignment.me;
-        let stays = |id: &BrokerId| {
-            if *id == me {
-                return true;
-            }
-            let since = |at: Instant| now.saturating_duration_since(at);
-            match self.followers.get(id) {
-                Some(known) => {
-                    since(known.fetched_at) < patience.silent
-                        && since(known.caught_up_at) < patience.behind
-                }
-                None => self
-                    .led_since
-                    .is_none_or(|began| since(began) < patience.silent),
-            }
-        };
         let is_in = |id: &BrokerId| self.assignment.isr.contains(id);
         let joins = |id: &BrokerId| {
             // Where nothing is written, one that has fallen silent still has everything.
@@ -298,7 +282,7 @@ impl InSync {
         };
         let replicas = self.assignment.replicas.iter().copied();
         let isr: Vec<BrokerId> = replicas
-            .filter(|id| (is_in(id) && stays(id)) || joins(id))
+            .filter(|id| (is_in(id) && self.stays(*id, patience, now)) || joins(id))
             .collect();
         if self.is_settled(&isr) {
             return None;
@@ -318,6 +302,20 @@ impl InSync {
         };
         self.proposed = Some(isr);
         Some(change)
+    }
+
+    fn stays(&self, id: BrokerId, patience: Patience, now: Instant) -> bool {
+        let since = |at: Instant| now.saturating_duration_since(at);
+        match self.followers.get(&id) {
+            _ if id == self.assignment.me => true,
+            Some(known) => {
+                since(known.fetched_at) < patience.silent
+                    && since(known.caught_up_at) < patience.behind
+            }
+            None => self
+                .led_since
+                .is_none_or(|began| since(began) < patience.silent),
+        }
     }
 
     /// The same members, and nothing else to tell the controller: after `min.insync.replicas` was
