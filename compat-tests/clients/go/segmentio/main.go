@@ -5,8 +5,10 @@ package main
 import (
 	"context"
 	"errors"
+	"io"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/segmentio/kafka-go"
@@ -14,10 +16,11 @@ import (
 )
 
 var (
-	opt    = agent.Options
-	ctx    = context.Background()
-	lock   sync.Mutex
-	latest = map[int]kafka.Message{} // the last message of each partition
+	opt     = agent.Options
+	ctx     = context.Background()
+	lock    sync.Mutex
+	closing atomic.Bool
+	latest  = map[int]kafka.Message{} // the last message of each partition
 )
 
 func commit(reader *kafka.Reader) {
@@ -39,6 +42,9 @@ func commit(reader *kafka.Reader) {
 func read(reader *kafka.Reader) {
 	for {
 		message, err := reader.FetchMessage(ctx)
+		if errors.Is(err, io.EOF) && closing.Load() {
+			return // this is how the reader says that it was closed
+		}
 		if err != nil {
 			agent.Error(err)
 			return
@@ -129,6 +135,7 @@ func main() {
 		case "delete":
 			remove(client, command[1])
 		case "close":
+			closing.Store(true)
 			_ = reader.Close()
 			agent.Say("closed", nil)
 			os.Exit(0)

@@ -98,18 +98,23 @@ fn nothing_of_what_is_forgotten_is_in_memory() {
         read.is_some()
     };
     assert!(resident(500_001));
-    file.forget_clean().unwrap();
-    if resident(0) {
+    // To ask begins to read ahead, and a quick disk can answer before the kernel looks again.
+    let is_forgotten = |position| {
+        (0..20).any(|_| {
+            // All of it is read, so that nothing is on its way.
+            assert_eq!(content(&disk, "a"), pattern(1 << 20));
+            // Pages that are mapped stay, so nobody may keep a map.
+            drop(file.view(0..1 << 20).unwrap());
+            file.forget_clean().unwrap();
+            !resident(position)
+        })
+    };
+    if !is_forgotten(0) {
         eprintln!("NOT CHECKED: this file system keeps everything in memory");
         return;
     }
     for position in [1, 4_095, 4_097, 500_001, (1 << 20) - 1] {
-        // To ask may have begun to read ahead: all of it is read, so that nothing is on its way.
-        assert_eq!(content(&disk, "a"), pattern(1 << 20));
-        // Pages that are mapped stay, so nobody may keep a map.
-        drop(file.view(0..1 << 20).unwrap());
-        file.forget_clean().unwrap();
-        assert!(!resident(position), "{position}");
+        assert!(is_forgotten(position), "{position}");
     }
 }
 
