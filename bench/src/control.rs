@@ -1,6 +1,8 @@
-//! What the machine itself costs: one blocking thread that does the least a broker must do.
+//! What the machine itself costs: blocking threads that do the least a broker must do.
 
 use anyhow::{Result, ensure};
+use rustix::event::{PollFd, PollFlags, poll};
+use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt as _;
@@ -10,6 +12,14 @@ use crate::process::thread_cpu_seconds;
 use crate::{ballast, joined, replay};
 
 const FETCH_BYTES: usize = 1 << 20;
+/// A synced file is written before it is measured, and then round and round: it never grows.
+const RING_BYTES: u64 = 32 << 20;
+/// A length, and zeros where the error code is looked for.
+const ANSWER: [u8; 60] = {
+    let mut answer = [0; 60];
+    answer[3] = 56;
+    answer
+};
 
 /// CPU-s/GB to receive requests, take their checksum, append them to a file and answer.
 pub fn produce(folder: &Path, batch_bytes: usize, bytes: u64) -> Result<f64> {
@@ -19,9 +29,6 @@ pub fn produce(folder: &Path, batch_bytes: usize, bytes: u64) -> Result<f64> {
     let (batch, _) = replay::batch(batch_bytes, load.record_bytes)?;
     let mut request = replay::frame("", 0, 1, &batch)?.to_vec();
     let file = tempfile::tempfile_in(folder)?;
-    // A length, and zeros where the error code is looked for.
-    let mut answer = [0; 60];
-    answer[3] = 56;
     let serve = || {
         let (mut socket, _) = listener.accept()?;
         socket.set_nodelay(true)?;
@@ -30,7 +37,7 @@ pub fn produce(folder: &Path, batch_bytes: usize, bytes: u64) -> Result<f64> {
             std::hint::black_box(crc32c::crc32c(&request));
             file.write_all_at(&request, position)?;
             position += request.len() as u64;
-            socket.write_all(&answer)?;
+            socket.write_all(&ANSWER)?;
         }
         Ok((thread_cpu_seconds()? - before) * 1e9 / position as f64)
     };
@@ -41,6 +48,63 @@ pub fn produce(folder: &Path, batch_bytes: usize, bytes: u64) -> Result<f64> {
             joined(server)
         })
     })
+}
+
+/// Records a second that a thread for each partition answers, when it takes the requests that have
+/// come, writes them with one call and syncs. `load` names the one that is sent to an address.
+pub fn synced(folder: &Path, load: impl FnOnce(&str) -> replay::Load) -> Result<f64> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let load = load(&listener.local_addr()?.to_string());
+    let (batch, _) = replay::batch(load.batch_bytes, load.record_bytes)?;
+    let request_bytes = replay::frame(&load.topic, 0, load.acks, &batch)?.len();
+    let mut partitions = Vec::new();
+    for _ in 0..load.partitions {
+        let mut file = tempfile::tempfile_in(folder)?;
+        // Page by page: a sync writes the whole of a larger one.
+        (0..RING_BYTES / 4096).try_for_each(|_| file.write_all(&[0; 4096]))?;
+        file.sync_all()?;
+        partitions.push((file, Vec::new()));
+    }
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| replay::run(&load));
+        for n in 0..load.connections {
+            let (socket, _) = listener.accept()?;
+            socket.set_nodelay(true)?;
+            partitions[n % load.partitions as usize].1.push(socket);
+        }
+        let serve = |(file, sockets)| scope.spawn(move || commit(&file, sockets, request_bytes));
+        let servers: Vec<_> = partitions.into_iter().map(serve).collect();
+        servers.into_iter().try_for_each(joined)?;
+        let done = joined(client)?;
+        Ok(done.records as f64 / done.elapsed.as_secs_f64())
+    })
+}
+
+/// Until all sockets are closed.
+fn commit(file: &File, mut sockets: Vec<TcpStream>, request_bytes: usize) -> Result<()> {
+    let (mut requests, mut position) = (vec![0; sockets.len() * request_bytes], 0);
+    while !sockets.is_empty() {
+        let watch = |socket| PollFd::new(socket, PollFlags::IN);
+        let mut watched: Vec<_> = sockets.iter().map(watch).collect();
+        poll(&mut watched, None)?;
+        let mut ready: Vec<_> = (0..sockets.len()).collect();
+        ready.retain(|at| !watched[*at].revents().is_empty());
+        let mut closed = Vec::new();
+        for (at, request) in ready.iter().zip(requests.chunks_mut(request_bytes)) {
+            closed.extend(sockets[*at].read_exact(request).is_err().then_some(*at));
+        }
+        let written = &requests[..ready.len() * request_bytes];
+        file.write_all_at(written, position)?;
+        file.sync_data()?;
+        position = (position + written.len() as u64) % (RING_BYTES - requests.len() as u64);
+        for at in ready.into_iter().rev() {
+            match closed.contains(&at) {
+                true => drop(sockets.remove(at)),
+                false => sockets[at].write_all(&ANSWER)?,
+            }
+        }
+    }
+    Ok(())
 }
 
 /// CPU-s/GB to answer each request with a megabyte of the page cache, by `sendfile`.

@@ -6,8 +6,8 @@ use crate::options::Common;
 use crate::paced::quantile_ms;
 use crate::replay::{self, Load};
 use crate::report::Report;
-use crate::stored;
 use crate::target::{Durability, Target};
+use crate::{control, stored};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
@@ -28,6 +28,7 @@ pub struct Plan {
 const RECORD_BYTES: usize = 1000;
 /// Records of each producer that tell how many fit into the time.
 const TRIAL: u64 = 50;
+const BARE_RECORDS_PER_SECOND: f64 = 20_000.0;
 
 pub fn run(plan: &Plan) -> Result<()> {
     let shape = (plan.producers, plan.partitions);
@@ -69,5 +70,15 @@ pub fn measure(
         "broker CPU, s per 1,000 records",
         cpu / done.records as f64 * 1000.0,
     );
+    if let Some(folder) = &target.scratch {
+        // As many for both sides, which takes about as long as Ottla's turn.
+        let bytes = (seconds * BARE_RECORDS_PER_SECOND) as u64 * RECORD_BYTES as u64;
+        let bare = control::synced(folder, |address| Load {
+            bootstrap: address.to_owned(),
+            ..load(bytes)
+        })?;
+        add("the bare loop's acknowledgements/s", bare);
+        add("the bare loop's rate, times the broker's", bare / rate);
+    }
     Ok(())
 }

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result};
 use std::path::{Path, PathBuf};
 
 use crate::peer::{Kind, Peer, Places};
-use crate::process::load_average;
+use crate::process::{Steal, keep_cpus_awake, load_average};
 use crate::report::Report;
 use crate::target::{Durability, Target};
 
@@ -22,6 +22,9 @@ pub struct Common {
     /// Also print the figures as JSON
     #[arg(long)]
     pub json: bool,
+    /// Keep idle CPUs from halting, for latencies in a virtual machine; needs root
+    #[arg(long)]
+    pub awake: bool,
 }
 
 impl Common {
@@ -87,12 +90,14 @@ impl Common {
 
     /// Prints the figures of one run.
     pub fn print(&self, run: impl FnOnce(&Places) -> Result<Report>) -> Result<()> {
-        let before = load_average();
+        let _awake = self.awake.then(keep_cpus_awake).transpose()?;
+        let (before, steal) = (load_average(), Steal::begin());
         let report = run(&self.places()?)?;
         println!("{}", report.table());
         println!(
-            "load average: {before:.1} before, {:.1} after",
-            load_average()
+            "load average: {before:.1} before, {:.1} after; the host took {:.1} % of the CPUs",
+            load_average(),
+            steal.percent()
         );
         if self.json {
             println!("{}", serde_json::to_string_pretty(&report.lines())?);

@@ -187,6 +187,33 @@ pub fn allocated_bytes(folder: &Path) -> Result<u64> {
     Ok(sum)
 }
 
+/// How much of this machine's CPU time its host gives to others, from now on. Beyond a few percent
+/// the 99th percentile of a latency is the host's.
+pub struct Steal([f64; 2]);
+
+impl Steal {
+    pub fn begin() -> Steal {
+        let text = fs::read_to_string("/proc/stat").unwrap_or_default();
+        let columns = text.split_whitespace().skip(1).take(8);
+        let ticks: Vec<f64> = columns.filter_map(|ticks| ticks.parse().ok()).collect();
+        let stolen = ticks.get(7).copied().unwrap_or(f64::NAN);
+        Steal([stolen, ticks.iter().sum()])
+    }
+
+    pub fn percent(&self) -> f64 {
+        let Steal([stolen, all]) = Steal::begin();
+        (stolen - self.0[0]) / (all - self.0[1]) * 100.0
+    }
+}
+
+/// Idle CPUs do not halt while the file is open. A busy host takes milliseconds to wake one.
+pub fn keep_cpus_awake() -> Result<fs::File> {
+    const PATH: &str = "/dev/cpu_dma_latency";
+    let mut file = fs::File::options().write(true).open(PATH).context(PATH)?;
+    std::io::Write::write_all(&mut file, &0i32.to_ne_bytes())?;
+    Ok(file)
+}
+
 /// The load average of the last minute: the company that a figure was taken in.
 pub fn load_average() -> f64 {
     let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use crate::options::{Common, in_clone};
 use crate::peer::{Kind, Peer, Places};
+use crate::process::{Steal, keep_cpus_awake};
 use crate::report::Report;
 use crate::target::{Durability, Target};
 use crate::wire::Client;
@@ -252,6 +253,7 @@ impl Plan {
         }
         std::fs::create_dir_all(&places.data).context("--data")?;
         crate::process::allow_all_descriptors()?;
+        let _awake = common.awake.then(keep_cpus_awake).transpose()?;
         let mut sides = self.sides(&places, kinds)?;
         let mut failures = Vec::new();
         for scenario in chosen {
@@ -337,6 +339,7 @@ impl Plan {
     fn measure(&self, scenario: &Scenario, sides: &mut [Side]) -> Result<Measured> {
         let mut measured = Measured::new(self, scenario, sides)?;
         sides.iter_mut().for_each(|side| side.prepare(scenario));
+        let steal = Steal::begin();
         for pair in 0..self.pairs as usize {
             // Who goes first changes from pair to pair.
             for place in 0..sides.len() {
@@ -357,6 +360,7 @@ impl Plan {
                 eprintln!("{:.1} s", began.elapsed().as_secs_f64());
             }
         }
+        measured.steal_percent = Some(steal.percent());
         Ok(measured)
     }
 }

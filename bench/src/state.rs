@@ -14,15 +14,22 @@ use std::fs::File;
 use std::io::Read as _;
 use std::ops::Range;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use crate::paced::{Load, Paced, quantile_ms};
 use crate::peer::{Kind, Peer, Places};
+use crate::process::Steal;
 use crate::real_client;
 use crate::report::Report;
+use crate::target::Durability;
 
 const TOPIC: &str = "accounts";
-const LIVE: &str = "live";
+/// The topics of the producer, named after their classes.
+const LIVE: [(&str, Durability); 2] = [
+    ("commit", Durability::Commit),
+    ("memory", Durability::Memory),
+];
 const PARTITIONS: i32 = 8;
 /// With its key and its framing a record takes 200 bytes.
 const VALUE_BYTES: usize = 174;
@@ -30,6 +37,11 @@ const VALUE_BYTES: usize = 174;
 const BEHIND_SNAPSHOT: u64 = 10_000;
 /// So many ask at once beside the producer.
 const READERS: usize = 4;
+/// The producer is alone and beside them in turns, so that both meet the same machine.
+const ROUNDS: usize = 9;
+const TURN: Duration = Duration::from_secs(3);
+/// Readers have begun by then, or the broker has noticed that they are gone.
+const SETTLE: Duration = Duration::from_secs(4);
 
 struct Run {
     peer: Peer,
@@ -40,7 +52,10 @@ struct Run {
 pub fn run(places: &Places, keys: u64, versions: u64, log_only: bool) -> Result<Report> {
     let peer = Peer::start_with(Kind::Ottla, places, &["ottla.durability=memory"])?;
     peer.client()?.create_topic(TOPIC, PARTITIONS, &[])?;
-    peer.client()?.create_topic(LIVE, 1, &[])?;
+    for (topic, class) in LIVE {
+        let configs = class.of_topic(Kind::Ottla);
+        peer.client()?.create_topic(topic, 1, &configs)?;
+    }
     let mut run = Run {
         peer,
         keys,
@@ -84,19 +99,23 @@ fn key(n: u64) -> String {
     format!("account-{n:08}")
 }
 
+fn connect(bootstrap: &str) -> Result<Cluster> {
+    Ok(Cluster::connect(ClientOptions {
+        access: Access::default(),
+        bootstrap: vec![bootstrap.to_owned()],
+        client_id: "bench".to_owned(),
+        timeout: Duration::from_secs(30),
+        say: |remark| eprintln!("{remark}"),
+    })?)
+}
+
 /// With the seconds that it took, those for connecting included.
 fn ask<T>(
     bootstrap: &str,
     work: impl FnOnce(&mut Remote<'_>) -> Result<T, StateError>,
 ) -> Result<(T, f64)> {
     let began = Instant::now();
-    let mut cluster = Cluster::connect(ClientOptions {
-        access: Access::default(),
-        bootstrap: vec![bootstrap.to_owned()],
-        client_id: "bench".to_owned(),
-        timeout: Duration::from_secs(30),
-        say: |remark| eprintln!("{remark}"),
-    })?;
+    let mut cluster = connect(bootstrap)?;
     let found = work(&mut Remote::new(&mut cluster)).map_err(Fault::from)?;
     Ok((found, began.elapsed().as_secs_f64()))
 }
@@ -107,6 +126,45 @@ fn latest(brokers: &mut Remote<'_>) -> Result<Moment, StateError> {
 
 fn digest(brokers: &mut Remote<'_>) -> Result<Vec<Digest>, StateError> {
     latest(brokers)?.digest(brokers)
+}
+
+/// What it costs a producer that one core is busy, whatever with. The loop is as nice as a pass.
+fn beside_a_loop<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let looping = scope.spawn(|| {
+            rustix::process::setpriority_process(None, 10)?;
+            while !is_over.load(Relaxed) {
+                std::hint::black_box(());
+            }
+            Ok(())
+        });
+        let result = work();
+        is_over.store(true, Relaxed);
+        crate::joined(looping).and(result)
+    })
+}
+
+/// Readers ask for digests, one after the other, as long as `work` takes.
+fn beside_digests<T>(bootstrap: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let is_over = AtomicBool::new(false);
+    let reader = || {
+        let mut cluster = connect(bootstrap)?;
+        let mut brokers = Remote::new(&mut cluster).watched_by(|_, _| !is_over.load(Relaxed));
+        while !is_over.load(Relaxed) {
+            match digest(&mut brokers) {
+                Ok(_) | Err(StateError::GivenUp) => {}
+                Err(error) => return Err(Fault::from(error).into()),
+            }
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let readers = [(); READERS].map(|()| scope.spawn(reader));
+        let result = work();
+        is_over.store(true, Relaxed);
+        readers.into_iter().try_for_each(crate::joined).and(result)
+    })
 }
 
 /// Key and value of each record; answers how many.
@@ -244,29 +302,38 @@ impl Run {
     }
 
     fn beside_a_producer(&mut self) -> Result<()> {
-        let load = Load {
-            bootstrap: self.peer.bootstrap.clone(),
-            topic: LIVE.to_owned(),
-            record_bytes: 100,
-            batch_bytes: 1_000,
-            bytes_per_second: 1e6,
+        let bootstrap = self.peer.bootstrap.clone();
+        let p99_ms = |(topic, _): (&str, Durability), span| {
+            let load = Load {
+                bootstrap: bootstrap.clone(),
+                topic: topic.to_owned(),
+                record_bytes: 100,
+                batch_bytes: 1_000,
+                bytes_per_second: 1e6,
+            };
+            let ((), latency_us) = Paced::during(&load, || crate::nap(span))?;
+            Ok::<_, anyhow::Error>(quantile_ms(&latency_us, 0.99))
         };
-        let readers = || {
-            std::thread::scope(|scope| {
-                let all = [(); READERS].map(|()| scope.spawn(|| ask(&load.bootstrap, digest)));
-                all.into_iter()
-                    .try_for_each(|one| one.join().ok().context("a reader")?.map(drop))
-            })
+        let both = |settle| {
+            p99_ms(LIVE[0], settle)?;
+            Ok([p99_ms(LIVE[0], TURN)?, p99_ms(LIVE[1], TURN)?])
         };
-        let paced = Paced::start(&load)?;
-        std::thread::sleep(Duration::from_secs(15));
-        let (alone, ((), beside)) = (paced.finish()?, Paced::during(&load, readers)?);
-        let [alone, beside] = [&alone, &beside].map(|latency| quantile_ms(latency, 0.99));
-        self.add("produce alone, 99th percentile, ms", alone);
-        self.add(
-            &format!("beside {READERS} digests, times as long"),
-            beside / alone,
-        );
+        for round in 1..=ROUNDS {
+            let (steal, alone) = (Steal::begin(), both(SETTLE)?);
+            let looping = beside_a_loop(|| both(Duration::ZERO))?;
+            let digesting = beside_digests(&bootstrap, || both(SETTLE / 2))?;
+            for (n, (class, _)) in LIVE.into_iter().enumerate() {
+                let mut add = |figure, value| self.add(&format!("{class}: {figure}"), value);
+                add("produce alone, 99th percentile, ms", alone[n]);
+                add("beside digests, times as long", digesting[n] / alone[n]);
+                add("beside an empty loop, times as long", looping[n] / alone[n]);
+            }
+            eprintln!(
+                "-- round {round}, ms: {alone:?} alone, {looping:?} beside the loop, \
+                 {digesting:?} beside digests; the host took {:.1} %",
+                steal.percent()
+            );
+        }
         Ok(())
     }
 

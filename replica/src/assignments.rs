@@ -76,6 +76,7 @@ pub fn apply(
             ConfigResource::Group(_) => {}
         }
     }
+    replicas.metadata.note_applied();
 }
 
 /// Whether consumer groups may have to assign anew.

@@ -266,6 +266,8 @@ impl Cleaner {
         let share = config.log_cleaner.io_max_bytes_per_second / threads(replicas) as f64;
         let mut throttle = Throttle::new(share, began);
         let mut pace = |bytes| {
+            // Niceness alone lets a producer's request wait for the end of this time slice.
+            std::thread::yield_now();
             let wait = throttle.passed(bytes, replicas.clock.now());
             (wait.is_zero() || pause(wait)) && !self.is_stopping()
         };
@@ -372,7 +374,7 @@ fn compacted(replicas: &ReplicaManager, scope: &Scope) -> Vec<Arc<Partition>> {
     partitions.cloned().collect()
 }
 
-fn hosted(replicas: &ReplicaManager, (topic, index): Id) -> Option<Arc<Partition>> {
+pub(crate) fn hosted(replicas: &ReplicaManager, (topic, index): Id) -> Option<Arc<Partition>> {
     replicas
         .partitions
         .topic_by_id(topic)?

@@ -18,6 +18,8 @@ pub struct DirtyBudget {
     limit_bytes: AtomicU64,
     used_bytes: AtomicU64,
     appended_bytes: AtomicU64,
+    /// What that was when this second began, and the one before it.
+    earlier_bytes: [AtomicU64; 2],
 }
 
 impl Default for DirtyBudget {
@@ -26,6 +28,7 @@ impl Default for DirtyBudget {
             limit_bytes: AtomicU64::new(u64::MAX),
             used_bytes: AtomicU64::new(0),
             appended_bytes: AtomicU64::new(0),
+            earlier_bytes: Default::default(),
         }
     }
 }
@@ -42,6 +45,16 @@ impl DirtyBudget {
     /// Of all its partitions since the start, clean or not.
     pub fn appended_bytes(&self) -> u64 {
         self.appended_bytes.load(Relaxed)
+    }
+
+    pub(crate) fn a_second_passed(&self) {
+        let [this, last] = &self.earlier_bytes;
+        last.store(this.swap(self.appended_bytes(), Relaxed), Relaxed);
+    }
+
+    /// Nothing was appended for a second at least.
+    pub fn is_quiet(&self) -> bool {
+        self.earlier_bytes[1].load(Relaxed) == self.appended_bytes()
     }
 
     pub fn is_spent(&self) -> bool {
@@ -119,5 +132,17 @@ mod tests {
         drop(b);
         assert_eq!(budget.used_bytes(), 0);
         assert_eq!(budget.appended_bytes(), 101);
+    }
+
+    #[test]
+    fn it_is_quiet_after_a_whole_second_without_appends() {
+        let budget = Arc::new(DirtyBudget::default());
+        assert!(budget.is_quiet());
+        DirtyShare::new(&budget).appended(1);
+        for _ in 0..2 {
+            assert!(!budget.is_quiet());
+            budget.a_second_passed();
+        }
+        assert!(budget.is_quiet());
     }
 }

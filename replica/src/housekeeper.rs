@@ -32,6 +32,10 @@ const BUSY_BYTES: u64 = 6 << 20;
 const BUSY_EVERY: Duration = Duration::from_millis(100);
 /// A log that was not used between two looks gives its memory and descriptors back.
 const IDLE_EVERY: Duration = Duration::from_secs(20);
+/// Producers expire in logs that nobody touches, too; Kafka looks for them as often.
+const EXPIRY_EVERY: Duration = Duration::from_secs(600);
+/// What is due so shortly after something else shares its wake-up.
+const SLACK: Duration = Duration::from_millis(20);
 /// So many idle logs at most write their indexes after one look, to be able to release them.
 const IDLE_CHECKPOINTS_MAX: usize = 256;
 
@@ -127,6 +131,10 @@ pub struct Housekeeper {
     next_full_checkpoint: Instant,
     next_files: Instant,
     next_idle: Instant,
+    next_expiry: Instant,
+    /// A partition was touched since the last round of that kind.
+    may_checkpoint: bool,
+    may_release: bool,
     next_space: Instant,
     next_history: Instant,
     /// What had been appended when times were written last.
@@ -154,6 +162,9 @@ impl Housekeeper {
             next_full_checkpoint: now + full_every,
             next_files: now + files_every,
             next_idle: now + IDLE_EVERY,
+            next_expiry: now + EXPIRY_EVERY,
+            may_checkpoint: true,
+            may_release: true,
             next_space: now,
             next_history: now,
             history_bytes: 0,
@@ -174,9 +185,14 @@ impl Housekeeper {
     /// Does what is due; returns when it wants to be called again.
     pub fn run(&mut self, replicas: &Arc<ReplicaManager>, now: Instant) -> Instant {
         self.write_new_times(replicas, now);
+        if self.scope.take(replicas, |dir| &dir.touched) {
+            (self.may_checkpoint, self.may_release) = (true, true);
+        }
         if now >= self.next_full_checkpoint {
             self.next_full_checkpoint = now + self.full_every;
-            checkpoint_logs(replicas, &self.scope);
+            if std::mem::take(&mut self.may_checkpoint) {
+                checkpoint_logs(replicas, &self.scope);
+            }
         }
         if now >= self.next_sweep {
             self.next_sweep = now + SWEEP_EVERY;
@@ -193,7 +209,10 @@ impl Housekeeper {
         }
         if now >= self.next_idle {
             self.next_idle = now + IDLE_EVERY;
-            release_idle(replicas, &self.scope);
+            if std::mem::take(&mut self.may_release) || now >= self.next_expiry {
+                self.next_expiry = now + EXPIRY_EVERY;
+                release_idle(replicas, &self.scope);
+            }
         }
         if now >= self.next_space {
             self.next_space = now + SPACE_EVERY;
@@ -202,14 +221,22 @@ impl Housekeeper {
             }
         }
         let next_retention = self.keeper.run(replicas, now);
-        next_retention
-            .min(self.next_full_checkpoint)
-            .min(self.next_sweep)
-            .min(self.growth.next_look)
-            .min(self.next_files)
-            .min(self.next_idle)
-            .min(self.next_space)
-            .min(self.next_history)
+        next_retention.min(self.next_turn())
+    }
+
+    fn next_turn(&self) -> Instant {
+        let times = [
+            self.next_full_checkpoint,
+            self.next_sweep,
+            self.growth.next_look,
+            self.next_files,
+            self.next_idle,
+            self.next_space,
+            self.next_history,
+        ];
+        let first = times.into_iter().fold(self.next_space, Instant::min);
+        let soon = times.into_iter().filter(|at| *at <= first + SLACK);
+        soon.fold(first, Instant::max)
     }
 
     fn write_moved_marks(&mut self, replicas: &ReplicaManager) {
@@ -225,6 +252,9 @@ impl Housekeeper {
             return;
         }
         self.next_history = now + HISTORY_EVERY;
+        for dir in &self.scope.online(replicas) {
+            dir.dirty.a_second_passed();
+        }
         let appended = self.scope.appended_bytes(replicas);
         if std::mem::replace(&mut self.history_bytes, appended) != appended {
             write_histories(replicas, &self.scope);

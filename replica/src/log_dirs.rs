@@ -56,6 +56,8 @@ pub struct LogDir {
     pub(crate) log_start_moved: Flag,
     /// A read in one of its partitions has.
     pub(crate) met_damage: Flag,
+    /// One of its partitions may want a checkpoint, or have memory to give back.
+    pub(crate) touched: Flag,
     pub space: Space,
     pub hang: Hang,
     pub errands: Errands,
@@ -90,6 +92,7 @@ impl LogDir {
             marks_moved: Flag::default(),
             log_start_moved: Flag::default(),
             met_damage: Flag::default(),
+            touched: Flag::default(),
             space: Space::default(),
             hang: Hang::default(),
             errands: Errands::default(),
@@ -275,6 +278,7 @@ impl LogDir {
     pub fn seat(self: &Arc<Self>) -> Seat {
         self.replicas.fetch_add(1, Ordering::Relaxed);
         self.marks_moved.raise();
+        self.touched.raise();
         Seat(Arc::clone(self))
     }
 }

@@ -2,8 +2,8 @@
 //! takes no lock and costs one reference count; whoever reads twice may see two images, so a
 //! handler reads once.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use ottla_controller::MetadataImage;
@@ -15,6 +15,8 @@ pub struct MetadataCache {
     image: ArcSwap<MetadataImage>,
     topics_version: AtomicU64,
     has_quotas: AtomicBool,
+    applied: AtomicU64,
+    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl MetadataCache {
@@ -23,6 +25,27 @@ impl MetadataCache {
             has_quotas: AtomicBool::new(!image.quotas.is_empty()),
             image: ArcSwap::new(image),
             topics_version: AtomicU64::new(1),
+            applied: AtomicU64::new(0),
+            wake: OnceLock::new(),
+        }
+    }
+
+    /// `wake` is called when [`MetadataCache::applied`] has grown; it must not block. Only the
+    /// first call counts.
+    pub fn on_applied(&self, wake: impl Fn() + Send + Sync + 'static) {
+        let _ = self.wake.set(Box::new(wake));
+    }
+
+    /// How many images the partitions have taken over whole, their configuration too: that comes
+    /// after an image is published.
+    pub fn applied(&self) -> u64 {
+        self.applied.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_applied(&self) {
+        self.applied.fetch_add(1, Ordering::AcqRel);
+        if let Some(wake) = self.wake.get() {
+            wake();
         }
     }
 

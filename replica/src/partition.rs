@@ -225,6 +225,8 @@ struct Effects {
     fetches: Vec<Arc<Waiter>>,
     produces: Vec<Arc<ProduceWait>>,
     trouble: Option<(Arc<LogDir>, DiskTrouble)>,
+    /// A round through all partitions found nothing to do here: that is no reason for another.
+    found_nothing: bool,
 }
 
 /// An error of the disk, on its way to the directory.
@@ -389,6 +391,9 @@ impl Partition {
         if inner.log_start_offset() != before.1 {
             inner.seat.log_start_moved.raise();
         }
+        if !effects.found_nothing {
+            inner.seat.touched.raise();
+        }
         inner.busy = false;
         drop(inner);
         effects.carry_out();
@@ -419,13 +424,14 @@ impl Partition {
     /// Forgets producers that are silent for long; gives memory and descriptors back when nobody
     /// read or wrote since the last call. True when an idle checkpoint would free more.
     pub fn release_if_idle(&self, now_ms: i64) -> bool {
-        self.with(|inner, _| {
+        self.with(|inner, effects| {
             let used = std::mem::take(&mut inner.used);
-            let Ok(log) = inner.log_mut() else {
-                return false;
-            };
-            log.expire_producers(now_ms);
-            !used && log.release_caches()
+            let frees_more = inner.log_mut().is_ok_and(|log| {
+                log.expire_producers(now_ms);
+                !used && log.release_caches()
+            });
+            effects.found_nothing = !used && !frees_more;
+            frees_more
         })
     }
 
@@ -627,6 +633,14 @@ impl Partition {
     pub fn size_bytes(&self) -> u64 {
         self.with_soon(|inner, _| Ok(inner.log()?.size_bytes()))
             .unwrap_or(0)
+    }
+
+    /// Bytes of the segments that take no more records; 0 while offline.
+    pub fn sealed_bytes(&self) -> u64 {
+        self.with(|inner, effects| {
+            effects.found_nothing = true;
+            inner.log().map_or(0, Log::sealed_bytes)
+        })
     }
 
     /// Whether what this leadership wrote below `end` is on all replicas in sync.

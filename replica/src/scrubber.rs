@@ -22,7 +22,7 @@ use ottla_storage::log::{DamagedPlace, ScrubWork, Scrubbed};
 use parking_lot::Mutex;
 use rand::Rng;
 
-use crate::cleaner::{Pause, Throttle};
+use crate::cleaner::{Pause, Throttle, hosted};
 use crate::housekeeper::Scope;
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
@@ -110,17 +110,18 @@ impl Scrubber {
         interval: Duration,
         pause: Pause<'_>,
     ) -> bool {
-        self.forget_gone(&replicas.partitions.all());
-        let mut partitions = scope.partitions(replicas);
+        self.forget_gone(replicas);
+        let (mut partitions, mut bytes) = (scope.partitions(replicas), 0);
+        partitions.retain(|partition| {
+            let sealed = partition.sealed_bytes();
+            bytes += sealed;
+            sealed > 0
+        });
         if partitions.is_empty() {
             return true;
         }
         let first = replicas.rng.lock().random_range(0..partitions.len());
         partitions.rotate_left(first);
-        let bytes: u64 = partitions
-            .iter()
-            .map(|partition| partition.size_bytes())
-            .sum();
         let spread = bytes as f64 / (interval.as_secs_f64() * PASS_SHARE).max(1.0);
         let rate = spread.max(SLOWEST_BYTES_PER_SECOND).min(rate_max(replicas));
         let mut throttle = Throttle::new(rate, replicas.clock.now());
@@ -188,14 +189,9 @@ impl Scrubber {
         counters.damaged = damaged.values().map(|places| places.len() as u64).sum();
     }
 
-    fn forget_gone(&self, partitions: &[Arc<Partition>]) {
-        let there = |id: &(TopicId, i32)| {
-            partitions
-                .iter()
-                .any(|one| (one.topic_id, one.index) == *id)
-        };
+    fn forget_gone(&self, replicas: &ReplicaManager) {
         let mut damaged = self.damaged.lock();
-        damaged.retain(|id, _| there(id));
+        damaged.retain(|id, _| hosted(replicas, *id).is_some());
         self.counters.lock().damaged = damaged.values().map(|places| places.len() as u64).sum();
     }
 

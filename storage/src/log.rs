@@ -338,6 +338,12 @@ impl Log {
         self.size_bytes
     }
 
+    /// The same without the active one.
+    pub fn sealed_bytes(&self) -> u64 {
+        let active = self.segments.last().map_or(0, |last| last.size_bytes);
+        self.size_bytes - u64::from(active)
+    }
+
     pub fn segment_count(&self) -> usize {
         self.segments.len()
     }

@@ -19,6 +19,8 @@ pub(super) struct Measured {
     durability: Vec<String>,
     machine: String,
     load_average: f64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) steal_percent: Option<f64>,
     scale: f64,
     turns: usize,
     warm_up_seconds: Option<u32>,
@@ -58,6 +60,9 @@ impl Measured {
         };
         let (_, client) = rdkafka::util::get_rdkafka_version();
         let mut machine = format!("{}, librdkafka {client}", process::machine()?);
+        if plan.choice.common.awake {
+            machine += ", idle CPUs kept awake";
+        }
         let other = sides.iter().find(|side| side.kind != Kind::Ottla);
         if let Some(kafka) = other.filter(|_| plan.bootstrap.is_none()) {
             machine += &format!(", Apache Kafka {}", kafka.places.kafka_version()?);
@@ -67,6 +72,7 @@ impl Measured {
             durability: sides.iter().map(durability).collect(),
             machine,
             load_average: process::load_average(),
+            steal_percent: None,
             scale: plan.choice.scale,
             turns: plan.pairs as usize,
             warm_up_seconds: other.map(|_| plan.warm_up),
@@ -130,14 +136,18 @@ impl Measured {
         let warm_up = self
             .warm_up_seconds
             .map(|seconds| format!(", warm-up {seconds} s"));
+        let steal = self
+            .steal_percent
+            .map(|percent| format!("; the host took {percent:.0} % of the CPUs"));
         let mut text = format!(
             "## {id}: {title}\n\n{what}\n\nDurability: {}.\n\
-             Scale {}, turns {}{}, load average before {:.1}.\n\n",
+             Scale {}, turns {}{}, load average before {:.1}{}.\n\n",
             self.durability.join("; "),
             self.scale,
             self.turns,
             warm_up.unwrap_or_default(),
             self.load_average,
+            steal.unwrap_or_default(),
         );
         let paired = self.sides.len() == 2;
         let ratio = if paired { " | ratio" } else { "" };

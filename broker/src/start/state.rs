@@ -22,8 +22,6 @@ use crate::state::keeper::{IndexKeeper, SnapshotKeeper};
 const THREADS_MAX: usize = 4;
 /// Each also holds an object of the archive.
 const ARCHIVE_THREADS: usize = 2;
-/// So long nothing is appended where there are no producers.
-const QUIET: Duration = Duration::from_millis(20);
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
@@ -58,21 +56,29 @@ pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
     let spare = spare(broker)?;
     let spare_bell = spare.bell();
     crews.push(spare);
+    let (mut of_indexes, mut of_snapshots) = (Crew::new(), Crew::new());
+    let keepers = [of_indexes.bell(), of_snapshots.bell()];
+    let forgets_jobs = of_snapshots.bell();
+    let wake = move || keepers.iter().for_each(|bell| bell.ring());
+    broker.metadata.on_applied(wake);
     broker.states.jobs.on_work(move |lane| {
         bells[lane as usize].ring();
+        forgets_jobs.ring();
         if lane == Lane::Pass {
             spare_bell.ring();
         }
     });
-    let mut keepers = Crew::new();
     let (mut indexes, mut snapshots) = (IndexKeeper::default(), SnapshotKeeper::default());
-    add(&mut keepers, "state-indexes", broker, move |broker| {
+    add(&mut of_indexes, "state-indexes", broker, move |broker| {
         indexes.run(broker)
     })?;
-    add(&mut keepers, "state-snapshots", broker, move |broker| {
-        snapshots.run(broker)
-    })?;
-    crews.push(keepers);
+    add(
+        &mut of_snapshots,
+        "state-snapshots",
+        broker,
+        move |broker| snapshots.run(broker),
+    )?;
+    crews.extend([of_indexes, of_snapshots]);
     Ok(crews)
 }
 
@@ -89,12 +95,8 @@ fn spare(broker: &Arc<Broker>) -> io::Result<Crew> {
 }
 
 fn is_quiet(broker: &Broker) -> bool {
-    let appended = || -> u64 {
-        let dirs = broker.replicas.log_dirs.iter();
-        dirs.map(|dir| dir.dirty.appended_bytes()).sum()
-    };
-    let before = appended();
-    threads::pause(QUIET, || broker.states.is_stopping()) && appended() == before
+    let mut dirs = broker.replicas.log_dirs.online();
+    dirs.all(|dir| dir.dirty.is_quiet())
 }
 
 /// It gets what time the other threads leave.

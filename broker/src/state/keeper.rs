@@ -1,12 +1,11 @@
 //! What topics are configured to have: indexes of keys that follow their logs, and snapshots by
 //! schedule. On followers too, so that a new leader has both.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_config::TopicConfig;
-use ottla_controller::MetadataImage;
 use ottla_protocol::types::TopicId;
 use ottla_state::Refusal;
 use ottla_state::partition::Desk;
@@ -15,24 +14,25 @@ use super::at_desk;
 use super::indexes::{AFTER_FAILURE, Wanted};
 use crate::broker::Broker;
 
-/// How often it is looked whether anything is wanted.
+/// How often it is looked for snapshots that are due, and for jobs that nobody waits for.
 const LOOK: Duration = Duration::from_secs(1);
 const INDEX_TURN: Duration = Duration::from_millis(100);
-/// How often every partition's directory is looked into.
+/// How often every partition's directory is looked into. A keeper that has nothing to do sleeps so
+/// long: new metadata and new jobs wake it.
 const EXPIRY_TURN: Duration = Duration::from_secs(300);
 
 /// The partitions with some configuration, found again when the metadata has changed.
 #[derive(Default)]
 struct Chosen {
-    seen: Weak<MetadataImage>,
+    seen: Option<u64>,
     partitions: Vec<Wanted>,
 }
 
 impl Chosen {
     /// True when they were found again.
     fn refresh(&mut self, broker: &Broker, wants: fn(&TopicConfig) -> bool) -> bool {
-        let image = Arc::downgrade(&broker.metadata.image());
-        if std::mem::replace(&mut self.seen, image).ptr_eq(&self.seen) {
+        let applied = broker.metadata.applied();
+        if self.seen.replace(applied) == Some(applied) {
             return false;
         }
         self.partitions.clear();
@@ -50,24 +50,32 @@ impl Chosen {
 }
 
 #[derive(Default)]
-pub struct IndexKeeper(Chosen);
+pub struct IndexKeeper {
+    chosen: Chosen,
+    /// After a failure; new metadata does not end the rest.
+    rests_until: Option<Instant>,
+}
 
 impl IndexKeeper {
     /// Answers how long to wait for the next turn.
     pub fn run(&mut self, broker: &Broker) -> Duration {
-        let indexes = &broker.states.indexes;
-        let is_news = self.0.refresh(broker, |topic| topic.state_index);
-        if self.0.partitions.is_empty() {
+        let (indexes, now) = (&broker.states.indexes, broker.clock.now());
+        if let Some(until) = self.rests_until.filter(|until| *until > now) {
+            return until - now;
+        }
+        let is_news = self.chosen.refresh(broker, |topic| topic.state_index);
+        if self.chosen.partitions.is_empty() {
             if is_news {
                 indexes.destroy();
             }
-            return LOOK;
+            return EXPIRY_TURN;
         }
-        let Err(error) = indexes.follow(broker, &self.0.partitions) else {
+        let Err(error) = indexes.follow(broker, &self.chosen.partitions) else {
             return INDEX_TURN;
         };
         tracing::warn!(%error, "keys are looked for in the logs until their indexes are made anew");
         indexes.destroy();
+        self.rests_until = Some(broker.clock.now() + AFTER_FAILURE);
         AFTER_FAILURE
     }
 }
@@ -89,7 +97,9 @@ impl SnapshotKeeper {
             .chosen
             .refresh(broker, |topic| topic.state_snapshot_interval_ms > 0)
         {
-            self.turns_ms.clear();
+            let chosen = self.chosen.partitions.iter();
+            let ids: BTreeSet<_> = chosen.map(|(one, _)| (one.topic_id, one.index)).collect();
+            self.turns_ms.retain(|id, _| ids.contains(id));
         }
         for (partition, count) in &self.chosen.partitions {
             let now_ms = broker.clock.wall_ms();
@@ -116,7 +126,10 @@ impl SnapshotKeeper {
             self.expired_at = Some(now);
             expire_all(broker);
         }
-        LOOK
+        match self.chosen.partitions.is_empty() && broker.states.jobs.count() == 0 {
+            true => EXPIRY_TURN,
+            false => LOOK,
+        }
     }
 }
 

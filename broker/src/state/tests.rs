@@ -129,3 +129,18 @@ fn index_and_snapshots_come_and_go_with_the_configuration() {
     let listed = answer(&test.broker, &question(test, Ask::Snapshots));
     assert!(matches!(listed, Ok(Answer::Snapshots(all)) if all.len() == 1));
 }
+
+#[test]
+fn keepers_without_work_sleep_and_are_woken_when_partitions_have_their_configuration() {
+    let test = &broker();
+    let (mut indexes, mut snapshots) = (IndexKeeper::default(), SnapshotKeeper::default());
+    let sleep = indexes.run(&test.broker).min(snapshots.run(&test.broker));
+    assert!(sleep >= Duration::from_secs(60), "{sleep:?}");
+    let partition = test.broker.replicas.partitions.get("t", 0).unwrap();
+    let (seen, woken) = std::sync::mpsc::channel();
+    let wake = move || seen.send(partition.config().state_index).unwrap();
+    test.broker.metadata.on_applied(wake);
+    test.set_config(TOPIC, "t", "ottla.state.index", "true");
+    assert_eq!(woken.try_iter().last(), Some(true));
+    assert!(indexes.run(&test.broker) < Duration::from_secs(1));
+}

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ottla_storage::log::compact::LogAccess as _;
+
 use crate::testing::TestReplicas;
 
 use super::*;
@@ -96,4 +98,40 @@ fn marks_that_move_after_a_quiet_time_reach_their_files() {
     assert_eq!(written(30, checkpoint::RECOVERY_POINTS), Some(Offset(0)));
     test.replicas.flush.run(Job::Checkpoint(partition));
     assert_eq!(written(40, checkpoint::RECOVERY_POINTS), Some(Offset(1)));
+}
+
+#[test]
+fn nobody_goes_through_partitions_that_rest_until_one_is_touched() {
+    let test = TestReplicas::with_config(&[("ottla.durability", "memory")]);
+    test.create_topic("t", 2);
+    let partition = test.replicas.partitions.get("t", 0).unwrap();
+    let began = test.replicas.clock.now();
+    let mut housekeeper = Housekeeper::new(&test.replicas, began);
+    let mut seconds = 0;
+    let mut rests_after = |span: u64| {
+        for _ in 0..span {
+            seconds += 1;
+            housekeeper.run(&test.replicas, began + Duration::from_secs(seconds));
+            while test.replicas.flush.run_one() {}
+        }
+        !housekeeper.may_checkpoint && !housekeeper.may_release
+    };
+    assert!(rests_after(125));
+    append(&test, &partition, 10);
+    assert!(!rests_after(1));
+    // Retention looks at every log after 330 s.
+    assert!(rests_after(190));
+    assert_eq!(unchecked(&test.replicas), [false, false]);
+    let memory = partition.with_log(|log| log.index_heap_bytes());
+    assert_eq!(memory, Some(0));
+}
+
+#[test]
+fn turns_that_are_due_close_together_share_a_wake_up() {
+    let test = TestReplicas::with_config(&[]);
+    let began = test.replicas.clock.now();
+    let mut housekeeper = Housekeeper::new(&test.replicas, began);
+    let at = |ms| began + Duration::from_millis(ms);
+    // Files are closed after 2 s; the turns of each second have become a little late.
+    assert_eq!(housekeeper.run(&test.replicas, at(1_005)), at(2_005));
 }

@@ -147,6 +147,7 @@ impl Partition {
         let mut done = Replicated::default();
         let aborted = self.with_soon(|inner, effects| {
             if !inner.owes_aborts {
+                effects.found_nothing = true;
                 return Ok(());
             }
             inner.check_not_held()?;

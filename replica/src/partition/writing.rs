@@ -534,7 +534,11 @@ impl Partition {
     /// What was appended since the last checkpoint began: a start after a crash would have to
     /// check it.
     pub fn unchecked_bytes(&self) -> u64 {
-        self.with(|inner, _| inner.log().map_or(0, |_| inner.state.unchecked_bytes()))
+        self.with(|inner, effects| {
+            let bytes = inner.log().map_or(0, |_| inner.state.unchecked_bytes());
+            effects.found_nothing = bytes == 0;
+            bytes
+        })
     }
 }
 

@@ -23,6 +23,7 @@ mod offset_map;
 mod plan;
 mod rewrite;
 mod round;
+mod stretch;
 mod swap;
 mod transactions;
 

@@ -95,9 +95,23 @@ impl OldFiles {
 
     /// Gives the space back. What is gone already (with its topic, say) is no error.
     pub fn remove(&self) -> io::Result<()> {
+        if let Some(replaced) = &self.replaced {
+            forget_in_steps(&**replaced);
+        }
         self.paths
             .iter()
             .try_for_each(|path| remove_if_there(&*self.disk, path))
+    }
+}
+
+/// The last close frees all pages of a file in one system call, and whoever wants that core waits
+/// for milliseconds. Only a hint: the close frees what is left.
+fn forget_in_steps(file: &dyn DiskFile) {
+    /// The largest page of the page cache: one that a step cuts would stay.
+    const STEP_BYTES: u64 = 2 << 20;
+    for start in (0..file.len_bytes().unwrap_or(0)).step_by(STEP_BYTES as usize) {
+        let _ = file.forget_range(start..start + STEP_BYTES);
+        std::thread::yield_now();
     }
 }
 

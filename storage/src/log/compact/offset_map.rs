@@ -93,6 +93,12 @@ impl OffsetMap {
         }
     }
 
+    /// Asks the memory for the slots of all these keys at once; `put` would wait for each in turn.
+    pub(crate) fn load_slots(&self, keys: &[(KeyHash, Offset)]) {
+        let seen = keys.iter().map(|(hash, _)| self.slots[self.home(*hash)]);
+        std::hint::black_box(seen.fold(0, |all, slot| all ^ slot[0] ^ slot[2]));
+    }
+
     /// Whether a later record has the key of this one.
     pub(crate) fn is_superseded(&self, key: &[u8], offset: Offset, batch_last: Offset) -> bool {
         match self.bit_of(offset).filter(|_| offset <= batch_last) {
@@ -119,11 +125,15 @@ impl OffsetMap {
         [hash.h1, hash.h2]
     }
 
+    /// The high part of the product: even over the table without a division.
+    fn home(&self, hash: KeyHash) -> usize {
+        ((u128::from(hash[0]) * self.slots.len() as u128) >> 64) as usize
+    }
+
     /// The slot of a hash, or the free one where it would go.
     fn find(&self, hash: KeyHash) -> usize {
         let slots = self.slots.len();
-        // The high part of the product: even over the table without a division.
-        let mut at = ((u128::from(hash[0]) * slots as u128) >> 64) as usize;
+        let mut at = self.home(hash);
         loop {
             let slot = &self.slots[at];
             if slot[2] == 0 || slot[..2] == hash {

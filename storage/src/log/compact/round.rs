@@ -10,7 +10,6 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use ottla_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordBatchView};
 use ottla_protocol::record::{RecordError, RecordLimits, Records};
 use ottla_protocol::types::Offset;
@@ -19,6 +18,7 @@ use super::CompactionError;
 use super::offset_map::{KeyHash, OffsetMap};
 use super::plan::{Cleanable, Extent, groups};
 use super::rewrite::{ActiveProducers, Counts, Decision, Rewrite};
+use super::stretch::Stretch;
 use super::transactions::{Marker, PassedTransactions};
 use crate::disk::{Disk, DiskFile, read_file};
 use crate::layout::SegmentFile;
@@ -366,6 +366,7 @@ impl Compaction {
             return Ok(None);
         };
         self.map.check_offsets(&keys, header.last_offset());
+        self.map.load_slots(&keys);
         for (key, offset) in keys {
             if !self.map.put(key, offset) {
                 return Ok(Some(Offset(offset.0 - 1)));
@@ -564,8 +565,9 @@ struct Reader {
     /// Where the next batch begins, and the offset from which it may.
     position: u64,
     expected: Offset,
-    /// A stretch of the file from `start` on, mapped if possible, and how long the next is to be.
-    view: Bytes,
+    /// A stretch of the file from `start` on, and how long the next is to be. It is a copy: to
+    /// end a map holds a core, and producers who want it, for milliseconds.
+    view: Stretch,
     start: u64,
     buffer_bytes: usize,
     /// The batch at hand, in the file.
@@ -590,7 +592,7 @@ impl Reader {
             size_bytes: extent.size_bytes,
             position: 0,
             expected: extent.base_offset,
-            view: Bytes::new(),
+            view: Stretch::default(),
             start: 0,
             buffer_bytes: compaction.limits.io_buffer_bytes.max(BUFFER_BYTES_MIN),
             current: 0..0,
@@ -664,10 +666,9 @@ impl Reader {
             if !pace(want as u64) {
                 return Err(CompactionError::Stopped);
             }
-            let view = self.file.view(self.position..self.position + want as u64);
-            self.view = view.map_err(|error| match error.kind() {
+            let read = self.view.read(&*self.file, self.position, want);
+            read.map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound => CompactionError::Overtaken,
-                io::ErrorKind::UnexpectedEof => self.bad(Fault::CutOff),
                 _ => CompactionError::io(&self.path, error),
             })?;
             self.start = self.position;
