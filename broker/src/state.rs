@@ -188,6 +188,7 @@ fn at_desk<T>(
             partition,
             watch,
             last_view: Default::default(),
+            courtesy: Default::default(),
         },
         snapshots: &broker.states.snapshots,
         index: None,

@@ -30,8 +30,8 @@ use crate::partition::{Partition, PartitionError};
 
 mod pace;
 
-pub use pace::Pause;
 pub(crate) use pace::Throttle;
+pub use pace::{Courtesy, Pause};
 
 type Id = (TopicId, i32);
 
@@ -265,9 +265,9 @@ impl Cleaner {
         let began = replicas.clock.now();
         let share = config.log_cleaner.io_max_bytes_per_second / threads(replicas) as f64;
         let mut throttle = Throttle::new(share, began);
+        let courtesy = Courtesy::default();
         let mut pace = |bytes| {
-            // Niceness alone lets a producer's request wait for the end of this time slice.
-            std::thread::yield_now();
+            courtesy.let_others_run(&*replicas.clock);
             let wait = throttle.passed(bytes, replicas.clock.now());
             (wait.is_zero() || pause(wait)) && !self.is_stopping()
         };

@@ -22,6 +22,8 @@ use crate::state::keeper::{IndexKeeper, SnapshotKeeper};
 const THREADS_MAX: usize = 4;
 /// Each also holds an object of the archive.
 const ARCHIVE_THREADS: usize = 2;
+/// Producers may end while passes still wait.
+const LOOK_FOR_QUIET: Duration = Duration::from_secs(1);
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
@@ -88,7 +90,10 @@ fn spare(broker: &Arc<Broker>) -> io::Result<Crew> {
     if (2..=THREADS_MAX).contains(&cores()) {
         add(&mut crew, "state-spare", broker, |broker| {
             while is_quiet(broker) && broker.states.jobs.run_one(broker, Lane::Pass) {}
-            LONG
+            match broker.states.jobs.count() {
+                0 => LONG,
+                _ => LOOK_FOR_QUIET,
+            }
         })?;
     }
     Ok(crew)

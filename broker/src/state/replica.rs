@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::record::RecordLimits;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_replica::cleaner::Courtesy;
 use ottla_replica::log_dirs::Room;
 use ottla_replica::partition::{Isolation, Partition, PartitionError, ReadFrom, Reading};
 use ottla_state::Refusal;
@@ -27,6 +28,7 @@ pub(super) struct Hosted<'a> {
     pub(super) watch: Watch<'a>,
     /// Keeps its map for the next read.
     pub(super) last_view: Cell<Bytes>,
+    pub(super) courtesy: Courtesy,
 }
 
 impl Source for Hosted<'_> {
@@ -63,8 +65,7 @@ impl Source for Hosted<'_> {
     }
 
     fn reached(&self, offset: i64) -> Result<(), Refusal> {
-        // Niceness alone lets a thread of the network wait for the end of this one's time slice.
-        std::thread::yield_now();
+        self.courtesy.let_others_run(&*self.broker.clock);
         match !self.broker.states.is_stopping() && (self.watch)(offset) {
             true => Ok(()),
             false => Err(not_now("the broker has ended the work")),

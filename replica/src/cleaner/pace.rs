@@ -1,7 +1,10 @@
 //! How fast compaction, the scrub and moves between log directories may read and write: a budget
-//! that fills with time and is overdrawn by one buffer at most.
+//! that fills with time and is overdrawn by one buffer at most. And when they let others run.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
+
+use crate::clock::Clock;
 
 /// Waits; false when the wait ended because everything is to end.
 pub type Pause<'a> = &'a mut dyn FnMut(Duration) -> bool;
@@ -35,9 +38,52 @@ impl Throttle {
     }
 }
 
+/// For long work in the background. Niceness alone lets a producer's request wait for the end of
+/// that thread's time slice, so it yields its core between steps. But each yield gives up a slice,
+/// and where all cores are busy compaction would get a fifth of its share. So after a yield the
+/// thread works for half as long as it had to wait.
+#[derive(Default)]
+pub struct Courtesy {
+    works_until: Cell<Option<Instant>>,
+}
+
+impl Courtesy {
+    pub fn let_others_run(&self, clock: &dyn Clock) {
+        self.step(|| clock.now(), std::thread::yield_now);
+    }
+
+    fn step(&self, now: impl Fn() -> Instant, yield_core: impl FnOnce()) {
+        let before = now();
+        if self.works_until.get().is_none_or(|until| until <= before) {
+            yield_core();
+            let after = now();
+            self.works_until.set(Some(after + (after - before) / 2));
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_step_yields_unless_that_took_long() {
+        let yields_of_100_steps = |waits_us| {
+            let (now, courtesy, mut yields) = (Cell::new(Instant::now()), Courtesy::default(), 0);
+            let pass = |us| now.set(now.get() + Duration::from_micros(us));
+            for _ in 0..100 {
+                let yield_core = || {
+                    yields += 1;
+                    pass(waits_us);
+                };
+                courtesy.step(|| now.get(), yield_core);
+                pass(100);
+            }
+            yields
+        };
+        assert_eq!(yields_of_100_steps(50), 100, "one request");
+        assert_eq!(yields_of_100_steps(10_000), 2, "all cores are busy");
+    }
 
     #[test]
     fn a_rate_is_kept_over_time_and_a_little_is_saved_up() {
