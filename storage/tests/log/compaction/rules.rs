@@ -289,7 +289,7 @@ fn young_records_wait_and_old_ones_do_not_wait_for_ever() {
 }
 
 #[test]
-fn a_round_sees_its_sources_mapped_and_keeps_no_map() {
+fn a_round_on_a_real_disk_maps_nothing() {
     let (dir, budget) = (tempfile::tempdir().unwrap(), Budget::new(100, 100));
     let disk = RealDisk::open(dir.path(), &budget).unwrap();
     let log = Log::create(Arc::new(disk), DIR, TopicId::ZERO, LogConfig::default()).unwrap();
@@ -311,5 +311,5 @@ fn a_round_sees_its_sources_mapped_and_keeps_no_map() {
     };
     let stats = compact(&world.log, &cleanable, limits, &mut pace, &mut |_| {});
     assert_eq!(stats.unwrap().records_kept, 7);
-    assert_eq!((most, budget.maps()), (1, 0));
+    assert_eq!((most, budget.maps()), (0, 0));
 }
