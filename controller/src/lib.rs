@@ -24,6 +24,7 @@ pub mod kafka;
 pub mod raft;
 pub mod reconstruct;
 pub mod record;
+pub mod version;
 
 pub use crate::raft::{
     Controller, ControllerError, ControllerOptions, Event, QuorumState, StepError,

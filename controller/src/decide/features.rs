@@ -9,6 +9,7 @@ use crate::command::{CommandReply, FeatureUpdate, FeatureUpdateMode, UpdateFeatu
 use crate::decide::Decision;
 use crate::image::MetadataImage;
 use crate::record::{FeatureRange, MetadataRecord};
+use crate::version::{Level, OTTLA_VERSION};
 
 /// One feature of this release: name, levels it runs, level that a new cluster starts with (0:
 /// none).
@@ -42,6 +43,12 @@ pub const FEATURES: &[Feature] = &[
         min: 7,
         max: 33,
         bootstrap: 33,
+    },
+    Feature {
+        name: OTTLA_VERSION,
+        min: Level::BASE.0,
+        max: Level::NEWEST.0,
+        bootstrap: Level::NEWEST.0,
     },
     // An epoch for each transaction (KIP-890); clients speak the older protocol below level 2.
     Feature {
