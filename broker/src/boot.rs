@@ -12,14 +12,16 @@ use std::time::Instant;
 use ottla_config::{Config, Listener, SecurityProtocol};
 use ottla_controller::command::{RegisterBroker, RegisterBrokerError};
 use ottla_controller::decide::supported_features;
+use ottla_controller::image::BrokerImage;
 use ottla_controller::record::BrokerEndpoint;
 use ottla_controller::{
     Command, CommandReply, Controller, ControllerError, ControllerOptions, Refusal,
 };
 use ottla_metrics::Metrics;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::clock::Clock;
 use ottla_replica::log_dirs::{LogDir, LogDirs};
+use ottla_replica::trust::LastRun;
 use ottla_storage::disk::Disk;
 use ottla_storage::image::ImageHome;
 use ottla_storage::layout::{DirectoryId, Identity, NewIds, Wanted};
@@ -58,6 +60,8 @@ pub struct Home {
     pub log_dirs: Vec<Arc<LogDir>>,
     /// Where images of internal topics are kept; `None`: nowhere.
     pub images: Option<Arc<dyn ImageHome>>,
+    /// A log directory of an earlier start is no longer configured.
+    pub has_dropped_dir: bool,
 }
 
 impl Home {
@@ -70,6 +74,7 @@ impl Home {
             cluster_id: identity.cluster_id.clone(),
             log_dirs: vec![Arc::new(dir)],
             images: None,
+            has_dropped_dir: false,
         }
     }
 }
@@ -141,6 +146,10 @@ pub struct Arrival {
     registration: Option<RegisterBroker>,
     is_alone: bool,
     is_asked: bool,
+    /// Where the metadata log on this node's disk ended.
+    found_to: Offset,
+    /// The broker's last registration, once the metadata here is current.
+    previous: Option<Option<Arc<BrokerImage>>>,
     answer: Arc<Mutex<Option<CommandReply>>>,
 }
 
@@ -172,7 +181,10 @@ impl Arrival {
             let ids: Vec<_> = voters.iter().map(|voter| voter.id.to_string()).collect();
             return Err(BootError::InCompany(ids.join(", ")));
         }
+        let image = controller.image();
         Ok(Arrival {
+            found_to: controller.last_position(),
+            previous: company.is_none().then(|| image.brokers.get(node).cloned()),
             registration: config
                 .replication
                 .is_broker
@@ -196,7 +208,11 @@ impl Arrival {
         {
             let answered = Arc::clone(&self.answer);
             let done = move |reply| *answered.lock() = Some(reply);
-            let command = Command::RegisterBroker(registration.clone());
+            let command = match self.previous {
+                Some(_) => Command::RegisterBroker(registration.clone()),
+                // It changes nothing, and is answered when this node knows what the leader knows.
+                None => Command::elect_preferred(Vec::new()),
+            };
             self.driver.mailbox().submit(command, Box::new(done));
         }
         self.driver.turn(now, now_ms)?;
@@ -213,6 +229,12 @@ impl Arrival {
                     self.driver.fail_if_stalled()?;
                 }
                 Ok(Some("a leader of the metadata quorum".to_owned()))
+            }
+            Some(CommandReply::LeadersElected(_)) => {
+                let node = self.driver.controller().node_id();
+                self.previous = Some(image.brokers.get(node).cloned());
+                self.is_asked = false;
+                Ok(Some("the registration of this broker".to_owned()))
             }
             Some(CommandReply::BrokerRegistered(registered)) => {
                 self.driver.registered(registered?);
@@ -236,6 +258,7 @@ impl Arrival {
         chance: &mut StdRng,
     ) -> (Arc<Broker>, ControllerDriver) {
         let broker = Broker::new(Seams {
+            last_run: self.last_run(home),
             config: Arc::clone(config),
             clock,
             metrics,
@@ -245,7 +268,26 @@ impl Arrival {
             images: home.images.clone(),
             seed: chance.random(),
         });
+        let heartbeats = &self.driver.mailbox().heartbeats;
+        heartbeats.watch_disks(&broker.replicas);
         (broker, self.driver)
+    }
+
+    fn last_run(&self, home: &Home) -> LastRun {
+        let Some(Some(previous)) = &self.previous else {
+            return LastRun {
+                may_lack_logs: true,
+                ..LastRun::default()
+            };
+        };
+        let is_gone = |id: &Uuid| home.log_dirs.iter().all(|dir| dir.id.0 != *id);
+        LastRun {
+            epoch: Some(previous.epoch),
+            log_dirs: previous.log_dirs.clone(),
+            may_lack_logs: home.has_dropped_dir || previous.log_dirs.iter().any(is_gone),
+            // A broker epoch is the position of its registration.
+            is_metadata_older: self.found_to.0 < previous.epoch.0,
+        }
     }
 }
 

@@ -21,6 +21,7 @@ use ottla_replica::manager::{self, ReplicaManager, Tenants};
 use ottla_replica::metadata::MetadataCache;
 use ottla_replica::mover::Mover;
 use ottla_replica::partition::map::{HostedTopic, PartitionMap};
+use ottla_replica::trust::LastRun;
 use ottla_security::quota::Buckets;
 use ottla_storage::image::ImageHome;
 use parking_lot::Mutex;
@@ -64,6 +65,8 @@ pub trait ControllerHandle: Send + Sync {
     fn history(&self, lent: Lent);
     /// For how long this broker is a leader for others.
     fn lease(&self) -> &Arc<Lease>;
+    /// This node cannot write its metadata log, so its metadata may be stale.
+    fn is_stalled(&self, now: Instant) -> bool;
     /// Brokers that may be dead.
     fn suspects(&self) -> &Suspects;
 }
@@ -175,6 +178,7 @@ pub struct Groups<'a> {
 
 /// What a broker cannot make itself.
 pub struct Seams {
+    pub last_run: LastRun,
     pub config: Arc<Config>,
     pub clock: Arc<dyn Clock>,
     pub metrics: Arc<Metrics>,
@@ -199,6 +203,7 @@ impl Broker {
             metrics: Arc::clone(&seams.metrics),
             image: seams.image,
             lease: Arc::clone(seams.controller.lease()),
+            last_run: seams.last_run,
             log_dirs: seams.log_dirs,
             seed: chance.random(),
         });

@@ -30,6 +30,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::broker::{Broker, ControllerHandle, Done, Lent};
+use crate::forwarded::Forwarded;
 use crate::peers::heartbeats::{Heartbeats, Office};
 use crate::peers::{Greeting, Standing};
 use crate::publisher::{Publisher, concerns_partitions};
@@ -41,6 +42,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(500);
 /// How often a fenced broker asks to be let back in.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// How long an unclean election waits for running replicas to report their logs.
+const REPORTS_WAIT: Duration = Duration::from_secs(2);
+/// How often the leader looks for disks that hang or are full.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A node without others has nobody to send heartbeats to.
 const REST: Duration = Duration::from_secs(1);
 
@@ -73,7 +78,7 @@ pub enum News {
     /// Its process does not run.
     Ended(BrokerId),
     /// Of a command that was passed on.
-    Passed(Posted, Passed),
+    Passed(u64, Passed),
     /// This node is about to stop: another one leads the quorum from now on, if one can.
     Leaves,
     /// Somebody looks into the past.
@@ -87,6 +92,8 @@ pub struct Posted {
     /// Another node's: it is answered here or not at all, and told nobody else.
     is_foreign: bool,
     give_up_at: Option<Instant>,
+    /// An unclean election waits until then for the reports of running replicas.
+    reports_due: Option<Instant>,
 }
 
 /// Where commands and news wait for the controller, and where its quorum can be looked at.
@@ -178,6 +185,7 @@ impl Mailbox {
             done,
             is_foreign: true,
             give_up_at: None,
+            reports_due: None,
         });
     }
 
@@ -228,6 +236,7 @@ impl ControllerHandle for Mailbox {
             done,
             is_foreign: false,
             give_up_at: None,
+            reports_due: None,
         });
     }
 
@@ -244,6 +253,10 @@ impl ControllerHandle for Mailbox {
 
     fn history(&self, lent: Lent) {
         self.tell(News::WantsHistory(lent));
+    }
+
+    fn is_stalled(&self, now: Instant) -> bool {
+        self.heartbeats.is_stalled(now)
     }
 
     fn suspects(&self) -> &Suspects {
@@ -284,6 +297,8 @@ pub struct ControllerDriver {
     asked_back_at: Option<Instant>,
     registered: Option<BrokerEpoch>,
     reported_ends: ReportedEnds,
+    forwarded: Forwarded<Posted>,
+    disks_checked_at: Instant,
 }
 
 impl ControllerDriver {
@@ -305,6 +320,8 @@ impl ControllerDriver {
             asked_back_at: None,
             registered: None,
             reported_ends: ReportedEnds::default(),
+            forwarded: Forwarded::new(),
+            disks_checked_at: now,
         }
     }
 
@@ -336,7 +353,11 @@ impl ControllerDriver {
         if self.company.is_some() {
             self.note_turn(now);
             self.watch_brokers(now, now_ms);
+            self.watch_disks(now, now_ms);
             self.ask_back(now);
+            for posted in self.forwarded.expire(self.controller.leader(), now) {
+                self.settle(posted, Passed::Lost);
+            }
         }
         let events = match self.controller.poll(now) {
             Ok(events) => events,
@@ -345,6 +366,9 @@ impl ControllerDriver {
                 return Err(error);
             }
         };
+        if !self.controller.is_stalled() {
+            self.mailbox.heartbeats.note_progress(now);
+        }
         *self.mailbox.standing.lock() = match () {
             () if self.controller.is_joining() => Standing::Empty,
             () if self.controller.is_untouched() => Standing::Founded,
@@ -438,8 +462,19 @@ impl ControllerDriver {
                 }
             }
             News::WantsHistory(lent) => lent(self.controller.history()),
-            News::Leaves => self.controller.hand_over(),
-            News::Passed(posted, Passed::Answered(position, reply)) => match reply {
+            News::Leaves => self.controller.hand_over(|_| true),
+            News::Passed(ticket, passed) => {
+                if let Some(posted) = self.forwarded.answered(ticket) {
+                    self.settle(posted, passed);
+                }
+            }
+        }
+    }
+
+    /// What follows for a command that was passed on.
+    fn settle(&mut self, posted: Posted, passed: Passed) {
+        match passed {
+            Passed::Answered(position, reply) => match reply {
                 // Nothing has come of it.
                 CommandReply::Refused(Refusal::NotLeader { .. }) => self.leaderless.push(posted),
                 reply => self
@@ -447,8 +482,8 @@ impl ControllerDriver {
                     .publisher
                     .answer_at(position, reply, posted.done),
             },
-            News::Passed(posted, Passed::NotSent) => self.leaderless.push(posted),
-            News::Passed(posted, Passed::Lost) => {
+            Passed::NotSent => self.leaderless.push(posted),
+            Passed::Lost => {
                 let leader = self.controller.leader();
                 (posted.done)(CommandReply::Refused(Refusal::LeadershipLost { leader }));
             }
@@ -461,9 +496,11 @@ impl ControllerDriver {
         if self.company.is_none() || self.controller.is_leader() || posted.is_foreign {
             let mut command = posted.command.clone();
             let kept = (self.company.is_some() && !posted.is_foreign).then(|| command.clone());
-            if let Command::ElectLongest { partitions } = &mut command {
-                self.reported_ends
-                    .complete(&self.controller.image(), partitions, now);
+            if !self.add_reports(&mut command, now)
+                && now < *posted.reports_due.get_or_insert(now + REPORTS_WAIT)
+            {
+                self.leaderless.push(posted);
+                return;
             }
             let ticket = self.controller.submit(command, now_ms);
             self.owed.insert(ticket, (kept, posted));
@@ -477,10 +514,49 @@ impl ControllerDriver {
         match (leader.filter(|leader| *leader != own), &self.company) {
             (Some(leader), Some(company)) => {
                 let (mailbox, command) = (Arc::clone(&self.mailbox), posted.command.clone());
-                let done = move |passed| mailbox.tell(News::Passed(posted, passed));
+                let ticket = self.forwarded.add(leader, posted, now);
+                let done = move |passed| mailbox.tell(News::Passed(ticket, passed));
                 company.peers.pass_on(leader, &command, Box::new(done));
             }
             _ => self.leaderless.push(posted),
+        }
+    }
+
+    /// Gives a command what only the active controller has heard. False: reports are missing.
+    fn add_reports(&mut self, command: &mut Command, now: Instant) -> bool {
+        let image = self.controller.image();
+        match command {
+            Command::ElectLongest { partitions } => {
+                self.reported_ends.complete(&image, partitions, now);
+            }
+            Command::ElectPreferred { troubles, .. } => {
+                *troubles = self.mailbox.heartbeats.disk_troubles(now);
+            }
+            Command::ElectUnclean { partitions, ends } => {
+                let is_complete;
+                (*ends, is_complete) = self.reported_ends.of(&image, partitions);
+                return is_complete || self.company.is_none();
+            }
+            _ => {}
+        }
+        true
+    }
+
+    /// The leader moves leaderships off disks that hang or are full, its own of the quorum too.
+    fn watch_disks(&mut self, now: Instant, now_ms: i64) {
+        if !self.controller.is_leader() || now < self.disks_checked_at + DISK_CHECK_INTERVAL {
+            return;
+        }
+        self.disks_checked_at = now;
+        let heartbeats = &self.mailbox.heartbeats;
+        let troubles = heartbeats.disk_troubles(now);
+        if troubles.affect_metadata(self.controller.node_id()) {
+            let is_sound = |id| heartbeats.hears(id, now) && !troubles.affect_metadata(id);
+            self.controller.hand_over(is_sound);
+        }
+        if !troubles.0.is_empty() {
+            // Nobody waits for the reply: the next check repeats what is still to do.
+            self.controller.submit(Command::HandOver(troubles), now_ms);
         }
     }
 
@@ -544,6 +620,7 @@ impl ControllerDriver {
                 // Another leader judges by what it has heard itself.
                 is_foreign: true,
                 give_up_at: None,
+                reports_due: None,
             };
             self.place(fence, now, now_ms);
         }
@@ -580,7 +657,12 @@ impl ControllerDriver {
         self.mailbox.close();
         let leaderless = std::mem::take(&mut self.leaderless).into_iter();
         let owed = std::mem::take(&mut self.owed).into_values();
-        for posted in owed.map(|(_, posted)| posted).chain(leaderless) {
+        let forwarded = self.forwarded.take_all();
+        for posted in owed
+            .map(|(_, posted)| posted)
+            .chain(leaderless)
+            .chain(forwarded)
+        {
             (posted.done)(CommandReply::Refused(Refusal::LeadershipLost {
                 leader: None,
             }));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ottla_config::InternalTopic;
 use ottla_controller::command::{AlterPartitions, LogEnd, LogEnds, Reassignment, ReplicaEnd};
@@ -12,6 +12,7 @@ use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_replica::isr_changes;
+use ottla_replica::trust::Trust;
 
 use crate::broker::Broker;
 
@@ -47,14 +48,20 @@ pub fn propose_isr(broker: &Arc<Broker>, all: bool, now: Instant) {
 }
 
 /// What the controller has to hear of this broker's logs: which of them may have lost committed
-/// records, and where those end that are being compared. Repeated until the metadata shows it.
+/// records, and where those end that have no leader. Repeated until the metadata shows it.
 pub fn reports_of_logs(broker: &Broker) -> Vec<Command> {
-    let doubted = broker.replicas.isr_changes.doubted();
-    let doubts = doubted
-        .chunks(PARTITIONS_MAX)
-        .map(|some| Command::DoubtLogs {
-            broker_id: broker.node_id,
-            partitions: some.to_vec(),
+    let doubted = isr_changes::doubted(&broker.replicas);
+    let doubts = [Trust::Suspect, Trust::Unproven]
+        .into_iter()
+        .flat_map(|trust| {
+            let such = doubted.iter().filter(|(_, its)| *its == trust);
+            let keys: Vec<_> = such.map(|(key, _)| *key).collect();
+            let commands = keys.chunks(PARTITIONS_MAX).map(|some| Command::DoubtLogs {
+                broker_id: broker.node_id,
+                partitions: some.to_vec(),
+                is_intact: trust == Trust::Unproven,
+            });
+            commands.collect::<Vec<_>>()
         });
     let ends = log_ends(broker);
     let elections = ends
@@ -73,7 +80,7 @@ fn log_ends(broker: &Broker) -> Vec<LogEnds> {
     for topic in image.topics.iter() {
         for (index, p) in (0i32..)
             .zip(&topic.partitions)
-            .filter(|(_, p)| p.compares_logs())
+            .filter(|(_, p)| p.leader == BrokerId::NONE)
         {
             let Some(replica) = broker.replicas.partitions.get(&topic.name, index) else {
                 continue;
@@ -93,8 +100,10 @@ fn log_ends(broker: &Broker) -> Vec<LogEnds> {
                     broker_id: own.id,
                     broker_epoch: own.epoch,
                     log,
+                    is_intact: replica.trust() != Trust::Suspect,
                 }],
                 is_overdue: false,
+                waited: Duration::ZERO,
             });
         }
     }
@@ -117,7 +126,7 @@ pub fn elect_preferred(broker: &Arc<Broker>) {
         partitions = partitions.len(),
         "partitions are given back to their preferred leaders"
     );
-    let command = Command::ElectPreferred { partitions };
+    let command = Command::elect_preferred(partitions);
     broker.controller.submit(command, Box::new(drop));
 }
 

@@ -17,6 +17,7 @@ pub mod coordinators;
 pub mod couriers;
 pub mod errors;
 pub mod fetch_session;
+mod forwarded;
 pub mod handlers;
 pub mod known_clients;
 pub mod leading;

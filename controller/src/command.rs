@@ -8,12 +8,14 @@ mod security;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_protocol::topic_name::TopicNameError;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::decide::DiskTroubles;
 use crate::record::{BrokerEndpoint, BrokerEpoch, ConfigResource, FeatureRange, PartitionEpoch};
 
 pub use security::{SecurityChange, SecurityChanged, SecurityError};
@@ -38,15 +40,25 @@ pub enum Command {
     /// Gives partitions back to their first replicas, where these are in sync.
     ElectPreferred {
         partitions: Vec<(TopicId, i32)>,
+        /// Filled in on the active controller.
+        #[serde(skip)]
+        troubles: DiskTroubles,
     },
     /// Partitions without a leader get one, even if it misses records.
     ElectUnclean {
         partitions: Vec<(TopicId, i32)>,
+        /// The reports for each partition; filled in on the active controller.
+        #[serde(skip)]
+        ends: Vec<Vec<ReplicaEnd>>,
     },
     /// The broker may have lost committed records of these partitions.
     DoubtLogs {
         broker_id: BrokerId,
         partitions: Vec<(TopicId, i32)>,
+        /// The broker knows of no loss, but cannot prove these logs current: it asks for a
+        /// comparison before it leads them. A controller of level 0 takes that for a loss.
+        #[serde(default)]
+        is_intact: bool,
     },
     /// Partitions that compare their logs get the longest as leader, once all ends are known.
     ElectLongest {
@@ -80,6 +92,27 @@ pub enum Command {
     AlterSecurity {
         changes: Vec<SecurityChange>,
     },
+    /// Moves leaderships off disks that hang or are full. The active controller gives it to itself;
+    /// it is never sent to another node.
+    #[serde(skip)]
+    HandOver(DiskTroubles),
+}
+
+impl Command {
+    /// [`Command::ElectPreferred`] as a broker asks for it.
+    pub fn elect_preferred(partitions: Vec<(TopicId, i32)>) -> Command {
+        let troubles = DiskTroubles::default();
+        Command::ElectPreferred {
+            partitions,
+            troubles,
+        }
+    }
+
+    /// [`Command::ElectUnclean`] as a broker asks for it.
+    pub fn elect_unclean(partitions: Vec<(TopicId, i32)>) -> Command {
+        let ends = Vec::new();
+        Command::ElectUnclean { partitions, ends }
+    }
 }
 
 /// Sent by every broker process when it starts, and again with the same `incarnation_id` when it is
@@ -126,6 +159,9 @@ pub struct LogEnds {
     pub replicas: Vec<ReplicaEnd>,
     /// Offline replicas outside the ELR were waited for long enough.
     pub is_overdue: bool,
+    /// Since the first report; filled in on the active controller.
+    #[serde(skip)]
+    pub waited: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -134,6 +170,9 @@ pub struct ReplicaEnd {
     pub broker_epoch: BrokerEpoch,
     /// `None`: the log is offline.
     pub log: Option<LogEnd>,
+    /// The broker knows of no loss of records that this replica had confirmed.
+    #[serde(default)]
+    pub is_intact: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -356,7 +395,7 @@ pub enum ElectLeaderError {
     UnknownPartition,
     #[error("the partition has the leader it should have")]
     NotNeeded,
-    #[error("the preferred replica is not there or not in sync")]
+    #[error("the preferred replica is not there, not in sync, or its disk takes no records")]
     NotAvailable,
     #[error("no replica of the partition is there")]
     NobodyThere,

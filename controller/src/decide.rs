@@ -9,6 +9,7 @@
 
 mod brokers;
 mod configs;
+mod disks;
 mod features;
 mod longest_log;
 mod mirrors;
@@ -30,6 +31,7 @@ use crate::command::{Command, CommandReply};
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
+pub use disks::{DiskTrouble, DiskTroubles};
 pub use features::{FEATURES, bootstrap, supported_features};
 pub use longest_log::ReportedEnds;
 pub use producer_ids::PRODUCER_ID_BLOCK_COUNT;
@@ -88,14 +90,19 @@ pub fn decide(
             broker_epoch,
         } => brokers::unfence(image, limits, *broker_id, *broker_epoch),
         Command::AlterPartitions(request) => replicas::alter(image, limits, request),
-        Command::ElectPreferred { partitions } => {
-            replicas::elect_preferred(image, limits, partitions)
+        Command::ElectPreferred {
+            partitions,
+            troubles,
+        } => replicas::elect_preferred(image, limits, partitions, troubles),
+        Command::ElectUnclean { partitions, ends } => {
+            longest_log::elect_unclean(image, limits, partitions, ends)
         }
-        Command::ElectUnclean { partitions } => replicas::elect_unclean(image, limits, partitions),
+        Command::HandOver(troubles) => disks::hand_over(image, limits, troubles),
         Command::DoubtLogs {
             broker_id,
             partitions,
-        } => longest_log::doubt(image, limits, *broker_id, partitions),
+            is_intact,
+        } => longest_log::doubt(image, limits, (*broker_id, *is_intact), partitions),
         Command::ElectLongest { partitions } => longest_log::elect(image, limits, partitions),
         Command::Reassign {
             partitions,

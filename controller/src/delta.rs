@@ -91,6 +91,11 @@ impl MetadataDelta {
             MetadataRecord::RemoveTopic { topic_id } => self.note_removed(before, *topic_id),
             MetadataRecord::Partition(r) => self.note_partition(r.topic_id, r.partition),
             MetadataRecord::PartitionChange(r) => self.note_partition(r.topic_id, r.partition),
+            MetadataRecord::UncleanElection {
+                topic_id,
+                partition,
+                ..
+            } => self.note_partition(*topic_id, *partition),
             MetadataRecord::Config { resource, .. } => {
                 self.configs_changed.insert(resource.clone());
             }

@@ -95,6 +95,14 @@ impl MetadataImage {
             MetadataRecord::PartitionChange(r) => {
                 Arc::make_mut(&mut self.topics).change_partition(r);
             }
+            MetadataRecord::UncleanElection {
+                topic_id,
+                partition,
+                leader_epoch,
+            } => {
+                let topics = Arc::make_mut(&mut self.topics);
+                topics.note_unclean_election(*topic_id, *partition, *leader_epoch);
+            }
             MetadataRecord::Config {
                 resource,
                 name,

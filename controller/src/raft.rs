@@ -92,6 +92,8 @@ pub struct Controller {
     /// When it is tried again, and a snapshot that could not be written.
     try_again_at: Instant,
     stopped: bool,
+    /// This node has lost entries that it had confirmed, at least up to this index; `members.rs`.
+    lost_to: Option<u64>,
 }
 
 /// The files with which a node begins alone, with these records as the cluster's past: names in
@@ -159,6 +161,7 @@ impl Controller {
             stalled: None,
             try_again_at: now,
             stopped: false,
+            lost_to: None,
             options,
         };
         controller.check_cluster_id()?;
@@ -182,6 +185,9 @@ impl Controller {
             if self.stopped || self.stalled.is_some() {
                 return;
             }
+            if self.lost_to.is_some() {
+                self.node.raft.election_elapsed = 0;
+            }
             let elapsed = self.node.raft.election_elapsed;
             self.node.tick();
             for ticks in self.silent.values_mut() {
@@ -203,6 +209,16 @@ impl Controller {
             Some(_) => self.try_again_at,
             None => self.ticks.next_at(),
         }
+    }
+
+    /// Whether changes of the metadata wait for a disk that takes nothing.
+    pub fn is_stalled(&self) -> bool {
+        self.stalled.is_some()
+    }
+
+    /// The position of the last entry in this node's metadata log.
+    pub fn last_position(&self) -> Offset {
+        position(self.node.raft.raft_log.last_index())
     }
 
     /// For who does not want to wait for a disk that takes nothing: it has failed.
@@ -255,6 +271,7 @@ impl Controller {
             return Err(StepError::Raft(raft::Error::ProposalDropped));
         }
         let message = wire::decode(from, self.options.node_id, message)?;
+        self.notice_lost_entries(&message);
         self.check_newcomer(&message)?;
         self.check_against_log(&message)?;
         self.silent.insert(message.from, 0);
@@ -465,6 +482,7 @@ impl Controller {
         self.delta
             .merge(MetadataDelta::between(&self.image, &image));
         self.image = Arc::new(image);
+        self.notice_rejoined();
         self.check_cluster_id()
     }
 
@@ -481,6 +499,7 @@ impl Controller {
         self.image = Arc::new(image);
         self.check_cluster_id()?;
         self.proposals.applied(&self.image, &mut self.replies);
+        self.notice_rejoined();
         Ok(())
     }
 

@@ -169,6 +169,12 @@ pub enum MetadataRecord {
     /// Creates partition `partition`, which must be the next one, or replaces it.
     Partition(PartitionRecord),
     PartitionChange(PartitionChangeRecord),
+    /// The leader of that epoch was elected although it may lack committed records.
+    UncleanElection {
+        topic_id: TopicId,
+        partition: i32,
+        leader_epoch: LeaderEpoch,
+    },
     /// `None` removes the key.
     Config {
         resource: ConfigResource,

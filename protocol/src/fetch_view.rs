@@ -29,6 +29,38 @@ const PARTITION_MIN_BYTES: usize = 16;
 /// An empty name and no partitions.
 const TOPIC_MIN_BYTES: usize = 2;
 
+/// A private tag of a follower's request, with its [`Objection`]s. A leader that does not know the
+/// tag ignores it, which counts as a refusal to resign.
+pub const OBJECTIONS_TAG: u32 = 10_003;
+
+/// A follower has committed records from `offset` on that its leader lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Objection {
+    pub topic_id: TopicId,
+    pub partition: i32,
+    pub leader_epoch: LeaderEpoch,
+    pub offset: Offset,
+}
+
+impl Objection {
+    /// Appends it to the value of [`OBJECTIONS_TAG`].
+    pub fn put(&self, out: &mut Vec<u8>) {
+        out.extend(self.topic_id.0.as_bytes());
+        out.extend(self.partition.to_be_bytes());
+        out.extend(self.leader_epoch.0.to_be_bytes());
+        out.extend(self.offset.0.to_be_bytes());
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Objection, DecodeError> {
+        Ok(Objection {
+            topic_id: reader.topic_id()?,
+            partition: reader.i32()?,
+            leader_epoch: LeaderEpoch(reader.i32()?),
+            offset: Offset(reader.i64()?),
+        })
+    }
+}
+
 /// A parsed Fetch request, versions 4 to 18.
 #[derive(Clone, Debug)]
 pub struct FetchRequest {
@@ -53,6 +85,7 @@ pub struct FetchRequest {
     forgotten_partitions: Vec<i32>,
     rack_id: Range<usize>,
     cluster_id: Option<Range<usize>>,
+    objections: Range<usize>,
 }
 
 /// One topic, named up to version 12 and by id from version 13.
@@ -116,6 +149,7 @@ impl Default for FetchRequest {
             forgotten_partitions: Vec::new(),
             rack_id: 0..0,
             cluster_id: None,
+            objections: 0..0,
         }
     }
 }
@@ -257,6 +291,10 @@ impl FetchRequest {
                     value.skip_tagged_fields()?;
                 }
                 VERBATIM_TAG => self.is_verbatim = true,
+                OBJECTIONS_TAG => {
+                    self.objections = start..start + value.remaining();
+                    return Ok(());
+                }
                 _ => return Ok(()),
             }
             value.end_of_tag(tag)
@@ -283,6 +321,12 @@ impl FetchRequest {
     pub fn forgotten_partitions(&self, topic: &ForgottenTopic) -> &[i32] {
         let first = topic.first_partition as usize;
         &self.forgotten_partitions[first..first + topic.partition_count as usize]
+    }
+
+    /// A follower's objections, given the body the request was parsed from.
+    pub fn objections<'b>(&self, body: &'b [u8]) -> impl Iterator<Item = Objection> + use<'b> {
+        let mut reader = Reader::new(body.get(self.objections.clone()).unwrap_or_default());
+        std::iter::from_fn(move || Objection::read(&mut reader).ok())
     }
 
     /// The consumer's rack, given the body the request was parsed from; empty if not given.

@@ -31,6 +31,7 @@ use crate::log_starts;
 use crate::manager::ReplicaManager;
 use crate::partition::map::HostedTopic;
 use crate::partition::{Assignment, Configured, Partition, flush_policy};
+use crate::trust::Trust;
 
 /// Carries out what changed between the published image and `image`, then publishes it.
 pub fn apply(
@@ -96,7 +97,7 @@ pub fn assignment(replicas: &ReplicaManager, partition: &PartitionImage) -> Assi
         replicas: partition.replicas.clone(),
         isr: partition.isr.clone(),
         elr: partition.elr.clone(),
-        is_doubted: false,
+        trust: Trust::Proven,
     }
 }
 
@@ -259,9 +260,6 @@ pub fn partition(
     });
     partition.lead_under(Arc::clone(&replicas.lease));
     partition.date_by(Arc::clone(&replicas.clock));
-    if known.is_doubted {
-        replicas.isr_changes.doubt(&partition);
-    }
     finish_release(replicas, &partition, &known);
     follow(replicas, &partition, &known);
     partition

@@ -14,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use ottla_controller::record::BrokerEpoch;
 use ottla_protocol::batch::{RecordBatch, RecordBatchView};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::fetch_view::{OBJECTIONS_TAG, Objection};
 use ottla_protocol::fetch_writer::HERITAGE_TAG;
 use ottla_protocol::messages::fetch_request::{
     FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
@@ -28,9 +29,11 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::Heritage;
 
 use crate::following::Key;
-use crate::log_starts;
 use crate::manager::ReplicaManager;
-use crate::partition::{FollowFrom, LeaderMarks, Partition, PartitionError};
+use crate::partition::{
+    Divergence, FollowFrom, LeaderMarks, Partition, PartitionError, Truncation,
+};
+use crate::{incidents, log_starts};
 
 /// The version of Fetch that followers speak: topics by id, and the follower's registration.
 pub const FETCH_VERSION: i16 = 17;
@@ -40,6 +43,8 @@ pub const LIST_OFFSETS_VERSION: i16 = 7;
 const EARLIEST: i64 = -2;
 /// How long a partition is left alone after an error.
 const BACKOFF: Duration = Duration::from_millis(100);
+/// A leader does not compact past a follower that has got further within this time.
+const COPY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 struct Followed {
     partition: Arc<Partition>,
@@ -48,6 +53,10 @@ struct Followed {
     paused_until: Option<Instant>,
     /// It has begun anew, and the file of log starts does not say so yet.
     is_start_unsaved: bool,
+    /// It has committed records that the leader lacks.
+    objection: Option<Objection>,
+    /// When the last request left that brought records, and in which leader epoch.
+    copied_at: Option<(LeaderEpoch, Instant)>,
 }
 
 /// See the module documentation.
@@ -64,6 +73,8 @@ pub struct Fetcher {
     version: u64,
     /// What came last and must be on the disk first.
     unkept: Vec<(Arc<Partition>, Offset)>,
+    /// When the last request left.
+    asked_at: Option<Instant>,
 }
 
 impl Fetcher {
@@ -77,6 +88,7 @@ impl Fetcher {
             left: BTreeSet::new(),
             version: 0,
             unkept: Vec::new(),
+            asked_at: None,
         }
     }
 
@@ -118,8 +130,10 @@ impl Fetcher {
         let replica = ReplicaState::default()
             .with_replica_id(WireBrokerId(replicas.node_id.0))
             .with_replica_epoch(epoch.0);
+        self.asked_at = Some(now);
         Some(
             FetchRequest::default()
+                .with_unknown_tagged_fields(self.objections(&topics))
                 .with_replica_state(replica)
                 .with_max_wait_ms(self.max_wait_ms(config.replication.fetch_wait_max_ms, now))
                 .with_min_bytes(1)
@@ -185,6 +199,23 @@ impl Fetcher {
         topics.into_iter().map(topic).collect()
     }
 
+    /// The tag with the objections of the partitions that a request names, if there are any.
+    fn objections(&self, topics: &[FetchTopic]) -> BTreeMap<i32, Bytes> {
+        let mut value = Vec::new();
+        for topic in topics {
+            for asked in &topic.partitions {
+                let followed = self
+                    .followed
+                    .get(&(TopicId(topic.topic_id), asked.partition));
+                if let Some(objection) = followed.and_then(|followed| followed.objection) {
+                    objection.put(&mut value);
+                }
+            }
+        }
+        let tag = (!value.is_empty()).then(|| (OBJECTIONS_TAG as i32, Bytes::from(value)));
+        tag.into_iter().collect()
+    }
+
     /// What the session is to let go of.
     fn forgotten(&mut self) -> Vec<ForgottenTopic> {
         let mut topics = BTreeMap::<TopicId, Vec<i32>>::new();
@@ -239,6 +270,8 @@ impl Fetcher {
                 told: None,
                 paused_until: None,
                 is_start_unsaved: false,
+                objection: None,
+                copied_at: None,
             });
         }
     }
@@ -277,7 +310,8 @@ impl Fetcher {
                 };
                 let Some(told) = followed.told else { continue };
                 let partition = Arc::clone(&followed.partition);
-                match take(replicas, &partition, told, data, times) {
+                let asked_at = self.asked_at.unwrap_or(times.0);
+                match take(replicas, followed, (told, asked_at), data, times) {
                     Ok(Some(end)) => self.unkept.push((partition, end)),
                     Ok(None) => {}
                     Err(Refused::Lost) => lost.push(key),
@@ -321,7 +355,7 @@ impl Fetcher {
         followed.is_start_unsaved = true;
         match partition.restart_at(told.unwrap_or(LeaderEpoch::NONE), offset) {
             Ok(()) => {
-                tracing::info!(?partition, %offset, "begins anew where its leader's log does")
+                tracing::info!(?partition, %offset, "truncated fully, to the leader's log start")
             }
             Err(error) => tracing::warn!(?partition, %error, "a replica could not begin anew"),
         }
@@ -353,8 +387,8 @@ enum Refused {
 /// The end of what was appended, if it has to be on the disk before it counts.
 fn take(
     replicas: &ReplicaManager,
-    partition: &Arc<Partition>,
-    told: FollowFrom,
+    followed: &mut Followed,
+    (told, asked_at): (FollowFrom, Instant),
     mut data: PartitionData,
     times: (Instant, i64),
 ) -> Result<Option<Offset>, Refused> {
@@ -366,10 +400,11 @@ fn take(
     let diverging = &data.diverging_epoch;
     if diverging.end_offset >= 0 {
         let theirs = (LeaderEpoch(diverging.epoch), Offset(diverging.end_offset));
-        let end = partition.truncate_to_leader(told.leader_epoch, theirs)?;
-        tracing::info!(?partition, %end, "cut off what its leader does not have");
+        diverge(replicas, followed, told.leader_epoch, theirs, times.1)?;
         return Ok(None);
     }
+    followed.objection = None;
+    let partition = &followed.partition;
     let heritage = data.unknown_tagged_fields.remove(&HERITAGE_TAG);
     let leader = LeaderMarks {
         high_watermark: Offset(data.high_watermark),
@@ -380,10 +415,77 @@ fn take(
     let end = batches
         .last()
         .map(|last| last.header().last_offset().next());
+    if end.is_some() {
+        let is_recent = |(epoch, at)| epoch == told.leader_epoch && times.0 < at + COPY_PAUSE_MAX;
+        if !followed.copied_at.is_some_and(is_recent)
+            && partition.may_miss_deletions(&leader, times.1)?
+        {
+            tracing::warn!(
+                ?partition,
+                "the replica was behind for longer than delete.retention.ms and may have missed \
+                 tombstones or transaction markers: it copies the partition again"
+            );
+            return Err(Refused::Lost);
+        }
+        followed.copied_at = Some((told.leader_epoch, asked_at));
+    }
     let done = partition.replicate(told.leader_epoch, batches, leader, times)?;
     partition.arrange_replicated(done, &replicas.flush);
     // Classes that do not wait for the disk do not make followers wait either.
     Ok(end.filter(|_| partition.waits_for_disk()))
+}
+
+/// The history of the leader of `leader_epoch` is another from there on.
+fn diverge(
+    replicas: &ReplicaManager,
+    followed: &mut Followed,
+    leader_epoch: LeaderEpoch,
+    (epoch, end_offset): (LeaderEpoch, Offset),
+    now_ms: i64,
+) -> Result<(), PartitionError> {
+    let (partition, image) = (&followed.partition, replicas.metadata.image());
+    let objection = followed
+        .objection
+        .filter(|one| one.leader_epoch == leader_epoch);
+    let divergence = Divergence {
+        epoch,
+        end_offset,
+        overruled: objection.map(|one| one.offset),
+        unclean_epoch: image
+            .topics
+            .last_unclean_election(partition.topic_id, partition.index),
+    };
+    let truncation = partition.truncate_to_leader(leader_epoch, divergence, now_ms)?;
+    followed.objection = None;
+    match truncation {
+        Truncation::Done(offset) => {
+            tracing::info!(?partition, %offset, "truncated the log to where it diverges");
+        }
+        Truncation::Quarantined(offset, folder) => {
+            let dir = partition.log_dir();
+            tracing::error!(
+                ?partition, %offset, log_dir = %dir.path, folder,
+                "truncated the log: the leader lacks records that may have been committed, which \
+                 are now in the quarantine"
+            );
+            incidents::refresh(&dir);
+        }
+        Truncation::Refused(offset) => {
+            tracing::error!(
+                ?partition, %offset,
+                "refused to truncate committed records that the leader lacks"
+            );
+            followed.objection = Some(Objection {
+                topic_id: partition.topic_id,
+                partition: partition.index,
+                leader_epoch,
+                offset,
+            });
+            // The next request must name the partition again.
+            followed.told = None;
+        }
+    }
+    Ok(())
 }
 
 fn batches(records: Bytes) -> Result<Vec<RecordBatch>, Refused> {

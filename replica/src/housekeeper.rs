@@ -7,6 +7,7 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ottla_controller::record::BrokerEpoch;
@@ -15,11 +16,13 @@ use ottla_storage::checkpoint::{self, CheckpointError, PartitionOffsets};
 use ottla_storage::layout::{self, LayoutError};
 
 use crate::flusher::Job;
+use crate::incidents;
 use crate::log_dirs::{Flag, LogDir, Room};
 use crate::log_starts;
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
 use crate::retention::Keeper;
+use crate::trust::{self, Trust};
 
 /// How often files that nobody uses are closed while very many are open.
 const SWEEP_EVERY: Duration = Duration::from_secs(2);
@@ -302,6 +305,10 @@ fn look_at_disks(replicas: &ReplicaManager, scope: &Scope) -> bool {
     let marks = replicas.live_config().disk_marks;
     let mut hurry = false;
     for dir in &scope.online(replicas) {
+        incidents::refresh_if_any(dir);
+        if !replicas.opening.load(Ordering::Acquire) {
+            trust::clear_suspect(replicas, dir);
+        }
         match dir.space.look(&*dir.disk, &marks) {
             Ok((before, now)) if before != now => {
                 say(dir, before, now);
@@ -484,8 +491,10 @@ pub fn finish_dir(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> Result<(), St
     let registered = image.brokers.get(replicas.node_id);
     let epoch = registered.map_or(NEVER_REGISTERED, |registered| registered.epoch);
     write_files_of(replicas, dir)?;
-    // What the controller has not heard of an unclean start, the next start has to tell it.
-    if dir.is_clean() && replicas.isr_changes.doubted().is_empty() {
+    // A log that is not proven current must not be so for the next start.
+    trust::clear_suspect(replicas, dir);
+    let partitions = Scope::One(Arc::clone(dir)).partitions(replicas);
+    if dir.is_clean() && partitions.iter().all(|one| one.trust() == Trust::Proven) {
         layout::write_clean_shutdown(&*dir.disk, epoch.0)?;
     }
     Ok(())

@@ -1,17 +1,20 @@
 //! The partitions whose leader, this broker, wants another ISR. The controller decides; whoever has
 //! a way to it takes the changes from here and brings back what was refused. So also
-//! the partitions whose ISR and ELR this broker has to leave after its start.
+//! the partitions on which the controller must not rely, because their logs may be short.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use ottla_controller::command::{AlterPartitionError, IsrChange};
+use ottla_protocol::fetch_view::Objection;
+use ottla_protocol::types::BrokerId;
 use parking_lot::Mutex;
 
 use crate::following::Key;
 use crate::manager::ReplicaManager;
 use crate::partition::{Partition, Patience};
+use crate::trust::Trust;
 
 /// A follower asks again at least this often while nothing happens, and so many times as long it
 /// may be silent.
@@ -21,7 +24,6 @@ const SILENT_FETCHES: u32 = 4;
 #[derive(Default)]
 pub struct IsrChanges {
     wanted: Mutex<BTreeMap<Key, Arc<Partition>>>,
-    doubted: Mutex<Vec<Arc<Partition>>>,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -38,20 +40,6 @@ impl IsrChanges {
         if let (None, Some(wake)) = (known, self.wake.get()) {
             wake();
         }
-    }
-
-    pub(crate) fn doubt(&self, partition: &Arc<Partition>) {
-        self.doubted.lock().push(Arc::clone(partition));
-    }
-
-    /// The logs that may have lost committed records, and that the controller still relies on.
-    pub fn doubted(&self) -> Vec<Key> {
-        let mut doubted = self.doubted.lock();
-        doubted.retain(|partition| partition.is_doubted());
-        doubted
-            .iter()
-            .map(|one| (one.topic_id, one.index))
-            .collect()
     }
 
     /// What is to be proposed now: for those that are wanted, or for all that this broker leads,
@@ -80,6 +68,41 @@ impl IsrChanges {
             Some((partition, change))
         };
         partitions.into_iter().filter_map(propose).collect()
+    }
+}
+
+/// The logs that the controller relies on although they are not proven current.
+pub fn doubted(replicas: &ReplicaManager) -> Vec<(Key, Trust)> {
+    let doubt = |one: Arc<Partition>| Some(((one.topic_id, one.index), one.doubt()?));
+    replicas
+        .partitions
+        .all()
+        .into_iter()
+        .filter_map(doubt)
+        .collect()
+}
+
+/// A follower refuses to cut off committed records. A leader that resigns shows up in [`doubted`].
+pub fn hear_objection(replicas: &ReplicaManager, follower: BrokerId, objection: Objection) {
+    let topic = replicas.partitions.topic_by_id(objection.topic_id);
+    let Some(partition) = topic
+        .as_ref()
+        .and_then(|one| one.partition(objection.partition))
+    else {
+        return;
+    };
+    let offset = objection.offset;
+    match partition.resign(objection.leader_epoch, offset) {
+        Ok(true) => tracing::error!(
+            ?partition, %follower, %offset,
+            "a follower has committed records that this leader lacks: the leader resigns"
+        ),
+        Ok(false) => tracing::error!(
+            ?partition, %follower, %offset,
+            "a follower has committed records that this leader lacks, but the leader has \
+             acknowledged others since: the follower moves them to its quarantine"
+        ),
+        Err(error) => tracing::debug!(?partition, %error, "an objection came too late"),
     }
 }
 

@@ -4,21 +4,34 @@
 //!
 //! `broker/src/peers/heartbeats.rs` earns it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
 
 /// See the module documentation. That of a broker which is alone has no end.
 #[derive(Default)]
-pub struct Lease(Mutex<Option<Instant>>);
+pub struct Lease {
+    end: Mutex<Option<Instant>>,
+    is_stalled: AtomicBool,
+}
 
 impl Lease {
     /// `None`: without end.
     pub fn lasts_until(&self, end: Option<Instant>) {
-        *self.0.lock() = end;
+        *self.end.lock() = end;
     }
 
     pub fn holds(&self, now: Instant) -> bool {
-        self.0.lock().is_none_or(|end| now < end)
+        !self.is_stalled() && self.end.lock().is_none_or(|end| now < end)
+    }
+
+    /// A broker that cannot write its metadata log does not learn that it was replaced.
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.is_stalled.store(is_stalled, Ordering::Release);
+    }
+
+    pub fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Acquire)
     }
 }

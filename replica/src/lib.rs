@@ -17,6 +17,7 @@ pub mod flusher;
 pub mod following;
 pub mod hold;
 pub mod housekeeper;
+pub mod incidents;
 pub mod isr_changes;
 pub mod lease;
 pub mod log_dirs;
@@ -33,3 +34,4 @@ pub mod scrubber;
 pub mod sync;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod trust;

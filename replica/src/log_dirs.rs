@@ -10,11 +10,13 @@ mod errands;
 mod flag;
 mod hang;
 mod space;
+mod watchdog;
 
 use std::io;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use ottla_config::cordon::ALL;
 use ottla_storage::checkpoint::PartitionOffsets;
@@ -23,12 +25,14 @@ use ottla_storage::layout::DirectoryId;
 use parking_lot::Mutex;
 
 use crate::dirty::DirtyBudget;
+use crate::incidents::Incident;
 use crate::sync;
 use errands::{Errands, Late};
 pub(crate) use flag::Flag;
 use hang::{Hang, Inside};
 use space::Space;
 pub use space::{NoRoom, Room};
+pub use watchdog::{PROBE_INTERVAL, Watchdog};
 
 /// One directory that holds logs.
 pub struct LogDir {
@@ -61,6 +65,11 @@ pub struct LogDir {
     pub space: Space,
     pub hang: Hang,
     pub errands: Errands,
+    pub watchdog: Watchdog,
+    /// It has the file [`crate::trust::SUSPECT_MARKER`].
+    pub(crate) is_marked_suspect: AtomicBool,
+    /// What its quarantine held when it was last listed.
+    pub(crate) incidents: Mutex<Vec<Incident>>,
 }
 
 /// What there is to do about a directory.
@@ -96,6 +105,9 @@ impl LogDir {
             space: Space::default(),
             hang: Hang::default(),
             errands: Errands::default(),
+            watchdog: Watchdog::default(),
+            is_marked_suspect: AtomicBool::new(false),
+            incidents: Mutex::default(),
         }
     }
 
@@ -155,6 +167,21 @@ impl LogDir {
         if let Err(error) = probed {
             self.report("a test of the directory", &error);
         }
+    }
+
+    /// Writes a small file while the watchdog measures the time. Blocks on the disk.
+    pub fn probe(&self, now: Instant) {
+        self.watchdog.probe_begins(now);
+        let probed = space::probe(&*self.disk);
+        self.watchdog.probe_ended();
+        if let Err(error) = probed {
+            self.report("a test of the directory", &error);
+        }
+    }
+
+    /// Whether a request or a probe has found that its disk does not answer.
+    pub fn is_hung(&self, now: Instant) -> bool {
+        self.hang.hangs() || self.watchdog.has_expired(now)
     }
 
     /// For a thread of the network that may have to wait for the disk; `None`: it hangs.

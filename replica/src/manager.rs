@@ -9,6 +9,7 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use ottla_config::Config;
 use ottla_controller::MetadataImage;
+use ottla_controller::decide::DiskTrouble;
 use ottla_controller::record::ConfigResource;
 use ottla_metrics::Metrics;
 use ottla_protocol::types::{BrokerId, TopicId};
@@ -33,6 +34,7 @@ use crate::mover::Mover;
 use crate::partition::map::{HostedTopic, PartitionMap};
 use crate::retention::Retention;
 use crate::scrubber::Scrubber;
+use crate::trust::LastRun;
 
 /// Told why the broker cannot go on.
 type OnEnd = Box<dyn Fn(&str) + Send + Sync>;
@@ -62,6 +64,7 @@ pub struct ReplicaManager {
     pub following: Following,
     pub isr_changes: IsrChanges,
     pub lease: Arc<Lease>,
+    pub(crate) last_run: LastRun,
     /// A start is under way: `partitions` does not have all of them yet.
     pub opening: AtomicBool,
     pub flush: FlushQueue,
@@ -93,6 +96,7 @@ pub struct Seams {
     /// What is known of the cluster so far.
     pub image: Arc<MetadataImage>,
     pub lease: Arc<Lease>,
+    pub last_run: LastRun,
     pub log_dirs: LogDirs,
     pub seed: u64,
 }
@@ -119,6 +123,7 @@ impl ReplicaManager {
             following: Following::default(),
             isr_changes: IsrChanges::default(),
             lease: seams.lease,
+            last_run: seams.last_run,
             opening: AtomicBool::new(false),
             cold_reads: ColdReads::new(flush.lines()),
             flush,
@@ -169,6 +174,25 @@ impl ReplicaManager {
     /// `on_end` is called when the broker cannot go on. Only the first call counts.
     pub fn on_end(&self, on_end: impl Fn(&str) + Send + Sync + 'static) {
         let _ = self.on_end.set(Box::new(on_end));
+    }
+
+    /// What lies on disks that hang, are full or are read-only. Waits for no disk.
+    pub fn disk_trouble(&self, now: Instant) -> DiskTrouble {
+        let is_troubled =
+            |dir: &&Arc<LogDir>| dir.is_hung(now) || !dir.space.room().takes_records();
+        let troubled: Vec<_> = self.log_dirs.online().filter(is_troubled).collect();
+        let mut trouble = DiskTrouble {
+            metadata: troubled.iter().any(|dir| dir.has_metadata()),
+            all: troubled.len() == self.log_dirs.online().count(),
+            ..DiskTrouble::default()
+        };
+        if !(troubled.is_empty() || trouble.all) {
+            let mut partitions = self.partitions.all();
+            partitions.retain(|partition| troubled.iter().any(|dir| partition.is_in(dir)));
+            let keys = partitions.iter().map(|one| (one.topic_id, one.index));
+            trouble.partitions = keys.collect();
+        }
+        trouble
     }
 
     /// The configuration in force: `config` with what was changed while the broker runs.

@@ -13,6 +13,7 @@
 //! high watermark is `partition/state.rs`.
 
 mod compacting;
+mod divergence;
 mod following;
 mod history;
 pub mod insync;
@@ -51,6 +52,7 @@ use moving::Moving;
 use refused::Refused;
 use state::{FlushDue, FlushPolicy, PartitionState};
 
+pub use divergence::{Divergence, Truncation};
 pub use following::{FollowFrom, LeaderMarks, Replicated};
 pub use insync::{Assignment, Patience};
 pub use moving::{Copied, FutureSample};
@@ -478,15 +480,6 @@ impl Partition {
         self.became_readable(inner, readable, effects);
     }
 
-    /// See [`Assignment::is_doubted`]; taken to be so while its disk hangs.
-    pub(crate) fn is_doubted(&self) -> bool {
-        let doubted = self.with_soon(|inner, _| {
-            let is_deleted = matches!(inner.slot, LogSlot::Closed(None));
-            Ok(inner.state.insync.assignment().is_doubted && !is_deleted)
-        });
-        doubted.unwrap_or(true)
-    }
-
     /// From now on it acknowledges for itself only while that lease holds. Only the first counts.
     pub fn lead_under(&self, lease: Arc<Lease>) {
         let _ = self.lease.set(lease);
@@ -550,6 +543,17 @@ impl Partition {
         let has_lapsed = self.lease.get().is_some_and(|lease| !lease.holds(now));
         let is_followed = || self.with_soon(|inner, _| Ok(inner.state.insync.is_followed(now)));
         has_lapsed && !is_followed().unwrap_or(false)
+    }
+
+    /// A leader that cannot learn of new metadata knows its replacement only from followers that
+    /// no longer fetch. Its clients must look for the new leader then.
+    fn check_not_deserted(&self, inner: &Inner) -> Result<(), PartitionError> {
+        let is_stalled = self.lease.get().is_some_and(|lease| lease.is_stalled());
+        let is_deserted = |clock: &Arc<dyn Clock>| inner.state.insync.is_deserted(clock.now());
+        match is_stalled && self.clock.get().is_some_and(is_deserted) {
+            true => Err(PartitionError::NotLeader),
+            false => Ok(()),
+        }
     }
 
     /// Nobody knows what came of a proposal.

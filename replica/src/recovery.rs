@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ottla_config::{Durability, TopicConfig};
+use ottla_config::TopicConfig;
 use ottla_controller::MetadataImage;
 use ottla_controller::image::TopicImage;
 use ottla_protocol::types::{Offset, TopicId, TopicPartition};
@@ -29,10 +29,11 @@ use parking_lot::Mutex;
 use crate::flusher::Job;
 use crate::log_dirs::{LogDir, LogDirs, Seat, is_of_the_device};
 use crate::manager::ReplicaManager;
-use crate::partition::Partition;
 use crate::partition::map::HostedTopic;
+use crate::partition::{Assignment, Partition};
 use crate::readiness::Readiness;
-use crate::{assignments, failures};
+use crate::trust::{self, DirEvidence, LogEvidence, Trust};
+use crate::{assignments, failures, incidents};
 
 /// A log directory that cannot be read as a whole; single logs that cannot go offline instead.
 #[derive(Debug, thiserror::Error)]
@@ -84,6 +85,7 @@ struct Look {
 #[derive(Default)]
 struct Checkpoints {
     clean: bool,
+    evidence: DirEvidence,
     /// Everything in it was synced at this start.
     synced: bool,
     recovery_points: PartitionOffsets,
@@ -185,7 +187,7 @@ impl Recovery {
         let committed = self.committed(&task);
         let (log, scanned_bytes) = match self.open_log(&task) {
             Ok((log, report)) => {
-                role.is_doubted = role.is_relied_on() && self.may_have_lost(&task, &report);
+                role.trust = self.judge(&task, &role, &report);
                 (Ok(log), report.checked_bytes)
             }
             Err(error) if error.is_out_of_descriptors() && !task.again => {
@@ -217,13 +219,37 @@ impl Recovery {
         true
     }
 
-    /// Whether records that this replica had confirmed may be missing.
-    fn may_have_lost(&self, task: &Task, report: &RecoveryReport) -> bool {
-        let was_closed = match task.place {
-            Place::In(number, _) => self.checkpoints[number].clean,
-            Place::New(_) | Place::Nowhere(..) => self.is_clean(),
+    /// Judges whether records that this replica had confirmed may be missing. A sole replica leads
+    /// in any case, and leaves a note if they may.
+    fn judge(&self, task: &Task, role: &Assignment, report: &RecoveryReport) -> Trust {
+        let files = match task.place {
+            Place::In(number, _) => Some(&self.checkpoints[number]),
+            Place::New(_) | Place::Nowhere(..) => None,
         };
-        report.is_corrupt() || !(was_closed || task.config.durability == Durability::Commit)
+        let all = || DirEvidence::of_all(self.checkpoints.iter().map(|files| files.evidence));
+        let evidence = LogEvidence {
+            dir: files.map_or_else(all, |files| files.evidence),
+            has_folder: files.is_some(),
+            was_closed: files.map_or_else(|| self.is_clean(), |files| files.clean),
+            durability: task.config.durability,
+            report,
+        };
+        let (dir, last) = (task.place.seat().dir(), &self.replicas.last_run);
+        let name = || TopicPartition::new(Arc::clone(&task.topic.name), task.index);
+        let loss = evidence.loss(last);
+        if let (Some(cause), 1) = (loss, role.replicas.len()) {
+            incidents::note_possible_loss(dir, &name(), cause, self.now_ms);
+        }
+        if !role.needs_proof() {
+            return Trust::Proven;
+        }
+        if let Some(cause) = loss {
+            tracing::warn!(name = %name(), "a replica must not lead before it is compared: {cause}");
+        }
+        if evidence.needs_marker(last) {
+            trust::mark_suspect(dir);
+        }
+        evidence.trust(last)
     }
 
     /// Whose log this is.
@@ -350,6 +376,10 @@ impl Recovery {
         if let Some(tenants) = self.replicas.tenants() {
             tenants.set_loading(false);
         }
+        self.replicas
+            .log_dirs
+            .online()
+            .for_each(|dir| incidents::refresh(dir));
         self.replicas.opening.store(false, Ordering::Release);
         for (name, number) in self.moves {
             let partition = self.replicas.partitions.get(&name.topic, name.partition);
@@ -412,6 +442,7 @@ fn look_at(
     dir: &Arc<LogDir>,
 ) -> Result<Look, RecoveryError> {
     let disk = &*dir.disk;
+    let evidence = DirEvidence::read(replicas, dir).map_err(RecoveryError::List)?;
     let clean = layout::take_clean_shutdown(disk)?;
     let synced = !clean && sync_once(disk);
     let (folders, futures) = sort_out(replicas, image, dir)?;
@@ -419,6 +450,7 @@ fn look_at(
     *dir.log_starts.lock() = log_starts.clone();
     let files = Checkpoints {
         clean,
+        evidence,
         synced,
         recovery_points: read(disk, checkpoint::RECOVERY_POINTS),
         log_starts,

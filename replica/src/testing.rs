@@ -97,6 +97,7 @@ impl TestReplicas {
     pub fn with_disks(count: usize, pairs: &[(&str, &str)]) -> TestReplicas {
         let disks = disks(count);
         let replicas = ReplicaManager::new(Seams {
+            last_run: crate::trust::LastRun::default(),
             config: config(pairs),
             clock: Arc::new(RealClock),
             metrics: Arc::default(),

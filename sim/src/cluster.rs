@@ -4,7 +4,8 @@
 //! Time passes in small steps; in each, whoever runs does what is due. Faults: processes that are
 //! killed, stopped or frozen, power cuts of one machine or of all, an empty disk in place of a full
 //! one, directions of the network that are cut, messages that are late, lost or out of order, disks
-//! that fail, wall clocks that jump. Then all of it ends, and without help everybody must be in
+//! that fail, wall clocks that jump, and what operators do (`cluster/operator.rs`).
+//! Then all of it ends, and without help everybody must be in
 //! sync, with the same bytes, and with everything that a client was told.
 //!
 //! A [`Defect`] breaks one rule on purpose.
@@ -12,9 +13,11 @@
 mod carrier;
 mod clients;
 mod defects;
+mod drills;
 mod faults;
 mod greetings;
 mod judge;
+mod operator;
 mod puller;
 mod seat;
 pub mod states;
@@ -32,6 +35,7 @@ use ottla_controller::command::{CreateTopics, NewTopic, TopicDefaults};
 use ottla_controller::image::PartitionImage;
 use ottla_controller::{Command, CommandReply, MetadataImage};
 use ottla_protocol::types::{BrokerId, Offset, TopicId};
+use ottla_storage::disk::MemoryDisk;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
@@ -49,6 +53,7 @@ use clients::{Client, Role};
 pub use defects::Defect;
 use faults::Plan;
 use greetings::Underway;
+use operator::Habits;
 use puller::{Leader, Puller};
 use seat::{Process, Seat};
 use wires::Wires;
@@ -57,6 +62,9 @@ use wires::Wires;
 const STORM: Duration = Duration::from_secs(40);
 /// Everything must have begun by then.
 const BEGIN_MAX: Duration = Duration::from_secs(60);
+
+/// Records are refused when less is free.
+const REJECT_BYTES: u64 = 64 << 20;
 
 /// What a run did; for reports and coverage marks.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -79,6 +87,13 @@ pub struct Summary {
     pub cuts: u32,
     pub clock_jumps: u32,
     pub slow_disks: u32,
+    /// Single directories and folders.
+    pub logs_lost: u32,
+    pub disks_restored: u32,
+    pub ids_reused: u32,
+    pub reassignments: u32,
+    pub full_disks: u32,
+    pub hung_disks: u32,
     /// Leader epochs of all partitions at the end.
     pub leaderships: u64,
 }
@@ -111,6 +126,8 @@ struct World {
     known: BTreeMap<String, Vec<PartitionImage>>,
     /// The highest high watermark that the first partition of each topic has had.
     committed: BTreeMap<TopicId, Offset>,
+    /// Where each replica of these partitions was last seen to end.
+    ends: BTreeMap<(TopicId, BrokerId), Offset>,
 }
 
 /// What a broken promise looks like, and what had happened before.
@@ -147,7 +164,11 @@ impl World {
         let mut plan = Plan::of(&mut rng);
         let of_memory = matches!(
             defect,
-            Some(Defect::UncleanStartsAreTrusted | Defect::LogsAreNotCompared)
+            Some(
+                Defect::UncleanStartsAreTrusted
+                    | Defect::LogsAreNotCompared
+                    | Defect::EmptyElrsNeverElect
+            )
         );
         if of_memory || (defect.is_none() && seed % 8 == 7) {
             plan = plan.in_class_memory();
@@ -179,6 +200,7 @@ impl World {
             noted: Offset(0),
             known: BTreeMap::new(),
             committed: BTreeMap::new(),
+            ends: BTreeMap::new(),
             defect,
             has_leases: defect.is_some() || seed % 3 != 2,
             plan,
@@ -187,14 +209,27 @@ impl World {
     }
 
     fn live(&mut self) -> Result<(), Violation> {
+        self.plan.habits = Habits::of(&mut self.rng);
+        if self.plan.is_class_memory {
+            self.plan.habits.losses = 0;
+        }
+        for seat in self
+            .seats
+            .iter_mut()
+            .filter(|_| self.plan.habits.has_two_dirs)
+        {
+            seat.second_disk = Some(MemoryDisk::with_seed(self.rng.random()));
+        }
         self.begin()?;
         let storm_ends = self.clock.elapsed() + STORM;
         while self.clock.elapsed() < storm_ends {
             self.strike();
+            self.operate();
             self.turn()?;
         }
         self.calm_down();
         self.judge()?;
+        self.drill()?;
         self.judge_failover()?;
         let hashes = self.seats.iter().map(|seat| seat.disk.trace_hash());
         self.summary.trace_hash = hashes.fold(self.trace, mix);
@@ -354,10 +389,10 @@ impl World {
         order.shuffle(&mut self.rng);
         for at in order {
             if self.seats[at].is_down() {
-                if self.rng.random_ratio(1, 200) {
+                if self.rng.random_ratio(1, 200) && self.seats[at].may_start() {
                     self.start(at);
                 }
-            } else if !self.seats[at].is_frozen() {
+            } else if self.seats[at].probe_disks() {
                 self.work(at);
                 self.follow(at)?;
                 self.run_errands(at)?;
@@ -563,7 +598,7 @@ fn create(topics: &[String]) -> CreateTopics {
 fn config(node: i32, brokers: i32, more: &[(&str, &str)]) -> Config {
     let voters = (1..=brokers).map(|n| format!("{n}@broker-{n}:9093"));
     let voters = voters.collect::<Vec<_>>().join(",");
-    let node = node.to_string();
+    let (node, reject_bytes) = (node.to_string(), REJECT_BYTES.to_string());
     let pairs = [
         ("node.id", &*node),
         ("process.roles", "broker,controller"),
@@ -577,6 +612,7 @@ fn config(node: i32, brokers: i32, more: &[(&str, &str)]) -> Config {
         ("log.dirs", "simulated"),
         ("auto.create.topics.enable", "false"),
         ("min.insync.replicas", "2"),
+        ("ottla.disk.reject.free.bytes", &reject_bytes),
         ("replica.lag.time.max.ms", "3000"),
         ("offsets.topic.num.partitions", "1"),
         ("transaction.state.log.num.partitions", "1"),

@@ -49,6 +49,12 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
             met.disks_lost += ran.disks_lost;
             met.disk_faults += ran.disk_faults;
             met.cuts += ran.cuts;
+            met.logs_lost += ran.logs_lost;
+            met.disks_restored += ran.disks_restored;
+            met.ids_reused += ran.ids_reused;
+            met.reassignments += ran.reassignments;
+            met.full_disks += ran.full_disks;
+            met.hung_disks += ran.hung_disks;
             met.leaderships += ran.leaderships;
         }
         Err(failure) => failures
@@ -74,9 +80,14 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
         met.disks_lost,
         met.disk_faults,
         met.cuts,
+        met.reassignments,
+        met.full_disks,
+        met.hung_disks,
     ];
+    let losses = [met.logs_lost, met.disks_restored, met.ids_reused];
     assert!(
         counts.iter().all(|count| *count > 50)
+            && losses.iter().all(|count| *count > 10)
             && met.acked > 50_000
             && met.commits > 5_000
             && met.leaderships > 500,

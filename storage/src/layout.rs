@@ -260,6 +260,15 @@ pub fn write_clean_shutdown(disk: &dyn Disk, broker_epoch: i64) -> Result<(), La
         .map_err(|error| LayoutError::io(CLEAN_SHUTDOWN, error))
 }
 
+/// The broker epoch in the marker of a clean shutdown; `None` without a readable one.
+pub fn clean_shutdown_epoch(disk: &dyn Disk) -> Option<i64> {
+    let content = read_small(disk, CLEAN_SHUTDOWN).ok()??;
+    let (_, rest) = std::str::from_utf8(&content)
+        .ok()?
+        .split_once("\"brokerEpoch\":")?;
+    rest.split([',', '}']).next()?.trim().parse().ok()
+}
+
 /// Whether the last shutdown was clean. The marker is gone, durably, when this returns: from the
 /// first write on, a crash must not look like a clean shutdown.
 pub fn take_clean_shutdown(disk: &dyn Disk) -> Result<bool, LayoutError> {

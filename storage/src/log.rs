@@ -49,6 +49,7 @@ mod metadata;
 mod mirror;
 mod open;
 mod producers;
+pub mod quarantine;
 mod read;
 mod records;
 mod recover;

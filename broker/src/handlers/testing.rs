@@ -75,6 +75,10 @@ impl ControllerHandle for InlineController {
     /// It keeps no log.
     fn history(&self, _: Lent) {}
 
+    fn is_stalled(&self, _: std::time::Instant) -> bool {
+        false
+    }
+
     fn suspects(&self) -> &Suspects {
         &self.suspects
     }
@@ -134,6 +138,7 @@ impl TestBroker {
         });
         let images = MemoryStore::new();
         let broker = Broker::new(Seams {
+            last_run: ottla_replica::trust::LastRun::default(),
             config,
             clock: Arc::new(RealClock),
             metrics: Arc::default(),

@@ -9,14 +9,19 @@
 //! for a session, or until a majority misses the broker.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use ottla_controller::decide::{DiskTrouble, DiskTroubles};
 use ottla_protocol::types::BrokerId;
 use ottla_replica::lease::Lease;
+use ottla_replica::manager::ReplicaManager;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+
+/// A controller that has waited so long for its disk is stalled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An answer may wait for the next greeting, so a lease is renewed two intervals late at most.
 pub fn interval(session: Duration) -> Duration {
@@ -36,6 +41,9 @@ pub struct Heartbeat {
     grants: bool,
     /// Nodes that the sender has heard, but not for a session.
     misses: Vec<BrokerId>,
+    /// What the sender cannot write to its disks. Nodes of level 0 ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<DiskTrouble>,
 }
 
 /// The quorum as this node's controller has it on its disk.
@@ -62,6 +70,8 @@ struct State {
     condemned: BTreeSet<BrokerId>,
     peers: BTreeMap<BrokerId, Peer>,
     lease_end: Instant,
+    /// When the controller last had nothing waiting for its disk.
+    progress_at: Instant,
 }
 
 /// See the module documentation.
@@ -71,6 +81,7 @@ pub struct Heartbeats {
     session: Duration,
     began: Instant,
     lease: Arc<Lease>,
+    replicas: OnceLock<Weak<ReplicaManager>>,
     state: Mutex<State>,
 }
 
@@ -82,12 +93,14 @@ impl Heartbeats {
             session,
             began: now,
             lease: Arc::default(),
+            replicas: OnceLock::new(),
             state: Mutex::new(State {
                 office: Office::default(),
                 office_since: now,
                 condemned: BTreeSet::new(),
                 peers: BTreeMap::new(),
                 lease_end: now,
+                progress_at: now,
             }),
         }
     }
@@ -96,8 +109,64 @@ impl Heartbeats {
         &self.lease
     }
 
+    /// From now on heartbeats tell of the disks of these replicas.
+    pub(crate) fn watch_disks(&self, replicas: &Arc<ReplicaManager>) {
+        let _ = self.replicas.set(Arc::downgrade(replicas));
+    }
+
+    /// The controller has written all that it had to.
+    pub(crate) fn note_progress(&self, now: Instant) {
+        self.state.lock().progress_at = now;
+    }
+
+    /// Whether this node cannot write its metadata log.
+    pub(crate) fn is_stalled(&self, now: Instant) -> bool {
+        let hangs = |replicas: Arc<ReplicaManager>| {
+            let mut dirs = replicas.log_dirs.iter();
+            dirs.any(|dir| dir.has_metadata() && dir.watchdog.has_expired(now))
+        };
+        let progress_at = self.state.lock().progress_at;
+        now > progress_at + STALL_TIMEOUT
+            || self
+                .replicas
+                .get()
+                .and_then(Weak::upgrade)
+                .is_some_and(hangs)
+    }
+
+    /// A stalled node gives up all its leaderships, and its lease before that.
+    fn own_trouble(&self, now: Instant) -> Option<DiskTrouble> {
+        let is_stalled = self.is_stalled(now);
+        self.lease.set_stalled(is_stalled);
+        let trouble = match is_stalled {
+            true => DiskTrouble {
+                metadata: true,
+                all: true,
+                ..DiskTrouble::default()
+            },
+            false => self.replicas.get()?.upgrade()?.disk_trouble(now),
+        };
+        Some(trouble).filter(|trouble| *trouble != DiskTrouble::default())
+    }
+
+    /// Of this node, and of all that were heard within a session.
+    pub(crate) fn disk_troubles(&self, now: Instant) -> DiskTroubles {
+        let own = self.own_trouble(now).map(|trouble| (self.me, trouble));
+        let state = self.state.lock();
+        let peers = state.peers.iter();
+        let heard = peers.filter(|(_, peer)| !self.is_over(peer.heard_at, now));
+        let others = heard.filter_map(|(id, peer)| Some((*id, peer.said.trouble.clone()?)));
+        DiskTroubles(others.chain(own).collect())
+    }
+
+    /// Whether the node was heard within a session.
+    pub(crate) fn hears(&self, node: BrokerId, now: Instant) -> bool {
+        self.heard_at(node).is_some_and(|at| !self.is_over(at, now))
+    }
+
     /// What to send to `to` now; `None`: a node that has not said yet who it is.
     pub fn heartbeat(&self, to: Option<BrokerId>, now: Instant) -> Heartbeat {
+        let trouble = self.own_trouble(now);
         let state = self.state.lock();
         let peer = to.and_then(|to| state.peers.get(&to));
         let peers = state.peers.iter();
@@ -109,6 +178,8 @@ impl Heartbeats {
             echo: peer.map(|peer| (peer.incarnation, peer.said.sent_ms)),
             grants: to.is_some_and(|to| state.grants(to)),
             misses: missed.map(|(node, _)| *node).collect(),
+            // The first greeting on a connection must be small.
+            trouble: trouble.filter(|_| to.is_some()),
         }
     }
 

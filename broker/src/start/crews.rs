@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use ottla_protocol::types::Offset;
 use ottla_replica::housekeeper::{Housekeeper, Scope};
-use ottla_replica::log_dirs::LogDir;
+use ottla_replica::log_dirs::{LogDir, PROBE_INTERVAL};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
@@ -41,6 +41,8 @@ pub(super) struct Crews {
     couriers: Option<CourierThreads>,
     isr: Crew,
     elections: Crew,
+    /// In a cluster: a thread for each log directory that finds out whether its disk hangs.
+    probes: Crew,
     groups: Crew,
     transactions: Crew,
     images: Crew,
@@ -81,6 +83,7 @@ impl Crews {
             couriers: None,
             isr: Crew::new(),
             elections: Crew::new(),
+            probes: Crew::new(),
             groups: Crew::new(),
             transactions: Crew::new(),
             images: Crew::new(),
@@ -122,6 +125,7 @@ impl Crews {
             ("mover", &mut self.mover),
             ("scrubber", &mut self.scrubber),
             ("waker", &mut self.waker),
+            ("probes", &mut self.probes),
         ];
         let all = first
             .into_iter()
@@ -157,6 +161,7 @@ impl Crews {
         self.followers = Some(Followers::start(broker).map_err(StartError::Threads)?);
         let couriers = CourierThreads::start(broker).map_err(StartError::Threads)?;
         self.couriers = Some(couriers);
+        self.probes(broker)?;
         let bell = self.isr.bell();
         broker.replicas.isr_changes.on_wish(move || bell.ring());
         let (leader, mut next_round) = (Arc::clone(broker), broker.clock.now());
@@ -191,6 +196,22 @@ impl Crews {
         self.elections
             .add("elections", work)
             .map_err(StartError::Threads)
+    }
+
+    fn probes(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
+        for (n, dir) in broker.replicas.log_dirs.iter().enumerate() {
+            let (broker, dir) = (Arc::clone(broker), Arc::clone(dir));
+            let work = move || {
+                let has_others = broker.metadata.image().brokers.iter().nth(1).is_some();
+                if has_others && dir.is_online() {
+                    dir.probe(broker.clock.now());
+                }
+                Some(broker.clock.now() + PROBE_INTERVAL)
+            };
+            let added = self.probes.add(&format!("probe-{n}"), work);
+            added.map_err(StartError::Threads)?;
+        }
+        Ok(())
     }
 
     /// Nobody waits for it: it works for the next start.

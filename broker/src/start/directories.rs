@@ -98,7 +98,9 @@ fn on_disk(
         }
     }
     opened.remember(&metadata)?;
+    let is_dropped = |known: &KnownDirectory| opened.log_dirs.iter().all(|dir| dir.id != known.id);
     let home = Home {
+        has_dropped_dir: opened.known.iter().any(is_dropped),
         metadata: Arc::clone(&metadata.disk) as Arc<dyn Disk>,
         cluster_id: metadata.identity.cluster_id.clone(),
         log_dirs: opened.log_dirs,
@@ -158,7 +160,9 @@ impl Opening {
         let why = match (&error.source, id) {
             (LayoutError::Empty, Some(id)) => format!(
                 "it is empty, and at the last start log directory {id} was there: is its file \
-                 system mounted? To begin with an empty one, start once without it"
+                 system mounted? To begin with an empty one, start once without it: its \
+                 partitions are then copied from their other replicas, and those without any begin \
+                 empty"
             ),
             (other, _) => other.to_string(),
         };

@@ -6,7 +6,7 @@ use crate::command::{
     AlterPartitionError, AlterPartitions, CommandReply, ElectLeaderError, IsrChange,
 };
 use crate::decide::succession::{self, Next, Rules, change};
-use crate::decide::{Decision, Limits, reassignment};
+use crate::decide::{Decision, DiskTroubles, Limits, reassignment};
 use crate::image::{MetadataImage, PartitionImage};
 
 /// Each partition is decided by itself. What the leader knows must be what is: it proposes an ISR,
@@ -73,15 +73,19 @@ pub(super) fn elect_preferred(
     image: &MetadataImage,
     limits: &Limits,
     partitions: &[(TopicId, i32)],
+    troubles: &DiskTroubles,
 ) -> Decision {
-    let asked = partitions.iter().map(|key| (*key, ()));
-    decide_each(image, limits, asked, |p, _, ()| {
+    let asked = partitions.iter().map(|key| (*key, *key));
+    decide_each(image, limits, asked, |p, _, key| {
         let preferred = p.replicas.first().copied().unwrap_or(BrokerId::NONE);
         if !p.isr.contains(&preferred) || !image.brokers.is_alive(preferred) {
             return Err(ElectLeaderError::NotAvailable);
         }
         if p.leader == preferred {
             return Err(ElectLeaderError::NotNeeded);
+        }
+        if troubles.affect(preferred, key) {
+            return Err(ElectLeaderError::NotAvailable);
         }
         Ok(Next {
             isr: p.isr.clone(),
@@ -91,34 +95,12 @@ pub(super) fn elect_preferred(
     })
 }
 
-/// Only for partitions without a leader. Whoever has everything comes first all the same.
-pub(super) fn elect_unclean(
-    image: &MetadataImage,
-    limits: &Limits,
-    partitions: &[(TopicId, i32)],
-) -> Decision {
-    let alive = |id: BrokerId| image.brokers.is_alive(id);
-    let asked = partitions.iter().map(|key| (*key, ()));
-    decide_each(image, limits, asked, |p, rules, ()| {
-        if alive(p.leader) {
-            return Err(ElectLeaderError::NotNeeded);
-        }
-        let mut complete = p.isr.iter().chain(&p.elr).copied();
-        let next = match complete.find(|id| alive(*id)) {
-            Some(heir) if p.compares_logs() => succession::unclean(p, |id| id == heir),
-            Some(heir) => succession::with_back(p, heir, alive, rules),
-            None => succession::unclean(p, alive),
-        };
-        next.ok_or(ElectLeaderError::NobodyThere)
-    })
-}
-
 /// An election in each partition that is asked for, each by itself.
 pub(super) fn decide_each<T>(
     image: &MetadataImage,
     limits: &Limits,
     asked: impl Iterator<Item = ((TopicId, i32), T)>,
-    next: impl Fn(&PartitionImage, Rules, T) -> Result<Next, ElectLeaderError>,
+    mut next: impl FnMut(&PartitionImage, Rules, T) -> Result<Next, ElectLeaderError>,
 ) -> Decision {
     let mut records = Vec::new();
     let decided = asked.map(|((topic_id, index), detail)| {

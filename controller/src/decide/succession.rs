@@ -6,7 +6,7 @@
 //! *eligible leader replica* (ELR, KIP-966) and leads when nobody in sync is there. The leader
 //! commits nothing while there is one, whatever its own configuration says. Without any of them a
 //! partition has no leader, unless `unclean.leader.election.enable` allows one that misses records.
-//! Beside an empty ISR the ELR promises less: `longest_log.rs` elects then.
+//! Beside an empty ISR the ELR promises less: `longest_log.rs` elects then, also uncleanly.
 
 use ottla_protocol::types::{BrokerId, TopicId};
 
@@ -104,19 +104,27 @@ pub(super) fn without(
             leader: heir,
         };
     }
-    if let Some(next) = unclean(p, is_there).filter(|_| rules.unclean) {
-        return next;
+    if rules.unclean && p.replicas.iter().any(|id| is_there(*id)) {
+        return compare(p);
     }
     // A partition with one replica has nobody else to ask: a new disk begins anew.
     let stays = !has_lost || p.replicas.len() == 1;
+    let isr = if stays { p.isr.clone() } else { others };
+    let mut elr = p.elr.clone();
+    elr.retain(|id| complete.contains(id));
+    // Replicas of level 0 report their logs only while the ELR names one.
+    if isr.is_empty() && elr.is_empty() {
+        elr.push(gone);
+    }
+    let leader = BrokerId::NONE;
+    Next { isr, elr, leader }
+}
+
+/// The partition without a leader until its replicas have compared their logs.
+pub(super) fn compare(p: &PartitionImage) -> Next {
     Next {
-        isr: if stays { p.isr.clone() } else { others },
-        elr: p
-            .elr
-            .iter()
-            .copied()
-            .filter(|id| complete.contains(id))
-            .collect(),
+        isr: Vec::new(),
+        elr: with_all_committed(p),
         leader: BrokerId::NONE,
     }
 }
@@ -132,16 +140,11 @@ pub(super) fn with_doubt(
     if p.replicas.len() == 1 || p.compares_logs() || !complete.contains(&doubted) {
         return None;
     }
-    // The longest log is a better choice than any log, also where any is allowed.
-    let rules = Rules {
-        unclean: false,
-        ..rules
-    };
-    let mut next = without(p, doubted, true, alive, rules);
-    if next.leader == BrokerId::NONE {
-        (next.isr, next.elr) = (Vec::new(), complete);
-    }
-    Some(next)
+    let next = without(p, doubted, true, alive, rules);
+    Some(match next.leader {
+        BrokerId::NONE => compare(p),
+        _ => next,
+    })
 }
 
 /// A partition without a leader when `back` is there; `None`: it has to go on waiting.
@@ -157,7 +160,7 @@ pub(super) fn with_back(
     let complete = with_all_committed(p);
     if !complete.contains(&back) {
         let allowed = rules.unclean && p.replicas.contains(&back);
-        return unclean(p, |id| id == back).filter(|_| allowed);
+        return allowed.then(|| compare(p));
     }
     let there = |id: &BrokerId| *id == back || alive(*id);
     let mut isr: Vec<_> = p.isr.iter().copied().filter(there).collect();
@@ -178,16 +181,6 @@ pub(super) fn with_isr(p: &PartitionImage, isr: Vec<BrokerId>, rules: Rules) -> 
         leader: p.leader,
         isr,
     }
-}
-
-/// Somebody leads who may miss records: those are lost.
-pub(super) fn unclean(p: &PartitionImage, alive: impl Fn(BrokerId) -> bool) -> Option<Next> {
-    let leader = p.replicas.iter().copied().find(|id| alive(*id))?;
-    Some(Next {
-        isr: vec![leader],
-        elr: Vec::new(),
-        leader,
-    })
 }
 
 /// The record that makes it so; `None` if it is. A new leader means a new leader epoch.

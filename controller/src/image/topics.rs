@@ -30,7 +30,7 @@ pub struct PartitionImage {
 impl PartitionImage {
     /// Nobody is in sync, and the ELR names whom to wait for; see `decide/longest_log.rs`.
     pub fn compares_logs(&self) -> bool {
-        self.isr.is_empty() && !self.elr.is_empty()
+        self.isr.is_empty()
     }
 }
 
@@ -54,6 +54,8 @@ pub struct TopicsImage {
     /// Names with a `.` or `_`, spelled with `_` only.
     by_collision_key: BTreeMap<Arc<str>, TopicId>,
     partitions: usize,
+    /// The leader epoch of each partition's last unclean election.
+    unclean_elections: BTreeMap<(TopicId, i32), LeaderEpoch>,
 }
 
 impl TopicsImage {
@@ -99,6 +101,17 @@ impl TopicsImage {
             .get(self.by_collision_key.get(collision_key(name)?.as_str())?)
     }
 
+    /// The leader epoch of the partition's last unclean election that the metadata has recorded.
+    pub fn last_unclean_election(&self, id: TopicId, partition: i32) -> Option<LeaderEpoch> {
+        self.unclean_elections.get(&(id, partition)).copied()
+    }
+
+    pub(super) fn note_unclean_election(&mut self, id: TopicId, index: i32, epoch: LeaderEpoch) {
+        if self.by_id(id).is_some_and(|t| t.partition(index).is_some()) {
+            self.unclean_elections.insert((id, index), epoch);
+        }
+    }
+
     pub(super) fn create(&mut self, id: TopicId, name: &Arc<str>) {
         if self.by_id.contains_key(&id) || self.by_name.contains_key(name) {
             return;
@@ -122,6 +135,7 @@ impl TopicsImage {
             self.by_collision_key.remove(key.as_str());
         }
         self.partitions -= topic.partitions.len();
+        self.unclean_elections.retain(|(topic, _), _| *topic != id);
         Some(topic.name.clone())
     }
 
@@ -205,6 +219,13 @@ impl TopicsImage {
                     partition_epoch: p.partition_epoch,
                 }));
             }
+        }
+        for (&(topic_id, partition), &leader_epoch) in &self.unclean_elections {
+            records.push(MetadataRecord::UncleanElection {
+                topic_id,
+                partition,
+                leader_epoch,
+            });
         }
     }
 

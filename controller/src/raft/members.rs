@@ -4,7 +4,8 @@
 //! first, whatever it wants to be, and votes once it has everything that is committed. One whose
 //! disk is empty although the quorum knows it has lost what it promised: it is removed and comes in
 //! as if it were new. Until the leader's snapshot has arrived it votes for nobody, so no leader is
-//! elected with the help of a node that has forgotten.
+//! elected with the help of a node that has forgotten. A node whose log is shorter than the leader
+//! knows it to be was restored from an older copy, and takes the same way.
 //!
 //! Raft turns a second change that is proposed before the first is applied into nothing and says
 //! Ok, so one is proposed only when none is pending. After each change the leader takes a snapshot:
@@ -64,7 +65,31 @@ impl Controller {
 
     /// This node waits to be taken into a quorum.
     pub fn is_joining(&self) -> bool {
-        self.node.store().is_joining()
+        self.node.store().is_joining() || self.lost_to.is_some()
+    }
+
+    /// A leader's heartbeat commits only entries that this node has confirmed.
+    pub(super) fn notice_lost_entries(&mut self, message: &Message) {
+        let raft = &self.node.raft;
+        let last = raft.raft_log.last_index();
+        let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat;
+        if is_heartbeat && message.term >= raft.term && message.commit > last && !self.is_joining()
+        {
+            tracing::warn!(
+                log_end = last,
+                confirmed = message.commit,
+                "the metadata log is older than it was, probably restored from a copy: this node \
+                 rejoins the quorum as a learner"
+            );
+            self.lost_to = Some(message.commit);
+        }
+    }
+
+    /// The leader has removed this node and added it as a learner, which has caught up.
+    pub(super) fn notice_rejoined(&mut self) {
+        let (raft, applied) = (&self.node.raft, self.image.applied.0.unsigned_abs());
+        let is_learner = raft.store().members().learners.contains(&raft.id);
+        self.lost_to.take_if(|lost| is_learner && applied >= *lost);
     }
 
     /// The quorum of this node was founded, and nothing has happened in it yet.
@@ -84,7 +109,7 @@ impl Controller {
         let voters = &raft.store().members().voters;
         let before = voters.iter().filter(|id| **id != peer && **id < raft.id);
         let rank = before.count();
-        if !voters.contains(&raft.id) {
+        if !voters.contains(&raft.id) || self.lost_to.is_some() {
             return;
         }
         match rank {
@@ -99,8 +124,8 @@ impl Controller {
         self.after_raft();
     }
 
-    /// Gives leadership to a voter that is up to date, if there is one: this node is about to stop.
-    pub fn hand_over(&mut self) {
+    /// Gives leadership to a voter that is up to date and that `accept` allows, if there is one.
+    pub fn hand_over(&mut self, accept: impl Fn(BrokerId) -> bool) {
         let raft = &self.node.raft;
         if raft.state != StateRole::Leader || self.stopped || self.stalled.is_some() {
             return;
@@ -109,7 +134,7 @@ impl Controller {
         let others = raft.store().members().voters.iter().copied();
         let matched = |id: u64| raft.prs().get(id).map_or(0, |progress| progress.matched);
         let next = others
-            .filter(|id| *id != raft.id)
+            .filter(|id| *id != raft.id && broker_id(*id).is_some_and(&accept))
             .max_by_key(|id| matched(*id));
         if let Some(next) = next.filter(|id| matched(*id) >= committed) {
             self.node.transfer_leader(next);
@@ -178,7 +203,7 @@ impl Controller {
     /// A node that waits to be taken in knows nothing that a vote could rest on, and must not begin
     /// as a voter: then the leader does not know yet that it has lost what it had.
     pub(super) fn check_newcomer(&self, message: &Message) -> Result<(), StepError> {
-        if !self.node.store().is_joining() {
+        if !self.is_joining() {
             return Ok(());
         }
         let snapshot = message.snapshot.as_ref();

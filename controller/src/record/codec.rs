@@ -41,6 +41,7 @@ const REMOVE_ACL: u8 = 14;
 const SCRAM: u8 = 15;
 const TOKEN: u8 = 16;
 const QUOTA: u8 = 17;
+const UNCLEAN_ELECTION: u8 = 19;
 
 const RESOURCE_TOPIC: u8 = 2;
 const RESOURCE_BROKER: u8 = 4;
@@ -135,6 +136,11 @@ fn encode_record(out: &mut Vec<u8>, record: &MetadataRecord) {
             out.push(PARTITION_CHANGE);
             encode_partition_change(out, r);
         }
+        MetadataRecord::UncleanElection {
+            topic_id,
+            partition,
+            leader_epoch,
+        } => encode_unclean_election(out, *topic_id, *partition, *leader_epoch),
         MetadataRecord::Config {
             resource,
             name,
@@ -210,6 +216,7 @@ fn decode_record(bytes: &[u8]) -> Result<MetadataRecord, RecordError> {
         },
         PARTITION => MetadataRecord::Partition(decode_partition(r, is_in_motion)?),
         PARTITION_CHANGE => MetadataRecord::PartitionChange(decode_change(r, is_in_motion)?),
+        UNCLEAN_ELECTION => decode_unclean_election(r)?,
         CONFIG => MetadataRecord::Config {
             resource: decode_resource(r)?,
             name: r.str()?,
@@ -222,6 +229,21 @@ fn decode_record(bytes: &[u8]) -> Result<MetadataRecord, RecordError> {
     };
     reader.end()?;
     Ok(record)
+}
+
+fn encode_unclean_election(out: &mut Vec<u8>, id: TopicId, partition: i32, epoch: LeaderEpoch) {
+    out.push(UNCLEAN_ELECTION);
+    out.extend_from_slice(id.0.as_bytes());
+    out.extend_from_slice(&partition.to_be_bytes());
+    out.extend_from_slice(&epoch.0.to_be_bytes());
+}
+
+fn decode_unclean_election(r: &mut Reader<'_>) -> Result<MetadataRecord, RecordError> {
+    Ok(MetadataRecord::UncleanElection {
+        topic_id: r.topic_id()?,
+        partition: r.partition()?,
+        leader_epoch: LeaderEpoch(r.i32()?),
+    })
 }
 
 fn encode_registration(out: &mut Vec<u8>, r: &BrokerRegistrationRecord) {

@@ -22,7 +22,8 @@ impl LogAccess for Partition {
 }
 
 impl Partition {
-    /// What a round of compaction could do here; `None` when the topic is not compacted.
+    /// What a round of compaction could do here; `None` when the topic is not compacted, or while a
+    /// follower copies the compacted part.
     pub fn cleanable(
         &self,
         held_from: Option<Offset>,
@@ -47,7 +48,14 @@ impl Partition {
             };
             let end = inner.state.high_watermark().min(old_end);
             let end = held_from.map_or(end, |from| from.min(end));
+            // A follower that copies must see each tombstone and marker of the records it has.
+            let now = self.clock.get().map(|clock| clock.now());
+            let copied_to = now.and_then(|now| inner.state.insync.copied_to(now));
             let log = inner.log_mut()?;
+            if copied_to.is_some_and(|copied_to| copied_to < log.compacted_to()) {
+                return Ok(None);
+            }
+            let end = copied_to.map_or(end, |copied_to| copied_to.min(end));
             Ok(Some(log.cleanable(&policy, end, now_ms)?))
         })
     }

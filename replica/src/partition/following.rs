@@ -1,5 +1,5 @@
-//! The following side of a partition: what its leader sends is appended as it is, and what the
-//! leader does not have is cut off.
+//! The following side of a partition: what its leader sends is appended as it is. What the
+//! leader does not have is the business of `divergence.rs`.
 //!
 //! Everything is refused that belongs to another leadership than the one this replica knows:
 //! between an answer's way through the network and its arrival here the roles may have changed.
@@ -190,38 +190,25 @@ impl Partition {
         Ok(())
     }
 
-    /// The leader of `epoch` has nothing of what this replica has from there on: its history of the
-    /// epoch `diverging.0` ends at `diverging.1`. Blocks on the disk.
-    pub fn truncate_to_leader(
+    /// Whether the leader may have removed a tombstone or a transaction marker that this replica
+    /// has not seen: it has compacted past the end of this log, and the last record here is older
+    /// than `delete.retention.ms`. Blocks on the disk.
+    pub fn may_miss_deletions(
         &self,
-        epoch: LeaderEpoch,
-        diverging: (LeaderEpoch, Offset),
-    ) -> Result<Offset, PartitionError> {
-        self.with(|inner, _| {
-            inner.check_follows(epoch)?;
-            inner.check_not_held()?;
-            let log = inner.log_mut()?;
-            let mut end = diverging.1.min(log.log_end_offset());
-            // Where this replica's history of that epoch ends earlier, the rest is not the
-            // leader's.
-            if let Some((_, own)) = log.end_offset_for_epoch(diverging.0) {
-                end = end.min(own);
-            }
-            let end = end.max(log.log_start_offset());
-            let high_watermark = inner.state.high_watermark();
-            if end < high_watermark {
-                tracing::error!(
-                    partition = ?self, %end, %high_watermark,
-                    "cut off records that were committed: the leader does not have them"
-                );
-            }
-            let log = inner.log_mut()?;
-            log.truncate_to(end)?;
-            let end = log.log_end_offset();
-            inner.state.truncated(end);
-            self.changed();
-            Ok(end)
-        })
+        leader: &LeaderMarks,
+        now_ms: i64,
+    ) -> Result<bool, PartitionError> {
+        let compacted_to = leader.heritage.as_ref().map(|one| one.compaction.below);
+        let marks = self.marks()?;
+        let end = marks.log_end_offset;
+        // A mirror inherits the compaction of its source before it has the records.
+        let is_passed = compacted_to > Some(end) && leader.high_watermark > end;
+        if !is_passed || marks.log_start_offset == end {
+            return Ok(false);
+        }
+        let appended_ms = self.append_times(&[Offset(end.0 - 1)])?.pop().flatten();
+        let retention_ms = self.config().delete_retention_ms;
+        Ok(appended_ms.is_none_or(|ms| now_ms.saturating_sub(ms) >= retention_ms))
     }
 
     /// Nothing of what this replica has is left at its leader of `epoch`: it begins anew where the
@@ -266,7 +253,7 @@ impl Inner {
         Ok(())
     }
 
-    fn check_follows(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
+    pub(super) fn check_follows(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
         match !self.state.is_led_here() && self.state.leader_epoch() == epoch {
             true => Ok(()),
             false => Err(PartitionError::NotLeader),

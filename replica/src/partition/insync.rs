@@ -17,6 +17,7 @@ use ottla_controller::record::{BrokerEpoch, PartitionEpoch};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use super::state::Position;
+use crate::trust::Trust;
 
 const ENDS_MAX: usize = 4_096;
 
@@ -31,9 +32,9 @@ pub struct Assignment {
     pub isr: Vec<BrokerId>,
     /// Others that may lead because they have everything committed: nothing more is, meanwhile.
     pub elr: Vec<BrokerId>,
-    /// This replica may have lost committed records, and the metadata does not show it yet. It
-    /// must not lead: its followers would cut off what it has lost.
-    pub is_doubted: bool,
+    /// A replica whose log is not proven current must not lead: its followers would have to cut
+    /// off what it lacks.
+    pub trust: Trust,
 }
 
 impl Assignment {
@@ -47,12 +48,37 @@ impl Assignment {
             replicas: vec![me],
             isr: vec![me],
             elr: Vec::new(),
-            is_doubted: false,
+            trust: Trust::Proven,
         }
     }
 
     pub fn is_led_here(&self) -> bool {
-        self.leader == self.me && !self.is_doubted
+        self.leader == self.me && self.trust == Trust::Proven
+    }
+
+    /// The metadata relies on this replica more than its log allows.
+    pub fn is_doubted(&self) -> bool {
+        match self.trust {
+            Trust::Proven => false,
+            Trust::Unproven => self.leader == self.me,
+            Trust::Suspect => self.is_relied_on(),
+        }
+    }
+
+    /// Whether the state of the log matters: others count on it, or will after a comparison.
+    pub fn needs_proof(&self) -> bool {
+        self.replicas.len() > 1 && (self.isr.contains(&self.me) || self.elr.contains(&self.me))
+    }
+
+    /// The trust in this replica when `next` follows this assignment.
+    fn trust_in(&self, next: &Assignment) -> Trust {
+        let was_compared = self.isr.is_empty() && !next.isr.is_empty();
+        let has_caught_up =
+            !self.isr.contains(&self.me) && next.isr.contains(&self.me) && next.leader != self.me;
+        match was_compared || has_caught_up || !next.needs_proof() {
+            true => Trust::Proven,
+            false => self.trust,
+        }
     }
 
     /// The controller would let this replica lead others without a look at its log.
@@ -71,6 +97,9 @@ pub struct Patience {
 
 /// Longer than a fetch is parked by default, and shorter than it takes to replace a leader.
 const SILENCE: Duration = Duration::from_millis(750);
+/// Compaction waits for a follower that has got further within this time. It must be longer than
+/// `COPY_PAUSE_MAX` of `fetcher.rs`, for which followers count on that.
+const COPY_HOLD: Duration = Duration::from_secs(15);
 const DOUBT: Duration = Duration::from_millis(200);
 
 /// A follower as its fetches show it.
@@ -80,6 +109,8 @@ struct Known {
     epoch: BrokerEpoch,
     end: Offset,
     fetched_at: Instant,
+    /// When it first asked for `end`.
+    moved_at: Instant,
     /// It still followed then. What arrives after a silence may have waited in a socket while this
     /// broker was frozen and replaced, and proves nothing before `doubted_until`.
     followed_at: Instant,
@@ -102,6 +133,8 @@ pub(super) struct InSync {
     /// Ends of batches above the high watermark.
     ends: VecDeque<Position>,
     led_since: Option<Instant>,
+    /// This leadership has taken a write that did not wait for the followers.
+    pub(super) has_acknowledged_alone: bool,
 }
 
 impl InSync {
@@ -114,11 +147,26 @@ impl InSync {
             min_isr: 1,
             ends: VecDeque::new(),
             led_since: None,
+            has_acknowledged_alone: false,
         }
     }
 
     pub(super) fn assignment(&self) -> &Assignment {
         &self.assignment
+    }
+
+    /// A follower has shown that this replica lacks committed records.
+    pub(super) fn distrust(&mut self) {
+        self.assignment.trust = Trust::Suspect;
+    }
+
+    /// The lowest offset at which a follower is copying now.
+    pub(super) fn copied_to(&self, now: Instant) -> Option<Offset> {
+        let is_copying = |(id, known): &(&BrokerId, &Known)| {
+            !self.assignment.isr.contains(id) && now < known.moved_at + COPY_HOLD
+        };
+        let copying = self.followers.iter().filter(is_copying);
+        copying.map(|(_, known)| known.end).min()
     }
 
     pub(super) fn is_replicated(&self) -> bool {
@@ -150,9 +198,10 @@ impl InSync {
 
     /// News of the metadata. What followers had told an earlier leadership does not count.
     pub(super) fn assign(&mut self, mut assignment: Assignment, now: Instant) {
-        assignment.is_doubted = self.assignment.is_doubted && assignment.is_relied_on();
+        assignment.trust = self.assignment.trust_in(&assignment);
         if assignment.leader_epoch != self.assignment.leader_epoch {
             self.followers.clear();
+            self.has_acknowledged_alone = false;
             self.led_since = Some(now);
         }
         if assignment.partition_epoch != self.assignment.partition_epoch {
@@ -240,6 +289,9 @@ impl InSync {
             epoch,
             end,
             fetched_at: now,
+            moved_at: before
+                .filter(|one| one.end == end)
+                .map_or(now, |one| one.moved_at),
             caught_up_at,
             end_then: log_end,
         };
@@ -353,6 +405,11 @@ impl InSync {
             .iter()
             .filter(|id| **id != self.assignment.me);
         others.all(|id| self.followers.get(id).is_some_and(has_fetched))
+    }
+
+    /// Whether a follower in sync has stopped fetching here.
+    pub(super) fn is_deserted(&self, now: Instant) -> bool {
+        !self.is_followed_within(4 * SILENCE, now)
     }
 
     /// Whether all who could lead instead still fetch here.

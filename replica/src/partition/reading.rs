@@ -249,6 +249,9 @@ impl Partition {
         ) {
             inner.check_epoch(from.current_leader_epoch)?;
         }
+        if let Isolation::ReadUncommitted | Isolation::ReadCommitted = from.isolation {
+            self.check_not_deserted(inner)?;
+        }
         let mut marks = inner.marks()?;
         let log = inner.log()?;
         if let Some(diverging) = diverging(log, from) {

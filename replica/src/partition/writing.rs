@@ -245,6 +245,7 @@ impl Partition {
         by_all: bool,
         now: Instant,
     ) -> Result<(), PartitionError> {
+        self.check_not_deserted(inner)?;
         let has_lapsed = || self.lease.get().is_some_and(|lease| !lease.holds(now));
         let insync = &inner.state.insync;
         if !by_all && insync.is_replicated() && has_lapsed() {
@@ -254,6 +255,7 @@ impl Partition {
             inner.log_mut()?.refused(batch.header());
             return Err(PartitionError::InMinority);
         }
+        inner.state.insync.has_acknowledged_alone |= !by_all;
         Ok(())
     }
 

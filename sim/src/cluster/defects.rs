@@ -7,7 +7,10 @@ use std::time::{Duration, Instant};
 use ottla_broker::broker::Broker;
 use ottla_controller::Command;
 use ottla_controller::command::{AlterPartitions, IsrChange};
+use ottla_protocol::types::{BrokerId, LeaderEpoch};
 use ottla_replica::assignments::assignment;
+use ottla_replica::partition::Assignment;
+use ottla_replica::trust::Trust;
 
 use super::seat::Seat;
 use super::wires::What;
@@ -57,6 +60,16 @@ pub enum Defect {
     ProposedFollowersDoNotCount,
     /// The controller takes a proposal that was made from an earlier ISR.
     StaleProposalsCount,
+    /// A replica may lead because its broker's id is in the ISR, whatever became of its log.
+    BrokerIdsAreTrusted,
+    /// Followers do not know what is committed, and delete it when their leader lacks it.
+    FollowersDeleteCommitted,
+    /// When the last replica that was relied on has lost its disk, no logs are compared.
+    EmptyElrsNeverElect,
+    /// The controller does not hear of disks that hang or are full.
+    SickDisksKeepLeading,
+    /// A reassignment finishes with one replica in sync.
+    ReassignmentsIgnoreMinIsr,
     /// Markers on other brokers carry the time of their append.
     MarkersHaveNoStamp,
     /// Followers note when records reached them, not when their leader appended them.
@@ -70,7 +83,7 @@ pub enum Defect {
 }
 
 impl Defect {
-    pub const ALL: [Defect; 18] = [
+    pub const ALL: [Defect; 23] = [
         Defect::FollowersDoNotWaitForTheirDisk,
         Defect::FetchesNameNoEpoch,
         Defect::RestartsGoUnnoticed,
@@ -89,6 +102,11 @@ impl Defect {
         Defect::LeadersShrinkAlone,
         Defect::ProposedFollowersDoNotCount,
         Defect::StaleProposalsCount,
+        Defect::BrokerIdsAreTrusted,
+        Defect::FollowersDeleteCommitted,
+        Defect::EmptyElrsNeverElect,
+        Defect::SickDisksKeepLeading,
+        Defect::ReassignmentsIgnoreMinIsr,
     ];
     /// Those that show in the worlds of [`states`].
     pub const OF_STATES: [Defect; 5] = [
@@ -156,6 +174,26 @@ impl Defect {
         }
     }
 
+    /// What the defect makes of a broker's report on its logs.
+    pub(super) fn spoil_report(self, broker: &Broker, report: &mut Command) {
+        let Command::ElectLongest { partitions } = report else {
+            return;
+        };
+        if self == Defect::LogsAreNotCompared {
+            let replicas = partitions.iter_mut().flat_map(|one| &mut one.replicas);
+            for log in replicas.filter_map(|replica| replica.log.as_mut()) {
+                (log.last_epoch, log.end_offset) = (LeaderEpoch::NONE, log.start_offset);
+            }
+        } else if self == Defect::EmptyElrsNeverElect {
+            let image = broker.metadata.image();
+            partitions.retain(|ends| {
+                let topic = image.topics.by_id(ends.topic_id);
+                let is_last = topic.is_some_and(|one| one.partitions[0].elr == [broker.node_id]);
+                !is_last || ends.replicas[0].log.is_none_or(|log| log.end_offset.0 > 0)
+            });
+        }
+    }
+
     /// What the defect makes of a letter before `receiver` reads it; false: as good as lost.
     pub(super) fn falsify(self, what: &mut What, receiver: &Seat) -> bool {
         match (self, what) {
@@ -175,6 +213,25 @@ impl Defect {
                 true
             }
             _ => true,
+        }
+    }
+}
+
+/// A replica forgets its doubts when it sees itself outside ISR and ELR: so it is shown that.
+pub(super) fn trust_all(broker: &Broker) {
+    let (image, now) = (broker.metadata.image(), broker.clock.now());
+    for replica in broker.replicas.partitions.all() {
+        let topic = image.topics.by_id(replica.topic_id);
+        if let Some(topic) = topic.filter(|_| replica.trust() != Trust::Proven) {
+            let role = assignment(&broker.replicas, &topic.partitions[0]);
+            let outside = Assignment {
+                leader: BrokerId::NONE,
+                isr: Vec::new(),
+                elr: Vec::new(),
+                ..role.clone()
+            };
+            replica.assign(outside, now);
+            replica.assign(role, now);
         }
     }
 }

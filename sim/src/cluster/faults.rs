@@ -6,7 +6,9 @@ use ottla_storage::disk::memory::{Crash, InjectedError, Injection, MemoryDisk, O
 use ottla_storage::layout;
 use rand::Rng;
 use rand::rngs::StdRng;
+use rand::seq::IteratorRandom as _;
 
+use super::operator::Habits;
 use super::{Defect, World};
 
 /// What the swarm chose for this seed: a kind of fault comes once in so many turns, or never.
@@ -16,6 +18,7 @@ pub(super) struct Plan {
     pub(super) topics: u32,
     /// Of the first topic; all else is of class `commit`.
     pub(super) is_class_memory: bool,
+    pub(super) habits: Habits,
     kills: u32,
     stops: u32,
     freezes: u32,
@@ -29,7 +32,7 @@ pub(super) struct Plan {
 }
 
 /// Half of the kinds do not happen in a world at all.
-fn often(rng: &mut StdRng, every: u32) -> u32 {
+pub(super) fn often(rng: &mut StdRng, every: u32) -> u32 {
     match rng.random_bool(0.5) {
         true => every * rng.random_range(1..=4),
         false => 0,
@@ -42,6 +45,7 @@ impl Plan {
             brokers: [3, 3, 3, 5][rng.random_range(0..4)],
             topics: rng.random_range(1..=3),
             is_class_memory: false,
+            habits: Habits::default(),
             kills: often(rng, 500),
             stops: often(rng, 1_000),
             freezes: often(rng, 700),
@@ -79,11 +83,11 @@ impl Plan {
 }
 
 impl World {
-    fn strikes(&mut self, every: u32) -> bool {
+    pub(super) fn strikes(&mut self, every: u32) -> bool {
         every > 0 && self.rng.random_ratio(1, every)
     }
 
-    fn victim(&mut self) -> usize {
+    pub(super) fn victim(&mut self) -> usize {
         self.rng.random_range(0..self.seats.len())
     }
 
@@ -132,9 +136,10 @@ impl World {
                 (Operation::Sync, InjectedError::Io),
             ][self.rng.random_range(0..3)];
             let at = self.victim();
-            self.seats[at]
-                .disk
-                .inject(Injection::once(operation, error));
+            let disks = self.seats[at].disks();
+            if let Some(disk) = disks.choose(&mut self.rng) {
+                disk.inject(Injection::once(operation, error));
+            }
             self.note(format!(
                 "broker {}: {operation:?} will fail, {error:?}",
                 at + 1
@@ -190,7 +195,7 @@ impl World {
 
     /// All brokers end at once.
     fn black_out(&mut self) {
-        let mut spared = None;
+        let (mut spared, is_whole) = (None, self.is_in_sync());
         if self.plan.is_class_memory {
             let Some(longest) = self.longest_log() else {
                 return;
@@ -202,13 +207,27 @@ impl World {
                 self.crash(at, Crash::Process);
             } else if self.defect == Some(Defect::UncleanStartsAreTrusted) {
                 // Nothing is torn, so that only the marker is wrong.
+                let image = self.seats[at]
+                    .broker()
+                    .map(|broker| broker.metadata.image());
+                let own = image.and_then(|image| image.brokers.get(self.seats[at].id).cloned());
                 self.crash(at, Crash::PowerLossOfAllUnsynced);
-                layout::write_clean_shutdown(&self.seats[at].disk, 0).expect("the disk works");
+                for (disk, own) in self.seats[at].disks().zip(own.iter().cycle()) {
+                    // A full disk takes no marker.
+                    let _ = layout::write_clean_shutdown(disk, own.epoch.0);
+                }
             } else {
                 self.cut_power(at);
             }
         }
         self.summary.blackouts += 1;
+        // One machine that lost its power may stay off for a while, and lose its disks as well.
+        let at = self.victim();
+        if spared.is_some_and(|spared| spared != at) && is_whole && self.rng.random() {
+            self.is_copy_missing = true;
+            self.wipe(at);
+            self.seats[at].off_until = self.clock.elapsed() + Duration::from_secs(4);
+        }
     }
 
     /// The leader of the first topic, while it serves: it has all that was acknowledged.
@@ -225,17 +244,18 @@ impl World {
         self.crash(at, Crash::PowerLoss { seed });
     }
 
-    fn crash(&mut self, at: usize, crash: Crash) {
+    pub(super) fn crash(&mut self, at: usize, crash: Crash) {
         self.note(format!("broker {}: {crash:?}", at + 1));
         self.end_process(at, matches!(crash, Crash::Process));
-        self.seats[at].disk.crash(crash);
+        self.seats[at].disks().for_each(|disk| disk.crash(crash));
     }
 
     /// The process of a broker has ended, however.
     pub(super) fn end_process(&mut self, at: usize, machine_runs: bool) {
         let seat = &mut self.seats[at];
         seat.process = super::Process::Down;
-        seat.disk.crash(Crash::Process);
+        seat.disks().for_each(|disk| disk.crash(Crash::Process));
+        seat.hung_until = Duration::ZERO;
         seat.frozen_until = Duration::ZERO;
         let id = seat.id;
         let others = self.seats.iter().map(|seat| seat.id);
@@ -243,18 +263,30 @@ impl World {
         self.wires.process_ended(id, &others, machine_runs);
     }
 
-    /// One machine gets an empty disk. What is acknowledged is on two, so the next one has to wait
+    /// What is acknowledged is on two machines, so one may lose it, and the next one has to wait
     /// until everybody has everything again.
+    pub(super) fn may_lose_a_copy(&mut self) -> bool {
+        self.is_copy_missing &= !self.is_in_sync();
+        !std::mem::replace(&mut self.is_copy_missing, true)
+    }
+
+    pub(super) fn wipe(&mut self, at: usize) {
+        self.crash(at, Crash::Process);
+        let seat = &mut self.seats[at];
+        for disk in [&mut seat.disk].into_iter().chain(&mut seat.second_disk) {
+            *disk = MemoryDisk::with_seed(self.rng.random());
+        }
+        self.summary.disks_lost += 1;
+        self.note(format!("broker {} gets an empty disk", at + 1));
+    }
+
+    /// One machine gets an empty disk.
     fn replace_disk(&mut self) {
-        self.is_copy_missing &= !self.is_whole();
-        if std::mem::replace(&mut self.is_copy_missing, true) {
+        if !self.may_lose_a_copy() {
             return;
         }
         let at = self.victim();
-        self.crash(at, Crash::Process);
-        self.seats[at].disk = MemoryDisk::with_seed(self.rng.random());
-        self.summary.disks_lost += 1;
-        self.note(format!("broker {} gets an empty disk", at + 1));
+        self.wipe(at);
         // Those that are left may be the ones that had missed something.
         let other = self.victim();
         if other != at && self.rng.random_bool(0.7) {
@@ -268,11 +300,15 @@ impl World {
         self.wires.mend();
         self.wires.set_weather(0, 2);
         for at in 0..self.seats.len() {
-            self.seats[at].disk.clear_injections();
+            for disk in self.seats[at].disks() {
+                disk.clear_injections();
+                disk.set_capacity_bytes(None);
+            }
+            self.seats[at].hung_until = Duration::ZERO;
             self.seats[at].frozen_until = Duration::ZERO;
             self.seats[at].slow_until = Duration::ZERO;
             // Partitions that a failed disk took offline come back with the broker.
-            if self.plan.disk_faults > 0 && !self.seats[at].is_down() {
+            if self.summary.disk_faults + self.summary.full_disks > 0 && !self.seats[at].is_down() {
                 self.crash(at, Crash::Process);
             }
         }

@@ -29,14 +29,20 @@ impl World {
         }
         let hurried = self.wires.take_hurried();
         for (at, from) in self.seats.iter().enumerate() {
-            if from.is_frozen() || !(is_round || hurried.contains(&from.id)) {
+            if from.is_paused() || !(is_round || hurried.contains(&from.id)) {
                 continue;
             }
             for (other, to) in self.seats.iter().enumerate() {
                 if other != at
                     && self.are_connected(from, to)
-                    && let Some(greeting) = from.greeting(to.id)
+                    && let Some(mut greeting) = from.greeting(to.id)
                 {
+                    if self.defect == Some(Defect::SickDisksKeepLeading) {
+                        greeting
+                            .heartbeat
+                            .iter_mut()
+                            .for_each(|one| one.trouble = None);
+                    }
                     self.greetings.push(Underway {
                         from: (at, from.number),
                         to: (other, to.number),
@@ -52,7 +58,7 @@ impl World {
         let (seats, now) = (&self.seats, self.clock.elapsed());
         let runs = |(at, number): (usize, u64)| seats[at].number == number && !seats[at].is_down();
         self.greetings.retain(|one| runs(one.from) && runs(one.to));
-        let is_read = |one: &mut Underway| one.due <= now && !seats[one.to.0].is_frozen();
+        let is_read = |one: &mut Underway| one.due <= now && !seats[one.to.0].is_paused();
         for one in self.greetings.extract_if(.., is_read) {
             let to = &seats[one.to.0];
             let Some(mailbox) = to.mailbox() else {

@@ -12,11 +12,12 @@ use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicPartition};
 use ottla_replica::partition::{Isolation, Partition, PartitionError, ReadFrom};
+use ottla_replica::trust::Trust;
 use ottla_storage::disk::{Disk, RecordData, read_file};
 use ottla_storage::layout;
 use ottla_storage::log::AbortedTransaction;
 
-use super::{Role, World, seat_of};
+use super::{Defect, Role, World, seat_of};
 use crate::consumer::Consumer;
 use crate::link::Link;
 use crate::member;
@@ -31,6 +32,21 @@ const JUDGE: u16 = 9_999;
 const LOG_BYTES_MAX: u64 = 1 << 30;
 
 impl World {
+    /// All brokers serve, and every partition has all its replicas in sync, with proven logs.
+    pub(super) fn is_in_sync(&self) -> bool {
+        let Some(image) = self.newest_image() else {
+            return false;
+        };
+        let is_proven = |seat: &super::Seat| {
+            let replicas = seat.broker().map(|broker| broker.replicas.partitions.all());
+            let is_proven =
+                |one: &Arc<Partition>| one.trust() == Trust::Proven && !one.is_offline();
+            replicas.is_some_and(|all| all.iter().all(is_proven))
+        };
+        let mut partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
+        self.seats.iter().all(is_proven) && partitions.all(|p| p.isr.len() == p.replicas.len())
+    }
+
     /// Every partition has all its replicas in sync, and all of them have everything.
     pub(super) fn is_whole(&self) -> bool {
         let Some(broker) = self.seats.iter().find_map(|seat| seat.broker()) else {
@@ -58,6 +74,7 @@ impl World {
             let mut ends = partition.replicas.iter().map(marks);
             let first = ends.next().flatten();
             partition.isr.len() == partition.replicas.len()
+                && partition.adding.len() + partition.removing.len() == 0
                 && first.is_some()
                 && ends.all(|end| end == first)
         })
@@ -90,11 +107,17 @@ impl World {
         for topic in self.topics.clone() {
             self.judge_topic(&topic)?;
         }
+        let brokers = self.seats.iter().filter_map(|seat| seat.broker());
+        if let Some(incident) = brokers.flat_map(|one| one.replicas.incidents()).next() {
+            let what = format!("committed records left a log: {incident:?}");
+            return Err(Violation::Answer { what });
+        }
         self.judge_ledger()?;
         self.judge_groups()
     }
 
-    /// At any moment: who is in an ISR has all that was ever committed, and so could lead.
+    /// At any moment: who is in an ISR has all that was ever committed, and so could lead,
+    /// and two replicas have it unless a disk was lost.
     pub(super) fn check_isrs(&mut self) -> Result<(), Violation> {
         // Whoever knew the newest metadata may be down.
         let Some(image) = self.newest_image().filter(|one| one.applied >= self.noted) else {
@@ -106,11 +129,10 @@ impl World {
                 let broker = seat_of(&self.seats, id)?.broker()?;
                 let replica = broker.replicas.partitions.get(&topic.name, 0)?;
                 // One whose log may be short is about to leave.
-                let doubted = broker.replicas.isr_changes.doubted();
                 replica
                     .marks()
                     .ok()
-                    .filter(|_| !doubted.contains(&(topic.id, 0)))
+                    .filter(|_| replica.trust() == Trust::Proven)
             };
             let committed = self.committed.entry(topic.id).or_default();
             if let Some(leader) = marks(partition.leader) {
@@ -120,6 +142,17 @@ impl World {
                 |id: &&BrokerId| marks(**id).is_some_and(|own| own.log_end_offset < *committed);
             if let Some(id) = partition.isr.iter().find(lacks) {
                 let what = format!("{id} is in the ISR of {} below {committed}", topic.name);
+                return Err(Violation::Answer { what });
+            }
+            let mut copies = 0;
+            for id in &partition.replicas {
+                let end = self.ends.entry((topic.id, *id)).or_default();
+                *end = marks(*id).map_or(*end, |own| own.log_end_offset);
+                copies += usize::from(*end >= *committed);
+            }
+            let is_whole = !(self.is_copy_missing || self.plan.is_class_memory);
+            if is_whole && copies < 2 && self.defect != Some(Defect::OneReplicaIsEnough) {
+                let what = format!("only one replica of {} has all to {committed}", topic.name);
                 return Err(Violation::Answer { what });
             }
         }
@@ -220,7 +253,11 @@ impl World {
         let mut first: Option<Vec<u8>> = None;
         for id in &partition.replicas {
             let seat = seat_of(&self.seats, *id).ok_or_else(|| broken("no replica"))?;
-            let bytes = log_bytes(&seat.disk, name).map_err(|error| broken(&error.to_string()))?;
+            let replica = seat
+                .broker()
+                .and_then(|one| one.replicas.partitions.get(name, 0));
+            let dir = replica.ok_or_else(|| broken("no log"))?.log_dir();
+            let bytes = log_bytes(&*dir.disk, name).map_err(|error| broken(&error.to_string()))?;
             let before = first.get_or_insert_with(|| bytes.clone());
             if *before != bytes {
                 let (one, other) = first_difference(before, &bytes);

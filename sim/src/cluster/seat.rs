@@ -1,8 +1,8 @@
 //! One machine of the cluster: a disk, a clock, and the broker that runs on it, if one does.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ottla_broker::boot::{self, Arrival, Home};
@@ -14,8 +14,9 @@ use ottla_broker::peers::{Greeting, Standing};
 use ottla_config::Config;
 use ottla_controller::{Command, Controller};
 use ottla_metrics::Metrics;
-use ottla_protocol::types::{BrokerId, LeaderEpoch};
+use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock as _;
+use ottla_replica::log_dirs::LogDir;
 use ottla_storage::disk::memory::{Crash, MemoryDisk};
 use ottla_storage::layout;
 use rand::rngs::StdRng;
@@ -48,7 +49,7 @@ pub(super) struct Up {
     pub(super) node: Node,
     pub(super) pullers: BTreeMap<BrokerId, Puller>,
     pub(super) carrier: Carrier,
-    mailbox: Arc<Mailbox>,
+    pub(super) mailbox: Arc<Mailbox>,
     next_isr_round: Instant,
     leaving: Option<Leaving>,
 }
@@ -62,7 +63,17 @@ struct Leaving {
 pub(super) struct Seat {
     pub(super) id: BrokerId,
     pub(super) clock: Arc<SimClock>,
+    /// With the metadata log.
     pub(super) disk: MemoryDisk,
+    pub(super) second_disk: Option<MemoryDisk>,
+    /// Copies of the disks from some earlier time.
+    pub(super) snapshot: Option<Vec<MemoryDisk>>,
+    pub(super) full_until: Option<Duration>,
+    /// Until then its disks answer nothing: it only sends and hears heartbeats.
+    pub(super) hung_until: Duration,
+    /// No process starts before then, nor while this lives.
+    pub(super) off_until: Duration,
+    pub(super) kept_down: Weak<()>,
     pub(super) process: Process,
     /// Counts the processes that ran here.
     pub(super) number: u64,
@@ -82,6 +93,12 @@ impl Seat {
             id,
             clock: Arc::new(clock.beside()),
             disk: MemoryDisk::with_seed(seed),
+            second_disk: None,
+            snapshot: None,
+            full_until: None,
+            hung_until: Duration::ZERO,
+            off_until: Duration::ZERO,
+            kept_down: Weak::new(),
             process: Process::Down,
             number: 0,
             frozen_until: Duration::ZERO,
@@ -93,8 +110,36 @@ impl Seat {
         }
     }
 
+    pub(super) fn disks(&self) -> impl Iterator<Item = &MemoryDisk> {
+        [&self.disk].into_iter().chain(&self.second_disk)
+    }
+
+    /// It serves nothing: its process is paused, or waits for its disks.
     pub(super) fn is_frozen(&self) -> bool {
+        self.is_paused() || self.hung_until > self.clock.elapsed()
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
         self.frozen_until > self.clock.elapsed()
+    }
+
+    pub(super) fn may_start(&self) -> bool {
+        self.kept_down.strong_count() == 0 && self.off_until <= self.clock.elapsed()
+    }
+
+    /// Stands for the threads that probe the log directories. False while the broker is frozen.
+    pub(super) fn probe_disks(&self) -> bool {
+        let (is_frozen, broker) = (
+            self.is_frozen(),
+            self.broker().filter(|_| !self.is_paused()),
+        );
+        for dir in broker.iter().flat_map(|one| one.replicas.log_dirs.iter()) {
+            match is_frozen {
+                true => dir.watchdog.probe_begins(self.clock.now()),
+                false => dir.watchdog.probe_ended(),
+            }
+        }
+        !is_frozen
     }
 
     pub(super) fn is_down(&self) -> bool {
@@ -200,7 +245,14 @@ impl Seat {
         let (identity, _) =
             layout::prepare(&self.disk, &wanted, &new).map_err(|error| error.to_string())?;
         self.cluster_id = Some(identity.cluster_id.clone());
-        let home = Home::single("simulated", Arc::new(self.disk.clone()), &identity);
+        let mut home = Home::single("simulated", Arc::new(self.disk.clone()), &identity);
+        if let Some(disk) = &self.second_disk {
+            wanted.cluster_id = Some(identity.cluster_id.clone());
+            let prepared = layout::prepare(disk, &wanted, &boot::new_ids(rng));
+            let id = prepared.map_err(|error| error.to_string())?.0.directory_id;
+            let dir = LogDir::new("second".into(), id, Arc::new(disk.clone()));
+            home.log_dirs.push(Arc::new(dir));
+        }
         let peers = Arc::new(Socket {
             node: self.id,
             wires: Arc::clone(wires),
@@ -238,7 +290,7 @@ impl Seat {
                     self.process = Process::Up(up);
                 } else {
                     up.node.stop();
-                    self.disk.crash(Crash::Process);
+                    self.disks().for_each(|disk| disk.crash(Crash::Process));
                 }
             }
             other => self.process = other,
@@ -280,6 +332,9 @@ impl Up {
         rng: &mut StdRng,
         defect: Option<Defect>,
     ) -> Result<bool, String> {
+        if defect == Some(Defect::BrokerIdsAreTrusted) {
+            super::defects::trust_all(&self.node.broker);
+        }
         self.node.run_controller()?;
         let jobs = if is_slow {
             0
@@ -297,13 +352,8 @@ impl Up {
         if is_round {
             self.next_isr_round = now + ISR_ROUND;
             for mut report in leading::reports_of_logs(broker) {
-                if let (Some(Defect::LogsAreNotCompared), Command::ElectLongest { partitions }) =
-                    (defect, &mut report)
-                {
-                    let replicas = partitions.iter_mut().flat_map(|one| &mut one.replicas);
-                    for log in replicas.filter_map(|replica| replica.log.as_mut()) {
-                        (log.last_epoch, log.end_offset) = (LeaderEpoch::NONE, log.start_offset);
-                    }
+                if let Some(defect) = defect {
+                    defect.spoil_report(broker, &mut report);
                 }
                 self.mailbox.submit(report, Box::new(drop));
             }

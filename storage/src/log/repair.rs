@@ -28,7 +28,7 @@ use crate::checkpoint::{self, CheckpointError, EpochEntry, LEADER_EPOCHS};
 use crate::disk::Disk;
 use crate::layout::SegmentFile;
 
-mod records;
+pub(super) mod records;
 #[cfg(test)]
 mod tests;
 

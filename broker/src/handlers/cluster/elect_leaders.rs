@@ -53,8 +53,8 @@ pub fn handle(
     }
     let partitions = elected;
     let command = match kind {
-        UNCLEAN => Command::ElectUnclean { partitions },
-        _ => Command::ElectPreferred { partitions },
+        UNCLEAN => Command::elect_unclean(partitions),
+        _ => Command::elect_preferred(partitions),
     };
     ctx.submit(command, timeout_ms, move |outcome| {
         let results = match &outcome {

@@ -15,6 +15,7 @@ use bytes::BytesMut;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::{FetchRequest, FetchTopic};
 use ottla_protocol::types::BrokerId;
+use ottla_replica::isr_changes::hear_objection;
 use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::{Follower, Isolation};
 use rand::Rng;
@@ -54,6 +55,11 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         Ok(follower) => follower,
         Err(error) => return Reply::Now(writer.refuse(error)),
     };
+    if let Some(follower) = follower {
+        for objection in request.objections(&body) {
+            hear_objection(&ctx.broker.replicas, follower.id, objection);
+        }
+    }
     let (asked, forgotten) = translate(ctx, &request, &body);
     let logs = ctx.broker.logs();
     let random = || logs.rng.lock().random();

@@ -10,6 +10,8 @@ struct Story {
     id: TopicId,
     heard: ReportedEnds,
     now: Instant,
+    /// What brokers say of their logs when they start and report.
+    is_intact: bool,
 }
 
 impl Story {
@@ -23,6 +25,7 @@ impl Story {
             id,
             heard: ReportedEnds::default(),
             now: Instant::now(),
+            is_intact: false,
         }
     }
 
@@ -34,6 +37,7 @@ impl Story {
             self.cluster.run(&Command::DoubtLogs {
                 broker_id: BrokerId(broker),
                 partitions: vec![(self.id, 0)],
+                is_intact: self.is_intact,
             });
         }
     }
@@ -53,8 +57,10 @@ impl Story {
                 broker_id: BrokerId(broker),
                 broker_epoch: epoch(&self.cluster, broker),
                 log: Some(log),
+                is_intact: self.is_intact,
             }],
             is_overdue: false,
+            waited: Duration::ZERO,
         }];
         self.heard
             .complete(&self.cluster.image, &mut partitions, self.now);
@@ -101,7 +107,7 @@ fn an_unclean_election_ends_the_wait() {
     let mut story = Story::after_blackout();
     story.start_unclean(&[2]);
     let partitions = vec![(story.id, 0)];
-    story.cluster.run(&Command::ElectUnclean { partitions });
+    story.cluster.run(&Command::elect_unclean(partitions));
     assert_eq!(state(&story.cluster, story.id).0, 2);
 }
 
@@ -134,4 +140,71 @@ fn a_log_that_retention_has_emptied_is_ahead_of_those_that_end_before_it() {
     story.report(1, 0..40, 0);
     story.report(2, 0..0, -1);
     assert_eq!(story.report(3, 70..70, -1), 3);
+}
+
+#[test]
+fn a_log_that_may_be_an_older_copy_leads_only_after_a_comparison() {
+    let mut story = Story::after_blackout();
+    story.is_intact = true;
+    story.start_unclean(&[3, 2]);
+    assert_eq!(eligible(&story.cluster, story.id), [2, 3]);
+    assert_eq!(story.report(3, 0..10, 0), -1);
+    assert_eq!(story.report(2, 0..20, 0), 2, "broker 1 is not waited for");
+}
+
+#[test]
+fn an_intact_log_waits_ten_seconds_for_the_rest_of_the_elr() {
+    let mut story = Story::after_blackout();
+    story.is_intact = true;
+    story.start_unclean(&[3]);
+    assert_eq!(story.report(3, 0..10, 0), -1);
+    story.now += Duration::from_secs(10);
+    assert_eq!(story.report(3, 0..10, 0), 3);
+    let topics = &story.cluster.image.topics;
+    assert_eq!(topics.last_unclean_election(story.id, 0), None);
+}
+
+#[test]
+fn the_logs_are_compared_when_the_last_replica_in_sync_has_a_new_disk() {
+    let (cluster, id) = shared();
+    let mut story = Story {
+        cluster,
+        id,
+        ..Story::after_blackout()
+    };
+    story.start_unclean(&[1, 3]);
+    fence(&mut story.cluster, 2);
+    let mut anew = registration(2, 2);
+    anew.log_dirs = vec![Uuid::from_u128(99)];
+    story.cluster.run(&Command::RegisterBroker(anew));
+    story.report(1, 0..90, 0);
+    story.report(2, 0..0, -1);
+    assert_eq!(story.report(3, 0..100, 0), 3);
+}
+
+#[test]
+fn an_unclean_election_picks_the_longest_running_log_and_is_recorded() {
+    for by_hand in [true, false] {
+        let (cluster, id) = shared();
+        let mut story = Story {
+            cluster,
+            id,
+            ..Story::after_blackout()
+        };
+        (1..=3).for_each(|broker| fence(&mut story.cluster, broker));
+        story.cluster.limits.unclean_elections = !by_hand;
+        story.start_unclean(&[1, 2]);
+        assert_eq!(story.report(1, 0..10, 0), -1);
+        let partitions = vec![(id, 0)];
+        assert!(!story.heard.of(&story.cluster.image, &partitions).1);
+        story.report(2, 0..20, 0);
+        if by_hand {
+            assert_eq!(state(&story.cluster, id).0, -1);
+            let (ends, _) = story.heard.of(&story.cluster.image, &partitions);
+            story.cluster.run(&Command::ElectUnclean { partitions, ends });
+        }
+        let (leader, _, epoch) = state(&story.cluster, id);
+        let recorded = story.cluster.image.topics.last_unclean_election(id, 0);
+        assert_eq!((leader, recorded), (2, Some(LeaderEpoch(epoch))));
+    }
 }

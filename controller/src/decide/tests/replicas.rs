@@ -129,7 +129,7 @@ fn leadership_returns_to_the_preferred_replica_when_it_is_in_sync() {
     let (mut cluster, id) = shared();
     let elect = |cluster: &mut Cluster| {
         let partitions = vec![(id, 0)];
-        match cluster.run(&Command::ElectPreferred { partitions }).1 {
+        match cluster.run(&Command::elect_preferred(partitions)).1 {
             CommandReply::LeadersElected(mut results) => results.remove(0),
             other => panic!("{other:?}"),
         }
@@ -242,7 +242,7 @@ fn who_may_miss_records_leads_only_when_that_is_asked_for() {
     unfence(&mut cluster, 1);
     let elect = |cluster: &mut Cluster| {
         let partitions = vec![(id, 0)];
-        match cluster.run(&Command::ElectUnclean { partitions }).1 {
+        match cluster.run(&Command::elect_unclean(partitions)).1 {
             CommandReply::LeadersElected(mut results) => results.remove(0),
             other => panic!("{other:?}"),
         }
@@ -253,8 +253,32 @@ fn who_may_miss_records_leads_only_when_that_is_asked_for() {
     assert_eq!(elect(&mut cluster), Err(ElectLeaderError::NotNeeded));
     fence(&mut cluster, 1);
     assert_eq!(elect(&mut cluster), Err(ElectLeaderError::NobodyThere));
-    // Configured, it happens by itself.
+    // Configured, the running replicas compare their logs.
     cluster.limits.unclean_elections = true;
     unfence(&mut cluster, 3);
-    assert_eq!(state(&cluster, id).0, 3);
+    assert_eq!(state(&cluster, id).1, [0; 0]);
+}
+
+#[test]
+fn leadership_leaves_a_troubled_disk_for_a_sound_one_in_sync_and_does_not_return() {
+    let (mut cluster, id) = shared();
+    let troubled = |brokers: &[i32]| {
+        let trouble = DiskTrouble {
+            partitions: [(id, 0)].into(),
+            ..DiskTrouble::default()
+        };
+        DiskTroubles(ids(brokers).into_iter().map(|id| (id, trouble.clone())).collect())
+    };
+    cluster.run(&Command::HandOver(troubled(&[1, 2, 3])));
+    assert_eq!(state(&cluster, id).0, 1, "it goes on serving reads");
+    cluster.run(&Command::HandOver(troubled(&[1, 2])));
+    assert_eq!(state(&cluster, id), (3, vec![1, 2, 3], 1));
+    for (troubles, leader) in [(troubled(&[1]), 3), (troubled(&[2]), 1)] {
+        let partitions = vec![(id, 0)];
+        cluster.run(&Command::ElectPreferred { partitions, troubles });
+        assert_eq!(state(&cluster, id).0, leader);
+    }
+    assert_eq!(in_sync(&mut cluster, id, &[1]), Ok(()));
+    cluster.run(&Command::HandOver(troubled(&[1])));
+    assert_eq!(state(&cluster, id).0, 1, "no other replica is in sync");
 }

@@ -307,7 +307,7 @@ fn only_the_leader_takes_commands_and_others_name_it() {
 }
 
 #[test]
-fn a_node_whose_disk_was_replaced_refuses_messages_instead_of_dying_of_them() {
+fn a_node_whose_log_went_back_refuses_messages_and_rejoins_as_a_learner() {
     let mut bus = Bus::new(12, 3);
     bus.run(&Command::RegisterBroker(registration(0, 1)));
     bus.settle();
@@ -336,9 +336,19 @@ fn a_node_whose_disk_was_replaced_refuses_messages_instead_of_dying_of_them() {
     let empty = bus.nodes[replaced].controller.as_mut().unwrap();
     let refused = empty.step(BrokerId(leader as i32), &wire::encode(&message));
     assert!(matches!(refused, Err(StepError::BeyondLog)), "{refused:?}");
-    // The next leader knows nothing of what the node once had, and brings it up.
+    // It has forgotten what it confirmed, so it comes back as a learner.
+    assert!(empty.is_joining());
+    let mut was_learner = false;
+    for _ in 0..200 {
+        bus.greet();
+        bus.step();
+        let quorum = bus.nodes[leader].controller.as_ref().unwrap().quorum();
+        was_learner |= quorum.observers.iter().any(|one| one.id.0 == replaced as i32);
+    }
+    assert!(was_learner);
+    // Afterwards it votes again.
     bus.stop(leader, Crash::Process);
-    bus.run_ms(4_000);
+    bus.wait_for_leader();
     bus.start(leader);
     bus.run(&create("after"));
     assert!(bus.settle().topics.by_name("after").is_some());

@@ -108,7 +108,11 @@ fn a_leader_that_stops_hands_over() {
     bus.run(&create("a"));
     bus.settle();
     let leader = bus.wait_for_leader();
-    bus.nodes[leader].controller.as_mut().unwrap().hand_over();
+    bus.nodes[leader]
+        .controller
+        .as_mut()
+        .unwrap()
+        .hand_over(|_| true);
     bus.run_ms(200);
     let next = bus.wait_for_leader();
     assert_ne!(next, leader);

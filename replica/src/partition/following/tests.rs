@@ -13,7 +13,9 @@ use ottla_storage::log::{Log, LogConfig};
 
 use super::*;
 use crate::log_dirs::LogDir;
-use crate::partition::{Assignment, Follower, Isolation, ReadFrom, Reading, flush_policy};
+use crate::partition::{
+    Assignment, Divergence, Follower, Isolation, ReadFrom, Reading, Truncation, flush_policy,
+};
 use crate::purgatory::{ConnectionSignal, LazyWait};
 
 fn role(me: i32, leader: i32, epoch: i32) -> Assignment {
@@ -25,7 +27,7 @@ fn role(me: i32, leader: i32, epoch: i32) -> Assignment {
         replicas: vec![BrokerId(1), BrokerId(2)],
         isr: vec![BrokerId(1), BrokerId(2)],
         elr: Vec::new(),
-        is_doubted: false,
+        trust: crate::trust::Trust::Proven,
     }
 }
 
@@ -62,6 +64,15 @@ fn append(partition: &Partition, value: &[u8]) {
     try_append(partition, value).unwrap();
 }
 
+fn divergence((epoch, end_offset): (LeaderEpoch, Offset)) -> Divergence {
+    Divergence {
+        epoch,
+        end_offset,
+        overruled: None,
+        unclean_epoch: None,
+    }
+}
+
 /// One fetch of `follower` from `leader`; false when there was nothing to do.
 fn follow(leader: &Partition, follower: &Partition) -> bool {
     let from = follower.follow_from().unwrap();
@@ -81,9 +92,8 @@ fn follow(leader: &Partition, follower: &Partition) -> bool {
         })
         .unwrap();
     if let Some(diverging) = read.diverging {
-        follower
-            .truncate_to_leader(from.leader_epoch, diverging)
-            .unwrap();
+        let cut = follower.truncate_to_leader(from.leader_epoch, divergence(diverging), 1);
+        assert!(matches!(cut, Ok(Truncation::Done(_))), "{cut:?}");
         return true;
     }
     let mut batches = Vec::new();
@@ -345,4 +355,82 @@ fn batches_that_come_together_are_written_at_once_and_not_kept_in_memory() {
     assert_eq!((marks(&follower).1, disk.operations() - before), (51, 1));
     let kept_bytes = follower.with_log(|log| log.config().tail_budget.used_bytes());
     assert_eq!(kept_bytes, Some(0));
+}
+
+/// Replica 2 has two committed records, and an empty replica 1 leads in epoch 2.
+fn leader_without_committed_records() -> (Partition, Partition, Arc<MemoryDisk>) {
+    let disk = Arc::new(MemoryDisk::new());
+    let (leader, follower) = (replica(1), replica_on(Arc::clone(&disk), 2));
+    append(&leader, b"one");
+    append(&leader, b"two");
+    while follow(&leader, &follower) {}
+    let empty = replica(1);
+    empty.assign(role(1, 1, 2), Instant::now());
+    follower.assign(role(2, 1, 2), Instant::now());
+    (empty, follower, disk)
+}
+
+fn quarantined(disk: &MemoryDisk, truncation: Result<Truncation, PartitionError>) -> Vec<i64> {
+    let Ok(Truncation::Quarantined(_, folder)) = truncation else {
+        panic!("{truncation:?}");
+    };
+    disk.crash(ottla_storage::disk::memory::Crash::PowerLossOfAllUnsynced);
+    let listed = ottla_storage::log::quarantine::list(disk).unwrap();
+    assert_eq!((listed.len(), &listed[0].path), (1, &folder));
+    let path = format!("{folder}/00000000000000000000.log");
+    let bytes = ottla_storage::disk::read_file(disk, &path, 1 << 20).unwrap();
+    let (mut rest, mut offsets) = (&bytes[..], Vec::new());
+    while !rest.is_empty() {
+        let batch = RecordBatchView::parse(rest).unwrap();
+        offsets.push(batch.header().base_offset.0);
+        rest = &rest[batch.size_bytes()..];
+    }
+    offsets
+}
+
+#[test]
+fn a_follower_keeps_committed_records_and_a_leader_that_acknowledged_nothing_resigns() {
+    let (leader, follower, _) = leader_without_committed_records();
+    append(&leader, b"not acknowledged");
+    let (epoch, diverging) = (LeaderEpoch(2), (LeaderEpoch(1), Offset::ZERO));
+    let refused = follower.truncate_to_leader(epoch, divergence(diverging), 1);
+    assert_eq!(refused.unwrap(), Truncation::Refused(Offset::ZERO));
+    assert_eq!(marks(&follower), (2, 2));
+    assert!(leader.resign(epoch, Offset::ZERO).unwrap());
+    assert_eq!(leader.doubt(), Some(crate::trust::Trust::Suspect));
+    assert_eq!(leader.follow_from().unwrap().last_epoch, LeaderEpoch::NONE);
+    assert!(try_append(&leader, b"refused").is_err());
+}
+
+#[test]
+fn committed_records_go_to_the_quarantine_when_the_leader_has_acknowledged_others() {
+    let (leader, follower, disk) = leader_without_committed_records();
+    let signal = ConnectionSignal::new(|| {});
+    let mut wait = LazyWait::new(&signal).for_leader_only(true);
+    let acknowledged = leader.append(record(0, 1), (Instant::now(), 1), Some(&mut wait));
+    assert!(acknowledged.unwrap().kept);
+    assert!(!leader.resign(LeaderEpoch(2), Offset::ZERO).unwrap());
+    let overruled = Divergence {
+        overruled: Some(Offset::ZERO),
+        ..divergence((LeaderEpoch(1), Offset::ZERO))
+    };
+    let truncation = follower.truncate_to_leader(LeaderEpoch(2), overruled, 1);
+    assert_eq!(marks(&follower), (0, 0));
+    assert_eq!(quarantined(&disk, truncation), [0, 1]);
+}
+
+#[test]
+fn after_an_unclean_election_also_records_not_known_to_be_committed_are_kept() {
+    let disk = Arc::new(MemoryDisk::new());
+    let (leader, follower) = (replica(1), replica_on(Arc::clone(&disk), 2));
+    append(&leader, b"one");
+    follow(&leader, &follower);
+    assert_eq!(marks(&follower), (0, 1));
+    follower.assign(role(2, 1, 2), Instant::now());
+    let unclean = Divergence {
+        unclean_epoch: Some(LeaderEpoch(2)),
+        ..divergence((LeaderEpoch(1), Offset::ZERO))
+    };
+    let truncation = follower.truncate_to_leader(LeaderEpoch(2), unclean, 1);
+    assert_eq!(quarantined(&disk, truncation), [0]);
 }

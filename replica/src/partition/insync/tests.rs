@@ -16,7 +16,7 @@ fn assignment(partition_epoch: i32, isr: &[i32]) -> Assignment {
         replicas: ids(&[1, 2, 3]),
         isr: ids(isr),
         elr: Vec::new(),
-        is_doubted: false,
+        trust: crate::trust::Trust::Proven,
     }
 }
 

@@ -253,7 +253,7 @@ impl Repair<'_> {
 }
 
 /// Answers where the copy ends.
-fn copy_bytes(
+pub(in crate::log) fn copy_bytes(
     from: &dyn DiskFile,
     (mut at, until): (u64, u64),
     to: &dyn DiskFile,

@@ -1,0 +1,68 @@
+//! Leadership on brokers whose disk hangs or is full.
+//!
+//! Brokers report such disks in their heartbeats, which wait for no disk. The reports are not
+//! replicated: every voter hears them, and the active controller puts them into its commands.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_protocol::types::{BrokerId, TopicId};
+use serde::{Deserialize, Serialize};
+
+use crate::command::ElectLeaderError;
+use crate::decide::replicas::decide_each;
+use crate::decide::succession::Next;
+use crate::decide::{Decision, Limits};
+use crate::image::MetadataImage;
+
+/// What one node cannot write to its disks now.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DiskTrouble {
+    /// The metadata log is on such a disk.
+    pub metadata: bool,
+    /// The node can lead no partition; `partitions` is empty then.
+    pub all: bool,
+    pub partitions: BTreeSet<(TopicId, i32)>,
+}
+
+/// The current reports of all nodes that have a disk in trouble.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct DiskTroubles(pub BTreeMap<BrokerId, DiskTrouble>);
+
+impl DiskTroubles {
+    /// Whether that broker's replica of the partition takes no records.
+    pub fn affect(&self, broker: BrokerId, partition: (TopicId, i32)) -> bool {
+        let trouble = self.0.get(&broker);
+        trouble.is_some_and(|trouble| trouble.all || trouble.partitions.contains(&partition))
+    }
+
+    pub fn affect_metadata(&self, node: BrokerId) -> bool {
+        self.0.get(&node).is_some_and(|trouble| trouble.metadata)
+    }
+}
+
+/// Moves each leadership on such a disk to an in-sync replica with a sound disk. A partition that
+/// has no such replica keeps its leader, which still serves reads and deletions.
+pub(super) fn hand_over(
+    image: &MetadataImage,
+    limits: &Limits,
+    troubles: &DiskTroubles,
+) -> Decision {
+    let affected = image.topics.iter().flat_map(|topic| {
+        let partitions = (0i32..).zip(&topic.partitions);
+        let leaders = partitions.map(|(index, p)| ((topic.id, index), p.leader));
+        leaders.filter(|(key, leader)| troubles.affect(*leader, *key))
+    });
+    let asked = affected.map(|(key, _)| (key, key));
+    decide_each(image, limits, asked, |p, _, key| {
+        let can_lead = |id: &BrokerId| {
+            p.isr.contains(id) && image.brokers.is_alive(*id) && !troubles.affect(*id, key)
+        };
+        let leader = p.replicas.iter().copied().find(can_lead);
+        Ok(Next {
+            isr: p.isr.clone(),
+            elr: p.elr.clone(),
+            leader: leader.ok_or(ElectLeaderError::NobodyThere)?,
+        })
+    })
+}

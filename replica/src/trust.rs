@@ -1,0 +1,157 @@
+//! Whether a log that a start finds can be trusted to hold all that this replica had confirmed.
+//!
+//! The metadata names brokers, but a broker's id says nothing about its disks. The proof of a
+//! current log is the marker of a clean shutdown with the epoch of the broker's last registration.
+//! A log without that proof leads only after a comparison (`controller/src/decide/longest_log.rs`).
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use ottla_config::Durability;
+use ottla_controller::record::BrokerEpoch;
+use ottla_storage::disk::write_file_atomically;
+use ottla_storage::layout;
+use ottla_storage::log::RecoveryReport;
+use uuid::Uuid;
+
+use crate::log_dirs::LogDir;
+use crate::manager::ReplicaManager;
+
+/// While this file is in a log directory, its logs are suspect: the evidence of a loss does not
+/// survive the start that found it. Releases of level 0 ignore the file.
+pub const SUSPECT_MARKER: &str = "ottla.suspect";
+
+/// What is known about a replica's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Trust {
+    /// It has all that the metadata says it has.
+    Proven,
+    /// No loss is known, but the log could be an older copy. It stays in the ISR or ELR, and asks
+    /// for a comparison when it is elected.
+    Unproven,
+    /// It may have lost committed records, and leaves ISR and ELR.
+    Suspect,
+}
+
+/// What the cluster knew of this broker before it registered for this run.
+#[derive(Debug, Clone, Default)]
+pub struct LastRun {
+    /// Of its last registration.
+    pub epoch: Option<BrokerEpoch>,
+    /// The directories that were online then.
+    pub log_dirs: Vec<Uuid>,
+    /// A log directory is gone since, or the id was not registered: a partition without a folder
+    /// may have had records.
+    pub may_lack_logs: bool,
+    /// The metadata log on this node's disk ended before that registration.
+    pub is_metadata_older: bool,
+}
+
+/// What one log directory says about how the last run ended.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct DirEvidence {
+    is_current: bool,
+    is_older: bool,
+    is_marked: bool,
+}
+
+impl DirEvidence {
+    /// Call it before the marker of a clean shutdown is removed.
+    pub(crate) fn read(replicas: &ReplicaManager, dir: &LogDir) -> io::Result<DirEvidence> {
+        let last = &replicas.last_run;
+        let closed = layout::clean_shutdown_epoch(&*dir.disk).filter(|epoch| *epoch >= 0);
+        let closed = closed.map(BrokerEpoch);
+        let missed_a_run = closed.is_some() && closed < last.epoch;
+        // A copy of a single broker's directory brings its own metadata along, so that an earlier
+        // epoch there only tells of a start that failed.
+        let is_alone = replicas.metadata.image().brokers.iter().count() == 1;
+        let is_older = match dir.has_metadata() {
+            true => !is_alone && (missed_a_run || last.is_metadata_older),
+            false => missed_a_run,
+        };
+        let is_marked = dir.disk.exists(SUSPECT_MARKER)?;
+        dir.is_marked_suspect.store(is_marked, Ordering::Release);
+        Ok(DirEvidence {
+            is_current: closed.is_some() && closed == last.epoch,
+            is_older: is_older && last.log_dirs.contains(&dir.id.0),
+            is_marked,
+        })
+    }
+
+    /// The same for a partition that is in none of these directories.
+    pub(crate) fn of_all(dirs: impl Iterator<Item = DirEvidence> + Clone) -> DirEvidence {
+        DirEvidence {
+            is_current: dirs.clone().all(|dir| dir.is_current),
+            is_older: dirs.clone().any(|dir| dir.is_older),
+            is_marked: dirs.clone().any(|dir| dir.is_marked),
+        }
+    }
+}
+
+/// All that a start knows about one log.
+pub(crate) struct LogEvidence<'a> {
+    pub(crate) dir: DirEvidence,
+    pub(crate) has_folder: bool,
+    pub(crate) was_closed: bool,
+    pub(crate) durability: Durability,
+    pub(crate) report: &'a RecoveryReport,
+}
+
+impl LogEvidence<'_> {
+    /// Why records may be missing that the topic's durability class should have kept.
+    pub(crate) fn loss(&self, last: &LastRun) -> Option<&'static str> {
+        let is_short = self.report.lost_below_recovery_point.is_some();
+        if !self.has_folder && is_short {
+            Some("its folder is gone, although the checkpoint file says that it had records")
+        } else if !self.has_folder && last.may_lack_logs {
+            Some("it has no folder, and a log directory of this broker was removed or replaced")
+        } else if self.dir.is_older {
+            Some("its log directory is older than this broker's last run, as a restored copy is")
+        } else if is_short {
+            Some("its log ends before the offset that the checkpoint file says was on the disk")
+        } else {
+            None
+        }
+    }
+
+    /// Whether the next start could not find again why this log is suspect.
+    pub(crate) fn needs_marker(&self, last: &LastRun) -> bool {
+        self.loss(last).is_some() || self.report.is_corrupt()
+    }
+
+    pub(crate) fn trust(&self, last: &LastRun) -> Trust {
+        let was_synced = self.was_closed || self.durability == Durability::Commit;
+        if self.needs_marker(last) || self.dir.is_marked || !was_synced {
+            Trust::Suspect
+        } else if self.dir.is_current {
+            Trust::Proven
+        } else {
+            Trust::Unproven
+        }
+    }
+}
+
+/// Writes [`SUSPECT_MARKER`], once. Blocks on the disk.
+pub(crate) fn mark_suspect(dir: &LogDir) {
+    if !dir.is_marked_suspect.swap(true, Ordering::AcqRel)
+        && let Err(error) = write_file_atomically(&*dir.disk, SUSPECT_MARKER, &[])
+    {
+        tracing::warn!(log_dir = %dir.path, %error, "{SUSPECT_MARKER} could not be written");
+    }
+}
+
+/// Removes [`SUSPECT_MARKER`] when no log is suspect any more. Blocks on the disk.
+pub(crate) fn clear_suspect(replicas: &ReplicaManager, dir: &std::sync::Arc<LogDir>) {
+    if !dir.is_marked_suspect.load(Ordering::Acquire) {
+        return;
+    }
+    let partitions = replicas.partitions.all();
+    let mut here = partitions.iter().filter(|partition| partition.is_in(dir));
+    if here.all(|partition| partition.trust() != Trust::Suspect) {
+        let is_gone = match dir.disk.remove(SUSPECT_MARKER) {
+            Ok(()) => true,
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        dir.is_marked_suspect.store(!is_gone, Ordering::Release);
+    }
+}

@@ -1,0 +1,260 @@
+//! What operators do to a cluster, beside its faults: they replace one directory, remove a folder,
+//! restore a disk from a snapshot, reuse a broker's id, reassign partitions and ask for preferred
+//! leaders. Their disks fill up and hang.
+
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_broker::broker::ControllerHandle as _;
+use ottla_broker::controller_driver::Mailbox;
+use ottla_controller::Command;
+use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp, Reassignment};
+use ottla_controller::record::ConfigResource;
+use ottla_protocol::types::BrokerId;
+use ottla_storage::disk::memory::{Crash, MemoryDisk};
+use ottla_storage::disk::{Disk, read_file};
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+
+use super::faults::often;
+use super::{Defect, World};
+
+/// How often each kind happens: once in so many turns, or never.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Habits {
+    /// Each broker has two log directories.
+    pub(super) has_two_dirs: bool,
+    pub(super) losses: u32,
+    reassignments: u32,
+    full_disks: u32,
+    hung_disks: u32,
+}
+
+impl Habits {
+    pub(super) fn of(rng: &mut StdRng) -> Habits {
+        Habits {
+            has_two_dirs: rng.random_ratio(1, 3),
+            losses: often(rng, 300),
+            reassignments: often(rng, 500),
+            full_disks: often(rng, 1_500),
+            hung_disks: often(rng, 1_500),
+        }
+    }
+}
+
+impl World {
+    /// Perhaps an operator does something now.
+    pub(super) fn operate(&mut self) {
+        let habits = self.plan.habits.clone();
+        if self.strikes(habits.losses) {
+            self.lose_data();
+        }
+        if self.strikes(habits.reassignments) {
+            self.reassign();
+            self.elect_preferred();
+        }
+        if self.strikes(habits.full_disks) {
+            let (at, has_room) = (self.victim(), self.rng.random());
+            let lasts = Duration::from_millis(self.rng.random_range(500..9_000));
+            self.fill_disk(at, has_room, lasts);
+        }
+        if self.strikes(habits.hung_disks) {
+            let at = self.victim();
+            let lasts = Duration::from_millis(self.rng.random_range(500..9_000));
+            self.hang_disk(at, lasts);
+        }
+        for seat in &mut self.seats {
+            if seat
+                .full_until
+                .take_if(|until| *until <= self.clock.elapsed())
+                .is_some()
+            {
+                seat.disks().for_each(|disk| disk.set_capacity_bytes(None));
+            }
+        }
+    }
+
+    /// `has_room`: a little is left below the mark from which records are refused.
+    pub(super) fn fill_disk(&mut self, at: usize, has_room: bool, lasts: Duration) {
+        let seat = &mut self.seats[at];
+        seat.full_until = Some(self.clock.elapsed() + lasts);
+        for disk in seat.disks() {
+            disk.set_capacity_bytes(Some(u64::MAX));
+            let used = u64::MAX - disk.free_bytes().expect("the disk works");
+            let left = if has_room { super::REJECT_BYTES / 2 } else { 0 };
+            disk.set_capacity_bytes(Some(used + left));
+        }
+        self.summary.full_disks += 1;
+        self.note(format!("broker {}: full for {lasts:?}, {has_room}", at + 1));
+    }
+
+    pub(super) fn hang_disk(&mut self, at: usize, lasts: Duration) {
+        if self.seats[at].up().is_some() {
+            self.seats[at].hung_until = self.clock.elapsed() + lasts;
+            self.summary.hung_disks += 1;
+            self.note(format!("broker {}: its disks hang for {lasts:?}", at + 1));
+        }
+    }
+
+    /// The active controller, if it runs.
+    fn controller(&self) -> Option<&Arc<Mailbox>> {
+        let running = self.seats.iter().filter(|seat| !seat.is_frozen());
+        let mut leaders = running.filter_map(|seat| Some((seat.id, &seat.up()?.mailbox)));
+        let found = leaders.find(|(id, mailbox)| mailbox.quorum().leader == Some(*id));
+        found.map(|(_, mailbox)| mailbox)
+    }
+
+    fn command(&self, command: Command) {
+        if let Some(controller) = self.controller() {
+            controller.submit_foreign(command, Box::new(drop));
+        }
+    }
+
+    pub(super) fn elect_preferred(&mut self) {
+        if let Some(image) = self.newest_image() {
+            let partitions = image.topics.iter().map(|topic| (topic.id, 0)).collect();
+            self.command(Command::elect_preferred(partitions));
+        }
+    }
+
+    /// Two or three replicas on any brokers, also on those that are down.
+    fn reassign(&mut self) {
+        let (Some(image), Some(name)) = (self.newest_image(), self.topics.choose(&mut self.rng))
+        else {
+            return;
+        };
+        let Some(topic) = image.topics.by_name(name) else {
+            return;
+        };
+        let mut replicas: Vec<BrokerId> = self.seats.iter().map(|seat| seat.id).collect();
+        replicas.shuffle(&mut self.rng);
+        replicas.truncate(self.rng.random_range(2..=3));
+        self.note(format!("{} is to move to {replicas:?}", topic.name));
+        let min_isr = |op: ConfigOp| Command::AlterConfigs {
+            resources: vec![ConfigAlteration {
+                resource: ConfigResource::Topic(Arc::clone(&topic.name)),
+                change: ConfigChange::Incremental(vec![("min.insync.replicas".into(), op)]),
+            }],
+            validate_only: false,
+        };
+        let is_careless = self.defect == Some(Defect::ReassignmentsIgnoreMinIsr);
+        if is_careless {
+            self.command(min_isr(ConfigOp::Set("1".into())));
+        }
+        self.command(Command::Reassign {
+            partitions: vec![Reassignment {
+                topic_id: topic.id,
+                partition: 0,
+                replicas: Some(replicas),
+            }],
+            may_change_factor: true,
+        });
+        if is_careless {
+            self.command(min_isr(ConfigOp::Delete));
+        }
+        self.summary.reassignments += 1;
+    }
+
+    /// Whether all nodes have the whole metadata log, and agree on its leader.
+    fn is_quorum_whole(&self) -> bool {
+        let Some(quorum) = self.controller().map(|mailbox| mailbox.quorum()) else {
+            return false;
+        };
+        let agrees = |seat: &super::Seat| {
+            let known = seat.mailbox().map(|mailbox| mailbox.quorum().leader_epoch);
+            known == Some(quorum.leader_epoch)
+        };
+        let mut ends = quorum.voters.iter().map(|voter| voter.log_end_offset);
+        quorum.voters.len() == self.seats.len()
+            && ends.all(|end| end == Some(quorum.high_watermark))
+            && self.seats.iter().all(agrees)
+    }
+
+    /// One broker loses data, or gets a snapshot from which it can. The next one has to wait until
+    /// all replicas are in sync again.
+    fn lose_data(&mut self) {
+        let at = self.victim();
+        let kind = self.rng.random_range(0..5);
+        if kind >= 3 && self.seats[at].snapshot.is_none() {
+            let copies = self.seats[at].disks().map(|disk| copy(disk, 0)).collect();
+            self.seats[at].snapshot = Some(copies);
+            return;
+        }
+        if !self.is_quorum_whole() || !self.may_lose_a_copy() {
+            return;
+        }
+        if kind == 0 {
+            self.reuse_id(at);
+            return;
+        }
+        // Where the others run on, the broker comes back as a follower anyway.
+        match self.rng.random_bool(0.7) {
+            true => (0..self.seats.len()).for_each(|at| self.crash(at, Crash::Process)),
+            false => self.crash(at, Crash::Process),
+        }
+        let (seat, seed) = (&mut self.seats[at], self.rng.random());
+        if let Some(snapshot) = seat.snapshot.take_if(|_| kind >= 3) {
+            seat.disk = copy(&snapshot[0], seed);
+            seat.second_disk = snapshot.get(1).map(|disk| copy(disk, seed));
+            self.summary.disks_restored += 1;
+            self.note(format!("broker {} is restored from a snapshot", at + 1));
+        } else if let Some(second) = seat.second_disk.as_mut().filter(|_| kind == 1) {
+            *second = MemoryDisk::with_seed(seed);
+            self.summary.logs_lost += 1;
+            self.note(format!("broker {} loses its second directory", at + 1));
+        } else {
+            seat.disks().for_each(|disk| remove_folder(disk, "t0-0"));
+            self.summary.logs_lost += 1;
+            self.note(format!("broker {} loses the folder of t0", at + 1));
+        }
+    }
+
+    /// The broker is unregistered, and a machine with empty disks takes its id afterwards.
+    fn reuse_id(&mut self, at: usize) {
+        let broker_id = self.seats[at].id;
+        self.wipe(at);
+        let Some(controller) = self.controller().cloned() else {
+            return;
+        };
+        // It is dropped with the answer, and also when the controller's process ends.
+        let pending = Arc::new(());
+        self.seats[at].kept_down = Arc::downgrade(&pending);
+        let done = move |_| drop(pending);
+        controller.submit_foreign(Command::UnregisterBroker { broker_id }, Box::new(done));
+        self.summary.ids_reused += 1;
+        self.note(format!("broker {broker_id} is unregistered"));
+    }
+}
+
+pub(super) fn remove_folder(disk: &MemoryDisk, folder: &str) {
+    disk.clear_injections();
+    if disk.exists(folder).unwrap_or(false) {
+        let removed = disk.remove_dir_all(folder).and_then(|()| disk.sync_dir(""));
+        removed.expect("the disk works");
+    }
+}
+
+/// What a snapshot of the volume holds.
+fn copy(from: &MemoryDisk, seed: u64) -> MemoryDisk {
+    let to = MemoryDisk::with_seed(seed);
+    let copied = copy_folder(from, &to, "").and_then(|()| to.sync_all());
+    copied.expect("the disks work");
+    to
+}
+
+fn copy_folder(from: &MemoryDisk, to: &MemoryDisk, folder: &str) -> io::Result<()> {
+    for entry in from.list(folder)? {
+        let path = format!("{folder}/{}", entry.name);
+        let path = path.trim_start_matches('/');
+        if entry.is_dir {
+            to.create_dir(path)?;
+            copy_folder(from, to, path)?;
+        } else {
+            let bytes = read_file(from, path, u64::from(u32::MAX))?;
+            to.create(path)?.write_at(0, &[IoSlice::new(&bytes)])?;
+        }
+    }
+    Ok(())
+}
