@@ -1,12 +1,13 @@
 //! What the leader of partitions, and the leader of the quorum, has to ask the controller for:
 //! other ISRs, leaders after an unclean start, and leaders where the operator wanted them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_config::InternalTopic;
 use ottla_controller::command::{AlterPartitions, LogEnd, LogEnds, Reassignment, ReplicaEnd};
+use ottla_controller::decide::FactorChange;
+use ottla_controller::image::PartitionImage;
 use ottla_controller::{Command, CommandReply, MetadataImage};
 use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
@@ -146,39 +147,28 @@ pub fn grow_internal_topics(broker: &Arc<Broker>) {
 
 fn grow(broker: &Arc<Broker>, topic: &'static str, wanted: &InternalTopic) {
     let image = broker.metadata.image();
-    let alive: Vec<BrokerId> = image.brokers.alive().map(|one| one.id).collect();
     let factor = usize::try_from(wanted.replication_factor).unwrap_or(1);
-    let wanted = factor.min(alive.len());
+    let wanted = factor.min(image.brokers.alive().count());
     let Some(topic) = image.topics.by_name(topic) else {
         return;
     };
-    let mut load: BTreeMap<BrokerId, usize> = alive.iter().map(|id| (*id, 0)).collect();
-    for replica in topic.partitions.iter().flat_map(|one| &one.replicas) {
-        load.entry(*replica).and_modify(|replicas| *replicas += 1);
-    }
-    let mut partitions = Vec::new();
-    for (index, partition) in (0i32..).zip(&topic.partitions) {
-        let is_moving = !(partition.adding.is_empty() && partition.removing.is_empty());
-        let mut replicas = partition.replicas.clone();
-        while !is_moving && replicas.len() < wanted {
-            let free = load.iter_mut().filter(|(id, _)| !replicas.contains(id));
-            let Some((next, count)) = free.min_by_key(|(_, count)| **count) else {
-                break;
-            };
-            *count += 1;
-            replicas.push(*next);
-        }
-        if replicas.len() > partition.replicas.len() {
-            partitions.push(Reassignment {
-                topic_id: topic.id,
-                partition: index,
-                replicas: Some(replicas),
-            });
-        }
-    }
-    if partitions.is_empty() {
+    let is_short = |p: &PartitionImage| !p.is_reassigning() && p.replicas.len() < wanted;
+    if !topic.partitions.iter().any(is_short) {
         return;
     }
+    let all = image.topics.iter().flat_map(|topic| &topic.partitions);
+    let mut change = FactorChange::new(
+        image.brokers.alive().map(|it| (it.id, it.rack.as_deref())),
+        topic.partitions.iter().flat_map(|p| &p.replicas).copied(),
+        all.flat_map(|p| &p.replicas).copied(),
+    );
+    let short = (0i32..).zip(&topic.partitions).filter(|(_, p)| is_short(p));
+    let partitions = short.map(|(index, p)| Reassignment {
+        topic_id: topic.id,
+        partition: index,
+        replicas: Some(change.place(p.replicas.clone(), &p.isr, p.leader, wanted)),
+    });
+    let partitions = partitions.collect();
     tracing::info!(
         topic = &*topic.name,
         replicas = wanted,

@@ -34,6 +34,7 @@ use crate::record::MetadataRecord;
 pub use disks::{DiskTrouble, DiskTroubles};
 pub use features::{FEATURES, bootstrap, supported_features};
 pub use longest_log::ReportedEnds;
+pub use placement::FactorChange;
 pub use producer_ids::PRODUCER_ID_BLOCK_COUNT;
 
 /// Bounds that keep one request from exhausting everybody's memory.
@@ -78,6 +79,18 @@ pub fn decide(
     now_ms: i64,
     rng: &mut impl Rng,
 ) -> Decision {
+    let mut decision = decide_command(image, limits, command, now_ms, rng);
+    reassignment::finish_waiting(image, limits, &mut decision);
+    decision
+}
+
+fn decide_command(
+    image: &MetadataImage,
+    limits: &Limits,
+    command: &Command,
+    now_ms: i64,
+    rng: &mut impl Rng,
+) -> Decision {
     match command {
         Command::RegisterBroker(request) => brokers::register(image, limits, request),
         Command::UnregisterBroker { broker_id } => brokers::unregister(image, limits, *broker_id),
@@ -107,7 +120,7 @@ pub fn decide(
         Command::Reassign {
             partitions,
             may_change_factor,
-        } => reassignment::reassign(image, partitions, *may_change_factor),
+        } => reassignment::reassign(image, limits, partitions, *may_change_factor),
         Command::CreateTopics(request) => topics::create(image, limits, request, now_ms, rng),
         Command::DeleteTopics { topics } => topics::delete(image, topics),
         Command::CreatePartitions {

@@ -2,6 +2,9 @@
 //! even; the further replicas of a partition follow in the same circle, at a distance that grows
 //! with every turn, so that the load of a failed broker spreads over all others. Racks that a
 //! partition does not use yet come first.
+//!
+//! [`FactorChange`] adds replicas to partitions that exist, or removes some. It takes plain values
+//! instead of an image, so that the command line can use it with the Metadata of any Kafka cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,5 +91,108 @@ impl Circle {
             racks.insert(rack);
         }
         chosen
+    }
+}
+
+/// Chooses the replicas of one topic's partitions for another replication factor.
+#[derive(Debug)]
+pub struct FactorChange<'a> {
+    /// The live brokers, with their racks.
+    racks: BTreeMap<BrokerId, Option<&'a str>>,
+    loads: BTreeMap<BrokerId, Load>,
+}
+
+/// The replicas on one broker. An even topic matters more than an even cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Load {
+    of_topic: usize,
+    of_cluster: usize,
+}
+
+impl<'a> FactorChange<'a> {
+    /// The last two arguments name a broker once for each replica that it has: of the topic, and of
+    /// all topics, this one included.
+    pub fn new(
+        live_brokers: impl Iterator<Item = (BrokerId, Option<&'a str>)>,
+        of_topic: impl Iterator<Item = BrokerId>,
+        of_cluster: impl Iterator<Item = BrokerId>,
+    ) -> FactorChange<'a> {
+        let mut loads = BTreeMap::<BrokerId, Load>::new();
+        of_topic.for_each(|id| loads.entry(id).or_default().of_topic += 1);
+        of_cluster.for_each(|id| loads.entry(id).or_default().of_cluster += 1);
+        let racks = live_brokers.collect();
+        FactorChange { racks, loads }
+    }
+
+    /// The new replicas of one partition: `factor` of them, or fewer if too few brokers are alive.
+    /// The replicas that stay keep their order.
+    pub fn place(
+        &mut self,
+        mut replicas: Vec<BrokerId>,
+        isr: &[BrokerId],
+        leader: BrokerId,
+        factor: usize,
+    ) -> Vec<BrokerId> {
+        while replicas.len() > factor
+            && let Some(removed) = self.next_to_remove(&replicas, isr, leader)
+        {
+            replicas.retain(|id| *id != removed);
+            let load = self.loads.entry(removed).or_default();
+            load.of_topic = load.of_topic.saturating_sub(1);
+            load.of_cluster = load.of_cluster.saturating_sub(1);
+        }
+        while replicas.len() < factor
+            && let Some(added) = self.next_to_add(&replicas)
+        {
+            replicas.push(added);
+            let load = self.loads.entry(added).or_default();
+            load.of_topic += 1;
+            load.of_cluster += 1;
+        }
+        replicas
+    }
+
+    /// The criteria are in the order of their weight.
+    fn next_to_remove(
+        &self,
+        replicas: &[BrokerId],
+        isr: &[BrokerId],
+        leader: BrokerId,
+    ) -> Option<BrokerId> {
+        replicas.iter().copied().max_by_key(|id| {
+            (
+                !isr.contains(id),
+                !self.racks.contains_key(id),
+                *id != leader,
+                self.others_in_rack(*id, replicas),
+                Some(id) != replicas.first(),
+                self.load(*id),
+            )
+        })
+    }
+
+    /// Of equal brokers the next one after the last replica is taken, so that the partitions of
+    /// different leaders get different followers.
+    fn next_to_add(&self, replicas: &[BrokerId]) -> Option<BrokerId> {
+        let free = self.racks.keys().filter(|id| !replicas.contains(id));
+        free.copied().min_by_key(|id| {
+            let wraps_around = Some(id) < replicas.last();
+            (
+                self.others_in_rack(*id, replicas),
+                self.load(*id),
+                wraps_around,
+            )
+        })
+    }
+
+    /// A broker without a rack shares it with no other.
+    fn others_in_rack(&self, broker: BrokerId, replicas: &[BrokerId]) -> usize {
+        let rack = |id: BrokerId| self.racks.get(&id).copied().flatten();
+        let shares = |id: BrokerId| id != broker && rack(id).is_some() && rack(id) == rack(broker);
+        replicas.iter().filter(|id| shares(**id)).count()
+    }
+
+    fn load(&self, broker: BrokerId) -> Load {
+        self.loads.get(&broker).copied().unwrap_or_default()
     }
 }

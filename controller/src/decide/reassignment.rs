@@ -1,31 +1,39 @@
-//! Other replicas for a partition (KIP-455). The new ones are added first and the old ones go when
-//! all new ones are in sync; until then the partition has both, and the way back is open.
+//! Other replicas for a partition (KIP-455). The new replicas are added first. The old ones are
+//! removed when all new ones, and at least `min.insync.replicas` of the target, are in sync. Until
+//! then the partition has both, and the reassignment can be cancelled or replaced.
+//!
+//! Only `finished` removes a replica that is in the ISR or the ELR. When a reassignment is
+//! cancelled or replaced, such a replica that it had added stays in `adding` and is also put in
+//! `removing`: it belongs neither to the original replicas nor to the target.
 
 use std::collections::BTreeSet;
 
 use ottla_protocol::types::{BrokerId, TopicId};
 
 use crate::command::{AssignmentError, CommandReply, ReassignError, Reassignment};
-use crate::decide::Decision;
+use crate::decide::succession::{MIN_ISR, Rules};
+use crate::decide::{Decision, Limits};
 use crate::elect::elect;
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{MetadataRecord, PartitionEpoch, PartitionRecord};
 
 pub(super) fn reassign(
     image: &MetadataImage,
+    limits: &Limits,
     partitions: &[Reassignment],
     may_change_factor: bool,
 ) -> Decision {
     let mut records = Vec::new();
     let decided = partitions.iter().map(|wanted| {
         let topic = image.topics.by_id(wanted.topic_id);
-        let p = topic.and_then(|topic| topic.partition(wanted.partition));
-        let p = p.ok_or(ReassignError::UnknownPartition)?;
+        let found = topic.and_then(|topic| Some((topic, topic.partition(wanted.partition)?)));
+        let (topic, p) = found.ok_or(ReassignError::UnknownPartition)?;
+        let rules = Rules::of(image, limits, &topic.name);
         let next = match &wanted.replicas {
             Some(replicas) => begin(image, p, wanted.partition, replicas, may_change_factor)?,
-            None => cancel(image, p)?,
+            None => cancel(p, rules)?,
         };
-        let next = finished(image, &next).unwrap_or(next);
+        let next = finished(image, &next, rules).unwrap_or(next);
         if next != *p {
             records.push(replace(wanted.topic_id, wanted.partition, p, next));
         }
@@ -35,10 +43,52 @@ pub(super) fn reassign(
     Decision { records, reply }
 }
 
+/// Adds the records that finish the reassignments which `decision` allows to finish: an election
+/// can put the target in sync, and `min.insync.replicas` can be lowered.
+pub(super) fn finish_waiting(image: &MetadataImage, limits: &Limits, decision: &mut Decision) {
+    let all_partitions = || image.topics.iter().flat_map(|topic| &topic.partitions);
+    let changes_waiting_partition = |record: &MetadataRecord| match record {
+        MetadataRecord::PartitionChange(change) => {
+            let topic = image.topics.by_id(change.topic_id);
+            let p = topic.and_then(|topic| topic.partition(change.partition));
+            p.is_some_and(PartitionImage::is_reassigning)
+        }
+        _ => false,
+    };
+    // A registration counts because a restart can change the default in `limits`.
+    let may_change_rules = |record: &MetadataRecord| match record {
+        MetadataRecord::Config { name, .. } => &**name == MIN_ISR,
+        MetadataRecord::BrokerRegistration(_) => true,
+        _ => false,
+    };
+    let records = &mut decision.records;
+    let may_finish = records.iter().any(changes_waiting_partition)
+        || (records.iter().any(may_change_rules)
+            && all_partitions().any(PartitionImage::is_reassigning));
+    if !may_finish {
+        return;
+    }
+    let mut after = image.clone();
+    for record in records.iter() {
+        after.apply(record);
+    }
+    for topic in after.topics.iter() {
+        let partitions = (0i32..).zip(&topic.partitions);
+        for (index, p) in partitions.filter(|(_, p)| p.is_reassigning()) {
+            let done = finished(&after, p, Rules::of(&after, limits, &topic.name));
+            records.extend(done.map(|done| replace(topic.id, index, p, done)));
+        }
+    }
+}
+
+fn without(ids: &[BrokerId], others: &[BrokerId]) -> Vec<BrokerId> {
+    let stays = |id: &BrokerId| !others.contains(id);
+    ids.iter().copied().filter(stays).collect()
+}
+
 /// The replicas as they were before the reassignment that is under way.
 fn original(p: &PartitionImage) -> Vec<BrokerId> {
-    let stays = |id: &BrokerId| !p.adding.contains(id);
-    p.replicas.iter().copied().filter(stays).collect()
+    without(&p.replicas, &p.adding)
 }
 
 fn begin(
@@ -60,73 +110,68 @@ fn begin(
             return Err(AssignmentError::DuplicateReplica { partition, broker }.into());
         }
     }
-    let original = original(p);
-    if !may_change_factor && original.len() != target.len() {
-        return Err(ReassignError::OtherFactor {
-            current: original.len(),
-            wanted: target.len(),
-        });
+    let current = original(p).len();
+    if !may_change_factor && current != target.len() {
+        let wanted = target.len();
+        return Err(ReassignError::OtherFactor { current, wanted });
     }
-    let without = |one: &[BrokerId], other: &[BrokerId]| -> Vec<BrokerId> {
-        one.iter()
-            .copied()
-            .filter(|id| !other.contains(id))
-            .collect()
-    };
-    let removing = without(&original, target);
-    let replicas = target.iter().chain(&removing).copied().collect();
-    Ok(PartitionImage {
-        adding: without(target, &original),
-        removing,
-        ..of_replicas(image, p, replicas)
-    })
+    Ok(with_target(p, target))
 }
 
-fn cancel(image: &MetadataImage, p: &PartitionImage) -> Result<PartitionImage, ReassignError> {
-    if p.adding.is_empty() && p.removing.is_empty() {
+/// A cancellation is a reassignment to the original replicas, and waits like any other.
+fn cancel(p: &PartitionImage, rules: Rules) -> Result<PartitionImage, ReassignError> {
+    if !p.is_reassigning() {
         return Err(ReassignError::NotUnderWay);
     }
-    let back = of_replicas(image, p, original(p));
-    // Only new replicas are left of those that have everything: they cannot go now.
-    if back.isr.is_empty() {
+    // Kafka refuses this unless unclean elections are allowed, and then loses records.
+    let only_new_in_sync = !p.isr.is_empty() && without(&p.isr, &p.adding).is_empty();
+    if only_new_in_sync && !rules.unclean {
         return Err(ReassignError::NobodyLeft);
     }
-    Ok(back)
+    Ok(with_target(p, &original(p)))
 }
 
-/// The partition with these replicas only, and nothing under way.
-fn of_replicas(
-    image: &MetadataImage,
-    p: &PartitionImage,
-    replicas: Vec<BrokerId>,
-) -> PartitionImage {
-    let here = |ids: &[BrokerId]| -> Vec<BrokerId> {
-        ids.iter()
-            .copied()
-            .filter(|id| replicas.contains(id))
-            .collect()
-    };
-    let isr = here(&p.isr);
+/// The partition on its way to `target`. Its leader, ISR and ELR do not change.
+fn with_target(p: &PartitionImage, target: &[BrokerId]) -> PartitionImage {
+    let original = original(p);
+    let mut abandoned = without(&p.adding, target);
+    abandoned.retain(|id| p.isr.contains(id) || p.elr.contains(id));
+    let adding = [without(target, &original), abandoned.clone()].concat();
+    let removing = [without(&original, target), abandoned].concat();
     PartitionImage {
-        leader: elect(&replicas, &isr, p.leader, |id| image.brokers.is_alive(id)),
-        elr: here(&p.elr),
-        isr,
-        replicas,
-        adding: Vec::new(),
-        removing: Vec::new(),
+        replicas: [target, &removing[..]].concat(),
+        adding,
+        removing,
         ..p.clone()
     }
 }
 
-/// The end of a reassignment, if all new replicas are in sync and one of those that stay can lead.
-pub(super) fn finished(image: &MetadataImage, p: &PartitionImage) -> Option<PartitionImage> {
-    let is_complete = p.adding.iter().all(|id| p.isr.contains(id));
-    if (p.adding.is_empty() && p.removing.is_empty()) || !is_complete {
+/// The partition after its reassignment; `None` if there is none, or if it has to wait.
+pub(super) fn finished(
+    image: &MetadataImage,
+    p: &PartitionImage,
+    rules: Rules,
+) -> Option<PartitionImage> {
+    if !p.is_reassigning() {
         return None;
     }
-    let stays = |id: &BrokerId| !p.removing.contains(id);
-    let replicas = p.replicas.iter().copied().filter(stays).collect();
-    Some(of_replicas(image, p, replicas)).filter(|done| done.leader != BrokerId::NONE)
+    let replicas = without(&p.replicas, &p.removing);
+    let isr = without(&p.isr, &p.removing);
+    let new_are_in_sync = without(&without(&p.adding, &p.removing), &isr).is_empty();
+    if !new_are_in_sync || isr.len() < rules.min_isr.min(replicas.len()) {
+        return None;
+    }
+    let leader = elect(&replicas, &isr, p.leader, |id| image.brokers.is_alive(id));
+    // With enough replicas in sync the leader commits again, so no other replica stays eligible.
+    (leader != BrokerId::NONE).then(|| PartitionImage {
+        replicas,
+        isr,
+        elr: Vec::new(),
+        adding: Vec::new(),
+        removing: Vec::new(),
+        leader,
+        ..p.clone()
+    })
 }
 
 /// The record that puts `next` in the place of `p`. Who is no replica any more must not be heard as

@@ -25,14 +25,15 @@ pub(super) fn alter(image: &MetadataImage, limits: &Limits, request: &AlterParti
         let isr = check_isr(image, p, leader, wanted)?;
         let topic = image.topics.by_id(wanted.topic_id);
         let name = topic.map_or("", |topic| &*topic.name);
-        let next = succession::with_isr(p, isr, Rules::of(image, limits, name));
+        let rules = Rules::of(image, limits, name);
+        let next = succession::with_isr(p, isr, rules);
         let altered = PartitionImage {
             isr: next.isr.clone(),
             elr: next.elr.clone(),
             ..p.clone()
         };
         let (id, index) = (wanted.topic_id, wanted.partition);
-        match reassignment::finished(image, &altered) {
+        match reassignment::finished(image, &altered, rules) {
             Some(finished) => records.push(reassignment::replace(id, index, p, finished)),
             None => records.extend(change(id, index, p, next)),
         }

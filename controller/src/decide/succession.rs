@@ -15,13 +15,13 @@ use crate::elect::elect;
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{ConfigResource, MetadataRecord, PartitionChangeRecord, PartitionEpoch};
 
-const MIN_ISR: &str = "min.insync.replicas";
+pub(super) const MIN_ISR: &str = "min.insync.replicas";
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
 /// What the configuration says of a topic's elections.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
-    min_isr: usize,
+    pub(super) min_isr: usize,
     pub(super) unclean: bool,
 }
 

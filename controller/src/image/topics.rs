@@ -28,6 +28,10 @@ pub struct PartitionImage {
 }
 
 impl PartitionImage {
+    pub fn is_reassigning(&self) -> bool {
+        !(self.adding.is_empty() && self.removing.is_empty())
+    }
+
     /// Nobody is in sync, and the ELR names whom to wait for; see `decide/longest_log.rs`.
     pub fn compares_logs(&self) -> bool {
         self.isr.is_empty()

@@ -43,8 +43,7 @@ pub fn list(
     let under_way = image.topics.iter().map(|topic| {
         let partitions = (0i32..).zip(&topic.partitions);
         let moving = partitions.filter(|(index, partition)| {
-            let moves = !(partition.adding.is_empty() && partition.removing.is_empty());
-            moves && is_asked(&topic.name, *index)
+            partition.is_reassigning() && is_asked(&topic.name, *index)
         });
         OngoingTopicReassignment::default()
             .with_name(wire_name(&topic.name))

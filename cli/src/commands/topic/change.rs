@@ -33,7 +33,7 @@ pub(crate) struct AlterArgs {
     /// The new total number of partitions
     #[arg(short, long)]
     partitions: Option<i32>,
-    /// The new number of replicas of each partition: more are filled first, fewer go at once
+    /// The new number of replicas of each partition, on live brokers and across racks
     #[arg(short, long, conflicts_with = "partitions")]
     replicas: Option<usize>,
     /// Only check whether it would work

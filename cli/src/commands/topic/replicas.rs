@@ -1,15 +1,14 @@
-//! `ottla topic alter --replicas`: each partition keeps the replicas it has as far as it can, and
-//! new ones go to the brokers that have the fewest.
-
-use std::collections::BTreeMap;
+//! `ottla topic alter --replicas`: the controller's placement code chooses the replicas from the
+//! cluster's Metadata, and an ordinary reassignment carries that out, so it works with Kafka too.
 
 use ottla_cluster_client::cluster::{Cluster, said, topic_name};
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_controller::decide::FactorChange;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use ottla_protocol::messages::metadata_response::MetadataResponsePartition;
+use ottla_protocol::types::BrokerId;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
@@ -52,53 +51,36 @@ pub(crate) fn set_count(
     if count == 0 {
         return Err(Fault::usage("a partition has at least one replica"));
     }
-    if count > all.brokers.len() {
+    let partitions = existing.iter().flat_map(|topic| &topic.partitions);
+    let mut partitions: Vec<_> = partitions.collect();
+    partitions.sort_by_key(|partition| partition.partition_index);
+    let everywhere = all.topics.iter().flat_map(|topic| &topic.partitions);
+    // Metadata lists live brokers only.
+    let live = all.brokers.iter();
+    let mut change = FactorChange::new(
+        live.map(|broker| (BrokerId(broker.node_id.0), broker.rack.as_deref())),
+        partitions.iter().flat_map(|p| ids(&p.replica_nodes)),
+        everywhere.flat_map(|p| ids(&p.replica_nodes)),
+    );
+    let places = partitions.iter().map(|p| {
+        let (isr, leader) = (ids(&p.isr_nodes), BrokerId(p.leader_id.0));
+        let place = change.place(ids(&p.replica_nodes), &isr, leader, count);
+        (p.partition_index, place.iter().map(|id| id.0).collect())
+    });
+    let places: Vec<(i32, Vec<i32>)> = places.collect();
+    if places.iter().any(|(_, place)| place.len() < count) {
         let what = format!("{count} replicas need as many brokers");
         return Err(Fault::new("E1215", Exit::Usage, what)
             .why(format!("{} brokers are there", all.brokers.len())));
     }
-    let mut load: BTreeMap<i32, usize> = all.brokers.iter().map(|b| (b.node_id.0, 0)).collect();
-    let everywhere = all.topics.iter().flat_map(|topic| &topic.partitions);
-    for replica in everywhere.flat_map(|partition| &partition.replica_nodes) {
-        *load.entry(replica.0).or_default() += 1;
-    }
-    let partitions = existing.iter().flat_map(|topic| &topic.partitions);
-    let mut partitions: Vec<_> = partitions.collect();
-    partitions.sort_by_key(|partition| partition.partition_index);
-    let places = partitions.iter().map(|partition| {
-        let place = place(partition, count, &mut load);
-        (partition.partition_index, place)
-    });
-    let places: Vec<(i32, Vec<i32>)> = places.collect();
     if !dry_run {
         reassign(cluster, topic, &places)?;
     }
     Ok(places)
 }
 
-fn place(
-    partition: &MetadataResponsePartition,
-    count: usize,
-    load: &mut BTreeMap<i32, usize>,
-) -> Vec<i32> {
-    let mut place: Vec<i32> = partition.replica_nodes.iter().map(|id| id.0).collect();
-    let is_in_sync = |id: &i32| partition.isr_nodes.iter().any(|node| node.0 == *id);
-    while place.len() > count {
-        // Whoever has not everything goes first, and the leader last.
-        let last = place.iter().rposition(|id| !is_in_sync(id));
-        let last_follower = place.iter().rposition(|id| *id != partition.leader_id.0);
-        let gone = place.remove(last.or(last_follower).unwrap_or(place.len() - 1));
-        load.entry(gone).and_modify(|replicas| *replicas -= 1);
-    }
-    while place.len() < count {
-        let free = load.iter_mut().filter(|(id, _)| !place.contains(id));
-        let Some((next, replicas)) = free.min_by_key(|(id, replicas)| (**replicas, **id)) else {
-            break;
-        };
-        *replicas += 1;
-        place.push(*next);
-    }
-    place
+fn ids(nodes: &[api::BrokerId]) -> Vec<BrokerId> {
+    nodes.iter().map(|node| BrokerId(node.0)).collect()
 }
 
 fn reassign(cluster: &mut Cluster, topic: &str, places: &[(i32, Vec<i32>)]) -> Outcome {

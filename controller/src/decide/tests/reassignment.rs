@@ -1,6 +1,6 @@
 //! A partition on its way to other brokers.
 
-use super::replicas::{in_sync, shared};
+use super::replicas::{fence, in_sync, shared, unfence};
 use super::*;
 
 fn reassign(
@@ -78,4 +78,99 @@ fn a_reassignment_can_be_undone_and_replicas_can_only_go() {
         broker: BrokerId(9),
     };
     assert_eq!(reassign(&mut cluster, id, Some(&[9])), Err(unknown.into()));
+}
+
+/// Brokers 1 to 5 and a partition on the first three, with `min.insync.replicas=2`.
+fn needing_two() -> (Cluster, TopicId) {
+    let (mut cluster, id) = shared();
+    for broker in 4..=5 {
+        cluster.run(&Command::RegisterBroker(registration(broker, 1)));
+    }
+    cluster.limits.min_insync_replicas = 2;
+    (cluster, id)
+}
+
+/// The partition of `needing_two` on its way to brokers 1 and 2, while 2 is down.
+fn waiting_for_second() -> (Cluster, TopicId) {
+    let (mut cluster, id) = needing_two();
+    fence(&mut cluster, 2);
+    assert_eq!(reassign(&mut cluster, id, Some(&[1, 2])), Ok(()));
+    let waiting = [vec![1, 2, 3], vec![], vec![3], vec![1, 3], vec![1, 0]];
+    assert_eq!(state(&cluster, id), waiting);
+    (cluster, id)
+}
+
+#[test]
+fn a_replica_is_not_removed_before_enough_of_the_target_are_in_sync() {
+    let (mut cluster, id) = waiting_for_second();
+    unfence(&mut cluster, 2);
+    assert_eq!(state(&cluster, id)[2], [3]);
+    join(&mut cluster, id, &[1, 3, 2]);
+    let done = [vec![1, 2], vec![], vec![], vec![1, 2], vec![1, 1]];
+    assert_eq!(state(&cluster, id), done);
+}
+
+#[test]
+fn a_waiting_reassignment_finishes_when_min_insync_replicas_is_lowered() {
+    let done = [vec![1, 2], vec![], vec![], vec![1], vec![1, 1]];
+    let topic = ConfigResource::Topic(Arc::from("t"));
+    for resource in [topic, ConfigResource::BrokerDefault] {
+        let (mut cluster, id) = waiting_for_second();
+        let lower = (Arc::from("min.insync.replicas"), ConfigOp::Set("1".into()));
+        let (_, result) = cluster.alter(resource, ConfigChange::Incremental(vec![lower]));
+        assert_eq!((result, state(&cluster, id)), (Ok(()), done.clone()));
+    }
+    let (mut cluster, id) = waiting_for_second();
+    cluster.limits.min_insync_replicas = 1;
+    cluster.run(&Command::RegisterBroker(registration(5, 2)));
+    assert_eq!(state(&cluster, id), done, "by a restart with another file");
+}
+
+#[test]
+fn a_waiting_reassignment_finishes_when_its_target_is_elected() {
+    let (mut cluster, id) = needing_two();
+    for broker in [3, 2, 1] {
+        fence(&mut cluster, broker);
+    }
+    assert_eq!(reassign(&mut cluster, id, Some(&[2])), Ok(()));
+    assert_eq!(state(&cluster, id)[2], [1, 3]);
+    unfence(&mut cluster, 2);
+    let [replicas, _, removing, isr, leader] = state(&cluster, id);
+    assert_eq!((replicas, removing, isr), (vec![2], vec![], vec![2]));
+    assert_eq!(leader[0], 2);
+}
+
+#[test]
+fn replacing_a_reassignment_keeps_a_new_replica_that_alone_is_in_sync() {
+    let (mut cluster, id) = needing_two();
+    reassign(&mut cluster, id, Some(&[4, 5])).unwrap();
+    join(&mut cluster, id, &[1, 2, 3, 4]);
+    for broker in 1..=3 {
+        fence(&mut cluster, broker);
+    }
+    let refused = reassign(&mut cluster, id, None);
+    assert_eq!(refused, Err(ReassignError::NobodyLeft));
+    assert_eq!(reassign(&mut cluster, id, Some(&[1, 5])), Ok(()));
+    let [replicas, _, removing, isr, leader] = state(&cluster, id);
+    assert_eq!((replicas, removing), (vec![1, 5, 2, 3, 4], vec![2, 3, 4]));
+    assert_eq!((isr, leader[0]), (vec![4], 4));
+    unfence(&mut cluster, 1);
+    join(&mut cluster, id, &[4, 1, 5]);
+    let done = [vec![1, 5], vec![], vec![], vec![1, 5]];
+    assert_eq!(state(&cluster, id)[..4], done);
+}
+
+#[test]
+fn a_cancelled_reassignment_keeps_new_replicas_until_enough_old_ones_are_in_sync() {
+    let (mut cluster, id) = needing_two();
+    reassign(&mut cluster, id, Some(&[4, 5])).unwrap();
+    join(&mut cluster, id, &[1, 4]);
+    let waiting = [vec![1, 2, 3, 4], vec![4], vec![4], vec![1, 4]];
+    for _ in 0..2 {
+        assert_eq!(reassign(&mut cluster, id, None), Ok(()));
+        assert_eq!(state(&cluster, id)[..4], waiting);
+    }
+    join(&mut cluster, id, &[1, 2]);
+    let back = [vec![1, 2, 3], vec![], vec![], vec![1, 2]];
+    assert_eq!(state(&cluster, id)[..4], back);
 }
