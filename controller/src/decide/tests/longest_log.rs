@@ -201,7 +201,9 @@ fn an_unclean_election_picks_the_longest_running_log_and_is_recorded() {
         if by_hand {
             assert_eq!(state(&story.cluster, id).0, -1);
             let (ends, _) = story.heard.of(&story.cluster.image, &partitions);
-            story.cluster.run(&Command::ElectUnclean { partitions, ends });
+            story
+                .cluster
+                .run(&Command::ElectUnclean { partitions, ends });
         }
         let (leader, _, epoch) = state(&story.cluster, id);
         let recorded = story.cluster.image.topics.last_unclean_election(id, 0);

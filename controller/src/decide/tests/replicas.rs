@@ -267,7 +267,12 @@ fn leadership_leaves_a_troubled_disk_for_a_sound_one_in_sync_and_does_not_return
             partitions: [(id, 0)].into(),
             ..DiskTrouble::default()
         };
-        DiskTroubles(ids(brokers).into_iter().map(|id| (id, trouble.clone())).collect())
+        DiskTroubles(
+            ids(brokers)
+                .into_iter()
+                .map(|id| (id, trouble.clone()))
+                .collect(),
+        )
     };
     cluster.run(&Command::HandOver(troubled(&[1, 2, 3])));
     assert_eq!(state(&cluster, id).0, 1, "it goes on serving reads");
@@ -275,7 +280,10 @@ fn leadership_leaves_a_troubled_disk_for_a_sound_one_in_sync_and_does_not_return
     assert_eq!(state(&cluster, id), (3, vec![1, 2, 3], 1));
     for (troubles, leader) in [(troubled(&[1]), 3), (troubled(&[2]), 1)] {
         let partitions = vec![(id, 0)];
-        cluster.run(&Command::ElectPreferred { partitions, troubles });
+        cluster.run(&Command::ElectPreferred {
+            partitions,
+            troubles,
+        });
         assert_eq!(state(&cluster, id).0, leader);
     }
     assert_eq!(in_sync(&mut cluster, id, &[1]), Ok(()));

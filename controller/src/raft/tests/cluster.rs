@@ -343,7 +343,10 @@ fn a_node_whose_log_went_back_refuses_messages_and_rejoins_as_a_learner() {
         bus.greet();
         bus.step();
         let quorum = bus.nodes[leader].controller.as_ref().unwrap().quorum();
-        was_learner |= quorum.observers.iter().any(|one| one.id.0 == replaced as i32);
+        was_learner |= quorum
+            .observers
+            .iter()
+            .any(|one| one.id.0 == replaced as i32);
     }
     assert!(was_learner);
     // Afterwards it votes again.
