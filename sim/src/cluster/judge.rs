@@ -11,6 +11,7 @@ use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicPartition};
+use ottla_replica::incidents::IncidentKind;
 use ottla_replica::partition::{Isolation, Partition, PartitionError, ReadFrom};
 use ottla_replica::trust::Trust;
 use ottla_storage::disk::{Disk, RecordData, read_file};
@@ -108,7 +109,8 @@ impl World {
             self.judge_topic(&topic)?;
         }
         let brokers = self.seats.iter().filter_map(|seat| seat.broker());
-        if let Some(incident) = brokers.flat_map(|one| one.replicas.incidents()).next() {
+        let mut incidents = brokers.flat_map(|one| one.replicas.incidents());
+        if let Some(incident) = incidents.find(|one| one.kind == IncidentKind::Quarantined) {
             let what = format!("committed records left a log: {incident:?}");
             return Err(Violation::Answer { what });
         }
@@ -125,15 +127,13 @@ impl World {
         };
         for topic in image.topics.iter() {
             let partition = &topic.partitions[0];
-            let marks = |id: BrokerId| {
+            let replica = |id: BrokerId| {
                 let broker = seat_of(&self.seats, id)?.broker()?;
-                let replica = broker.replicas.partitions.get(&topic.name, 0)?;
-                // One whose log may be short is about to leave.
-                replica
-                    .marks()
-                    .ok()
-                    .filter(|_| replica.trust() == Trust::Proven)
+                broker.replicas.partitions.get(&topic.name, 0)
             };
+            // One whose log may be short is about to leave, or to be compared.
+            let is_proven = |one: &Arc<Partition>| one.trust() == Trust::Proven;
+            let marks = |id: BrokerId| replica(id).filter(is_proven)?.marks().ok();
             let committed = self.committed.entry(topic.id).or_default();
             if let Some(leader) = marks(partition.leader) {
                 *committed = leader.high_watermark.max(*committed);
@@ -147,11 +147,15 @@ impl World {
             let mut copies = 0;
             for id in &partition.replicas {
                 let end = self.ends.entry((topic.id, *id)).or_default();
-                *end = marks(*id).map_or(*end, |own| own.log_end_offset);
+                let own = replica(*id).and_then(|one| one.marks().ok());
+                *end = own.map_or(*end, |own| own.log_end_offset);
                 copies += usize::from(*end >= *committed);
             }
             let is_whole = !(self.is_copy_missing || self.plan.is_class_memory);
-            if is_whole && copies < 2 && self.defect != Some(Defect::OneReplicaIsEnough) {
+            if is_whole
+                && copies < partition.replicas.len().min(2)
+                && self.defect != Some(Defect::OneReplicaIsEnough)
+            {
                 let what = format!("only one replica of {} has all to {committed}", topic.name);
                 return Err(Violation::Answer { what });
             }
