@@ -12,6 +12,7 @@ pub(crate) mod journal;
 mod load;
 mod parked;
 pub(crate) mod replay;
+mod shard_lock;
 pub(crate) mod shards;
 mod topics;
 mod transactions;
@@ -139,27 +140,38 @@ impl Coordinators {
     }
 
     /// Loads the coordinators of partitions that are new here, from images and logs.
-    pub fn host(&self, broker: &Broker, topic: &HostedTopic) {
+    pub fn host(&self, broker: &Arc<Broker>, topic: &HostedTopic) {
         let now = broker.clock.now();
         let (mut loaded, mut deadlines) = (Loaded::default(), Vec::new());
-        self.shards.host(topic, |partition| {
-            let began = broker.clock.now();
-            let times = (now, broker.clock.wall_ms());
-            let (mut machine, end) = load::load(&self.images, partition, times, &mut loaded)?;
-            let took = broker.clock.now().saturating_duration_since(began);
-            broker.metrics.groups.loaded(took);
-            machine.finish_loading(self.now_ms(now));
-            deadlines.extend(machine.next_deadline_ms());
-            Some(Inner {
-                machine,
-                waiting: BTreeMap::new(),
-                gathered: None,
-                end,
-                open: true,
-            })
+        self.shards.host(broker, topic, |partition| {
+            let inner = self.load(broker, partition, now, &mut loaded)?;
+            deadlines.extend(inner.machine.next_deadline_ms());
+            Some(inner)
         });
         self.expect(deadlines.into_iter().min());
         loaded.tell(broker.clock.now().saturating_duration_since(now));
+    }
+
+    fn load(
+        &self,
+        broker: &Broker,
+        partition: &Arc<Partition>,
+        now: Instant,
+        loaded: &mut Loaded,
+    ) -> Option<Inner> {
+        let began = broker.clock.now();
+        let times = (now, broker.clock.wall_ms());
+        let (mut machine, end) = load::load(&self.images, partition, times, loaded)?;
+        let took = broker.clock.now().saturating_duration_since(began);
+        broker.metrics.groups.loaded(took);
+        machine.finish_loading(self.now_ms(now));
+        Some(Inner {
+            machine,
+            waiting: BTreeMap::new(),
+            gathered: None,
+            end,
+            open: true,
+        })
     }
 
     /// The topic is deleted: its coordinators end, who waits is told to look elsewhere.
@@ -487,10 +499,20 @@ impl Hosted for Inner {
         let (waiting, gathered) = (std::mem::take(&mut self.waiting), self.gathered.take());
         Box::new(move || {
             if let Some(gathered) = gathered {
-                gathered.fire();
+                gathered.abandon();
             }
-            waiting.values().for_each(|slot| slot.waiter().fire());
+            waiting.values().for_each(|slot| slot.abandon());
         })
+    }
+
+    fn load(broker: &Broker, partition: &Arc<Partition>) -> Option<Inner> {
+        let (now, loaded) = (broker.clock.now(), &mut Loaded::default());
+        broker.coordinators.load(broker, partition, now, loaded)
+    }
+
+    fn wake_timers(broker: &Broker) {
+        let coordinators = &broker.coordinators;
+        coordinators.expect(Some(coordinators.now_ms(broker.clock.now())));
     }
 }
 
@@ -500,7 +522,7 @@ impl Shard {
         let inner = self
             .partition
             .log_dir()
-            .lock(&self.inner)
+            .lock(self.inner.without_reload())
             .map(|inner| inner.open);
         inner.unwrap_or(true)
     }

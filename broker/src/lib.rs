@@ -27,6 +27,7 @@ pub mod login;
 pub mod net;
 pub mod observe;
 pub mod openers;
+pub mod panics;
 mod past;
 pub mod peers;
 mod producer_ids;

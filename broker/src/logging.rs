@@ -4,7 +4,7 @@
 //! Owns the process's one subscriber and its levels ([`levels`]), which the broker-logger config
 //! resource, HTTP and the command line share. Everything else of the broker only says
 //! `tracing::warn!`. Lines are written as they happen, by the thread they happen on. Whatever the
-//! process says is such a line, the end of a thread by a panic included.
+//! process says is such a line, a panic included (`broker/src/panics.rs`).
 
 mod format;
 mod levels;
@@ -15,9 +15,7 @@ pub use levels::{ALWAYS, LogLevels, levels};
 pub use ottla_config::log_levels::{LevelError, ROOT};
 pub use recent::recent;
 
-use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::IsTerminal as _;
-use std::panic::PanicHookInfo;
 use std::sync::Arc;
 
 use tracing::level_filters::LevelFilter;
@@ -63,22 +61,7 @@ pub fn init(
     match output {
         Output::Stdout => set_up(shape, level, std::io::stdout),
         Output::Stderr => set_up(shape, level, std::io::stderr),
-    }?;
-    std::panic::set_hook(Box::new(tell_panic));
-    Ok(())
-}
-
-fn tell_panic(panic: &PanicHookInfo<'_>) {
-    let thread = std::thread::current();
-    let backtrace = Backtrace::capture();
-    let captured = backtrace.status() == BacktraceStatus::Captured;
-    tracing::error!(
-        thread = thread.name(),
-        place = panic.location().map(tracing::field::display),
-        backtrace = captured.then(|| tracing::field::display(&backtrace)),
-        "a defect: {}",
-        panic.payload_as_str().unwrap_or("panicked")
-    );
+    }
 }
 
 /// Has a line go to standard error, in the format of the log, also before there is one.

@@ -77,7 +77,8 @@ impl Openers {
     fn run(&self, job: Job) {
         let began = self.clock.now();
         let _alone = (job.plain_bytes_max > LARGE_BYTES).then(|| self.large.lock());
-        (job.work)();
+        // One client's batch must not end the broker: the request is told when `work` is dropped.
+        crate::panics::catch(job.work);
         let took = self.clock.now().saturating_duration_since(began);
         self.metrics.opened(took);
     }

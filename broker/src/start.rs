@@ -489,8 +489,8 @@ fn serve_cold_reads(broker: &Arc<Broker>, runtime: &Runtime) {
         let weak = Weak::clone(&weak);
         #[allow(clippy::disallowed_methods)] // reads that block have a pool of their own
         handle.spawn_blocking(move || {
-            weak.upgrade()
-                .map(|broker| broker.replicas.cold_reads.run_one())
+            let broker = weak.upgrade()?;
+            crate::panics::catch(|| broker.replicas.cold_reads.run_one())
         });
     });
 }

@@ -107,13 +107,9 @@ impl Transactions {
     }
 
     /// Loads the coordinators of partitions that are led here from now on.
-    pub fn host(&self, broker: &Broker, topic: &HostedTopic) {
-        let load = |partition: &Arc<Partition>| {
-            let failed =
-                |error| tracing::error!(?partition, %error, "transactions cannot be loaded");
-            self.load(broker, partition).map_err(failed).ok()
-        };
-        if self.shards.host(topic, load) {
+    pub fn host(&self, broker: &Arc<Broker>, topic: &HostedTopic) {
+        let load = |partition: &Arc<Partition>| Inner::load(broker, partition);
+        if self.shards.host(broker, topic, load) {
             self.news.raise();
         }
     }
@@ -229,6 +225,16 @@ impl Hosted for Inner {
         self.open = false;
         let waiting = std::mem::take(&mut self.waiting);
         Box::new(move || waiting.values().flatten().for_each(|waiter| waiter.fire()))
+    }
+
+    fn load(broker: &Broker, partition: &Arc<Partition>) -> Option<Inner> {
+        let failed = |error| tracing::error!(?partition, %error, "transactions cannot be loaded");
+        let loaded = broker.transactions.load(broker, partition);
+        loaded.map_err(failed).ok()
+    }
+
+    fn wake_timers(broker: &Broker) {
+        broker.transactions.news.raise();
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender, TrySendError
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
+use ottla_broker::panics;
 use ottla_cluster_client::consumer::member::Member;
 use ottla_cluster_client::consumer::place::Place;
 use ottla_cluster_client::consumer::reader::{Reader, Reading};
@@ -133,7 +134,8 @@ pub(crate) fn enrol(
         .insert(name, Arc::clone(&consumer));
     let (node, living) = (node.clone(), Arc::clone(&consumer));
     tokio::task::spawn_blocking(move || {
-        let failure = living.live(&node, &waiting).err();
+        let ended = panics::catch(|| living.live(&node, &waiting).err());
+        let failure = ended.unwrap_or_else(|| Some(Problem::defect()));
         node.members.dismiss(&living);
         drop(place);
         let why = failure.unwrap_or_else(|| absent(&living.group, &living.id));

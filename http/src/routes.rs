@@ -21,6 +21,7 @@ use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
+use ottla_broker::panics;
 use ottla_security::acl::{CLUSTER, ResourceType};
 
 use crate::connections::{PASSING_PLACES, Peer};
@@ -73,17 +74,14 @@ async fn door(
     next: Next,
 ) -> Response {
     let echoed = ECHOED.map(|name| Some((name.clone(), request.headers().get(name)?.clone())));
-    let admitted = match admit(&node, route, &peer, &request) {
-        Ok(()) => receive(&node, route, &peer, &mut request).await,
-        refused => refused,
-    };
-    let mut response = match admitted {
-        Ok(()) => {
-            let _held_until_answered = peer.unanswered.upgrade();
-            next.run(request).await
-        }
-        Err(problem) => (api.refuse)(problem),
-    };
+    let answered = panics::catch_async(async {
+        admit(&node, route, &peer, &request)?;
+        receive(&node, route, &peer, &mut request).await?;
+        let _held_until_answered = peer.unanswered.upgrade();
+        Ok(next.run(request).await)
+    });
+    let answer = answered.await.unwrap_or_else(|| Err(Problem::defect()));
+    let mut response = answer.unwrap_or_else(api.refuse);
     let headers = response.headers_mut();
     headers.extend(echoed.into_iter().flatten());
     // A record must not be taken for a page or a script, nor be shown again from a cache.

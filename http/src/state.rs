@@ -8,6 +8,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use ottla_broker::broker::Broker;
 use ottla_broker::observe::observe;
+use ottla_broker::panics;
 use ottla_broker::start::Starting;
 use ottla_broker::strangers::Strangers;
 use ottla_config::Config;
@@ -163,9 +164,9 @@ pub(crate) async fn in_turn<T: Send + 'static>(
     let place = Arc::clone(places).acquire_owned().await;
     let done = tokio::task::spawn_blocking(move || {
         let _held_until_done = place;
-        work()
+        panics::catch(work)
     });
-    done.await.unwrap_or_else(|_| Err(Problem::defect()))
+    done.await.ok().flatten().ok_or_else(Problem::defect)?
 }
 
 fn not_ready() -> Problem {

@@ -11,6 +11,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use protobuf::is_catching_panics;
+
 /// A comparison names no more than so many.
 const MAX_REASONS: usize = 100;
 

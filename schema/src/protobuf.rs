@@ -11,6 +11,7 @@ mod print;
 mod record;
 mod to_json;
 
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -76,8 +77,19 @@ impl Protobuf {
 /// prost-reflect trusts a descriptor to come from protoc. What `guard` cannot foresee, such as a
 /// file with a `google.protobuf.FileOptions` of its own making, must not end the caller's thread.
 fn contained<T>(work: impl FnOnce() -> Result<T, Invalid>) -> Result<T, Invalid> {
-    catch_unwind(AssertUnwindSafe(work))
-        .unwrap_or_else(|_| refuse("the schema contradicts itself: check it with protoc"))
+    let was_catching = IS_CATCHING.replace(true);
+    let result = catch_unwind(AssertUnwindSafe(work));
+    IS_CATCHING.set(was_catching);
+    result.unwrap_or_else(|_| refuse("the schema contradicts itself: check it with protoc"))
+}
+
+thread_local! {
+    static IS_CATCHING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// For a panic hook: whether this crate will catch a panic that happens now on this thread.
+pub fn is_catching_panics() -> bool {
+    IS_CATCHING.get()
 }
 
 fn refuse<T>(why: impl Into<String>) -> Result<T, Invalid> {

@@ -41,9 +41,9 @@ pub(super) struct Gathered {
 }
 
 impl Gathered {
-    pub(super) fn fire(self) {
+    pub(super) fn abandon(self) {
         for (_, slot) in self.commits {
-            slot.waiter().fire();
+            slot.abandon();
         }
     }
 }
@@ -54,9 +54,16 @@ pub(super) struct Written {
     end: Offset,
 }
 
+/// Only a panic drops commits that nobody watches: their requests must not wait for ever.
+impl Drop for Written {
+    fn drop(&mut self) {
+        self.slots.iter().for_each(|slot| slot.abandon());
+    }
+}
+
 impl Written {
-    pub(super) fn watch(self, shard: &Shard) {
-        let (slots, end) = (self.slots, self.end);
+    pub(super) fn watch(mut self, shard: &Shard) {
+        let (slots, end) = (std::mem::take(&mut self.slots), self.end);
         let fire = move || {
             for slot in &slots {
                 slot.waiter().fire();
@@ -151,14 +158,16 @@ impl Coordinators {
             return;
         };
         let (commands, slots): (Vec<_>, Vec<_>) = gathered.commits.into_iter().unzip();
+        let end = inner.end;
+        let mut written = Written { slots, end };
         let results = self.in_turn(broker, shard, inner, now, after, |machine, turn| {
             machine.commit_all(turn, commands)
         });
-        let end = inner.end;
-        for (slot, result) in slots.iter().zip(results) {
-            slot.put(result, end);
+        written.end = inner.end;
+        for (slot, result) in written.slots.iter().zip(results) {
+            slot.put(result, written.end);
         }
-        after.written = Some(Written { slots, end });
+        after.written = Some(written);
     }
 
     /// The same for somebody who only reads.
@@ -196,7 +205,7 @@ fn bell(broker: &Arc<Broker>, shard: &Arc<Shard>) -> Arc<ProduceWait> {
         let (broker, shard) = (Weak::clone(&broker), Weak::clone(&shard));
         let work = move || {
             if let (Some(broker), Some(shard)) = (broker.upgrade(), shard.upgrade()) {
-                broker.coordinators.write_gathered(&broker, &shard);
+                crate::panics::catch(|| broker.coordinators.write_gathered(&broker, &shard));
             }
         };
         running.replicas.flush.push(Job::Call {

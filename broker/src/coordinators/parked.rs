@@ -2,6 +2,7 @@
 //! what the answer tells.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use ottla_coordinator::Answer;
@@ -19,6 +20,7 @@ use crate::reply::{Parked, Reply};
 /// Where the answer of a waiting request is put.
 pub struct Slot<A = Answer> {
     answer: Mutex<Option<(A, Offset)>>,
+    is_abandoned: AtomicBool,
     waiter: Arc<Waiter>,
 }
 
@@ -26,12 +28,19 @@ impl<A> Slot<A> {
     pub fn new(signal: &Arc<ConnectionSignal>) -> Arc<Slot<A>> {
         Arc::new(Slot {
             answer: Mutex::new(None),
+            is_abandoned: AtomicBool::new(false),
             waiter: Waiter::new(signal),
         })
     }
 
     pub(super) fn waiter(&self) -> &Arc<Waiter> {
         &self.waiter
+    }
+
+    /// The coordinator that should answer is gone, although its shard may be open again.
+    pub(super) fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::Release);
+        self.waiter.fire();
     }
 
     /// The answer is there; it counts when the partition is committed up to `end`.
@@ -99,7 +108,9 @@ where
                 }
                 Err(_) => Err(ErrorCode::NOT_COORDINATOR),
             },
-            None if self.shard.is_open() => return None,
+            None if !self.slot.is_abandoned.load(Ordering::Acquire) && self.shard.is_open() => {
+                return None;
+            }
             None => Err(ErrorCode::NOT_COORDINATOR),
         };
         drop(answer);

@@ -10,16 +10,23 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_replica::partition::map::HostedTopic;
 use ottla_replica::partition::{Partition, Promise};
-use ottla_replica::sync::Mutex;
 use parking_lot::RwLock;
 
+use super::shard_lock::ShardLock;
+use crate::broker::Broker;
+
 /// A coordinator's machine, with the requests that wait for it.
-pub trait Hosted {
+pub trait Hosted: Sized {
     const TOPIC: &str;
 
-    /// Its partition is led elsewhere, or gone. What is returned runs without the shard's lock,
-    /// and wakes the requests that wait.
+    /// Its partition is led elsewhere, or gone. What is returned wakes the requests that wait.
     fn close(&mut self) -> Box<dyn FnOnce()>;
+
+    /// The coordinator as its log describes it; `None` if the log cannot be read.
+    fn load(broker: &Broker, partition: &Arc<Partition>) -> Option<Self>;
+
+    /// Makes the thread of the timers lock every shard soon.
+    fn wake_timers(broker: &Broker);
 }
 
 /// One coordinator and its partition.
@@ -27,7 +34,7 @@ pub struct Shard<C> {
     pub(crate) partition: Arc<Partition>,
     /// The leadership for which it was loaded; markers carry it as the coordinator's epoch.
     pub(crate) leader_epoch: LeaderEpoch,
-    pub(crate) inner: Mutex<C>,
+    pub(crate) inner: ShardLock<C>,
     /// Its timers are in the hands of its directory's threads.
     pub(super) ticking: AtomicBool,
 }
@@ -49,6 +56,7 @@ impl<C: Hosted> Shards<C> {
     /// Ends the shards of past leaderships and loads those of new ones; false for another topic.
     pub(crate) fn host(
         &self,
+        broker: &Arc<Broker>,
         topic: &HostedTopic,
         mut load: impl FnMut(&Arc<Partition>) -> Option<C>,
     ) -> bool {
@@ -63,13 +71,13 @@ impl<C: Hosted> Shards<C> {
             }
             let past = self.by_index.write().remove(&partition.index);
             if let Some(shard) = past {
-                shard.end();
+                shard.inner.close();
             }
             if leads && let Some(loaded) = load(partition) {
                 let shard = Arc::new(Shard {
                     partition: Arc::clone(partition),
                     leader_epoch,
-                    inner: Mutex::new(loaded),
+                    inner: ShardLock::new(loaded, broker, partition, leader_epoch),
                     ticking: AtomicBool::new(false),
                 });
                 self.by_index.write().insert(partition.index, shard);
@@ -87,7 +95,7 @@ impl<C: Hosted> Shards<C> {
         }
         self.partitions.store(0, Ordering::Release);
         let shards = std::mem::take(&mut *self.by_index.write());
-        shards.into_values().for_each(|shard| shard.end());
+        shards.into_values().for_each(|shard| shard.inner.close());
         true
     }
 
@@ -118,11 +126,6 @@ impl<C: Hosted> Shards<C> {
 }
 
 impl<C: Hosted> Shard<C> {
-    fn end(&self) {
-        let wake = self.inner.lock().close();
-        wake();
-    }
-
     /// What it wrote below `end` counts when this has come true.
     pub(crate) fn promise(&self, end: Offset) -> Promise {
         Promise {
@@ -140,6 +143,7 @@ impl<C: Hosted> Shard<C> {
     /// False while it waits for a disk that hangs: then nobody else is to wait for it.
     pub fn answers(&self) -> bool {
         let dir = self.partition.log_dir();
-        !dir.hang.is_bounded() || (!dir.hang.hangs() && dir.lock(&self.inner).is_some())
+        let lock = self.inner.without_reload();
+        !dir.hang.is_bounded() || (!dir.hang.hangs() && dir.lock(lock).is_some())
     }
 }

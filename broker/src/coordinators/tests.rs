@@ -25,6 +25,7 @@ use super::{Coordinators, OFFSETS_TOPIC};
 use crate::reply::Reply;
 
 mod consumer;
+mod panics;
 use crate::handlers::testing::TestBroker;
 
 const NOW: &[(&str, &str)] = &[

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use super::admission::Admission;
 use super::{Certificates, session};
 use crate::broker::Broker;
+use crate::panics;
 use crate::reply::CloseReason;
 
 /// A dead peer is noticed by keepalive after about two minutes, and by unacknowledged data as soon.
@@ -148,7 +149,7 @@ pub async fn accept(
                 let (broker, name) = (Arc::clone(&broker), bound.name.clone());
                 let (shutdown, certificates) = (shutdown.clone(), Arc::clone(&certificates));
                 broker.metrics.connection_opened();
-                sessions.spawn(async move {
+                sessions.spawn(panics::catch_async(async move {
                     let _permit = permit;
                     match crate::quotas::connection_wait(&broker, peer.ip()) {
                         Some(Duration::ZERO) => {}
@@ -156,7 +157,7 @@ pub async fn accept(
                         None => return CloseReason::TooManyConnections,
                     }
                     session::serve(broker, socket, peer, (name, certificates), shutdown).await
-                });
+                }));
             }
             Err(error) => pause_after(&error).await,
         }
@@ -169,14 +170,11 @@ pub async fn accept(
     Ok(())
 }
 
-fn note_end(broker: &Broker, ended: Result<CloseReason, tokio::task::JoinError>) {
-    let reason = match ended {
-        Ok(reason) => reason,
-        Err(panic) => {
-            tracing::error!(error = %panic, "a connection ended by a defect of the broker");
-            CloseReason::Panic
-        }
-    };
+fn note_end(broker: &Broker, ended: Result<Option<CloseReason>, tokio::task::JoinError>) {
+    let reason = ended.ok().flatten().unwrap_or_else(|| {
+        tracing::error!("a connection was closed because its request panicked");
+        CloseReason::Panic
+    });
     broker.metrics.connection_closed(reason.label());
 }
 

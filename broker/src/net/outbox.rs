@@ -170,7 +170,9 @@ impl Outbox {
         };
         let mut part = range.clone();
         part.len_bytes = part.len_bytes.min(COLD_PART_BYTES);
-        self.cold = Some(tokio::task::spawn_blocking(move || part.read()));
+        let panicked = || Err(io::Error::other("the read panicked"));
+        let read = move || crate::panics::catch(|| part.read()).unwrap_or_else(panicked);
+        self.cold = Some(tokio::task::spawn_blocking(read));
     }
 
     /// Waits for the part of a file that is being read and puts it in front. Cancel safe.

@@ -5,7 +5,6 @@
 //! question each. Deliberately absent: threads.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -237,16 +236,16 @@ impl Jobs {
             job.is_wanted(broker.clock.now())
         };
         let slower = Lane::of(&question.ask);
-        let work = AssertUnwindSafe(|| match lane == slower {
+        let work = || match lane == slower {
             true => Some(by_log(broker, &question, &watch)),
             false => by_index(broker, &question, &watch),
-        });
-        let defect = |_| {
+        };
+        let defect = || {
             Some(Err(Refusal::Failed(
                 "a defect of the broker; its log has more".to_owned(),
             )))
         };
-        match catch_unwind(work).unwrap_or_else(defect) {
+        match crate::panics::catch(work).unwrap_or_else(defect) {
             Some(answer) => self.inner.lock().finish(ticket, at, answer),
             None => {
                 self.inner.lock().push(ticket, slower, (at, question));

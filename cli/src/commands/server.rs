@@ -186,6 +186,7 @@ fn begin_logging(loaded: Loaded, output: Output) -> Outcome<Config> {
     .map_err(|error| {
         Fault::new("E1403", Exit::Usage, "logging cannot be set up").why(error.to_string())
     })?;
+    ottla_broker::panics::install_hook(ottla_schema::is_catching_panics);
     for notice in &notices {
         if notice.is_warning() {
             tracing::warn!("{notice}");

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use ottla_broker::panics;
 use ottla_cluster_client::fault::Fault;
 use ottla_cluster_client::producer::{Fate, Producer};
 use schemars::JsonSchema;
@@ -70,15 +71,16 @@ pub(crate) async fn produce(
     let key = key.map(|key| (own(key), node.keys.fingerprint((&topic, utf8))));
     let place = node.producers.admit()?;
     // A task of its own goes on when the client has gone, so that a repetition finds its receipt.
-    let stored = tokio::spawn(async move {
+    let stored = tokio::spawn(panics::catch_async(async move {
         let _held_until_done = (room, place);
         let store = store(&node, &topic, order);
         match key {
             Some((key, fingerprint)) => node.keys.once(key, fingerprint, store).await,
             None => Ok((store.await?, false)),
         }
-    });
-    let ((status, body), is_replayed) = stored.await.map_err(|_| Problem::defect())??;
+    }));
+    let stored = stored.await.ok().flatten();
+    let ((status, body), is_replayed) = stored.ok_or_else(Problem::defect)??;
     let kind = if status.is_success() {
         "application/json"
     } else {

@@ -8,6 +8,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
+use ottla_broker::panics;
 use ottla_cluster_client::consumer::place::Place;
 use ottla_cluster_client::record::Record;
 use schemars::JsonSchema;
@@ -105,8 +106,8 @@ pub(crate) async fn stream(
     let stream = Stream { pieces, has_events };
     tokio::task::spawn_blocking(move || {
         let _held_until_done = place;
-        let end = stream.follow(&node, scan, limit);
-        stream.end(end.err());
+        let end = panics::catch(|| stream.follow(&node, scan, limit).err());
+        stream.end(end.unwrap_or_else(|| Some(Problem::defect())));
     });
     let body = Body::from_stream(futures_util::stream::poll_fn(move |context| {
         body.poll_recv(context)

@@ -1,0 +1,73 @@
+//! What a panic does to a server: it ends the process, unless it happens inside [`catch`].
+//!
+//! The panic hook decides, so the rule covers every thread and task, whichever crate starts it.
+//! Only the work for one client runs inside `catch`: its request fails, and the broker loses no
+//! background task. Shared state that such work may leave half changed protects itself: a partition
+//! goes offline, and a coordinator is loaded again (`broker/src/coordinators/shard_lock.rs`).
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
+use std::task::Poll;
+
+use crate::logging::ALWAYS;
+
+thread_local! {
+    static IS_CATCHING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Logs every panic from now on, and ends the process unless the panic will be caught.
+/// `is_caught_elsewhere` answers for crates that cannot call [`catch`].
+pub fn install_hook(is_caught_elsewhere: fn() -> bool) {
+    std::panic::set_hook(Box::new(move |panic| {
+        log(panic);
+        if IS_CATCHING.get() || is_caught_elsewhere() {
+            return;
+        }
+        tracing::error!(
+            target: ALWAYS,
+            thread = std::thread::current().name(),
+            // The limit on repeated lines may have dropped the line above.
+            panic = %panic,
+            "fatal error: a thread panicked, so the process is terminated; start it again, and \
+             report the panic as a bug"
+        );
+        // A clean shutdown would wait for the thread that panicked, and would mark logs as clean
+        // that may be half changed. `exit` would run RocksDB's destructors under running threads.
+        std::process::abort();
+    }));
+}
+
+fn log(panic: &PanicHookInfo<'_>) {
+    let backtrace = Backtrace::capture();
+    let captured = backtrace.status() == BacktraceStatus::Captured;
+    tracing::error!(
+        target: ALWAYS,
+        thread = std::thread::current().name(),
+        place = panic.location().map(tracing::field::display),
+        backtrace = captured.then(|| tracing::field::display(&backtrace)),
+        "panic: {}",
+        panic.payload_as_str().unwrap_or("no message")
+    );
+}
+
+/// Runs the work for one client; `None` if it panicked.
+pub fn catch<T>(work: impl FnOnce() -> T) -> Option<T> {
+    let was_catching = IS_CATCHING.replace(true);
+    let result = catch_unwind(AssertUnwindSafe(work));
+    IS_CATCHING.set(was_catching);
+    result.ok()
+}
+
+/// [`catch`] for a future. The tasks that it spawns are not covered.
+pub fn catch_async<F: Future>(work: F) -> impl Future<Output = Option<F::Output>> {
+    let mut work = Box::pin(work);
+    poll_fn(move |context| match catch(|| work.as_mut().poll(context)) {
+        Some(polled) => polled.map(Some),
+        None => Poll::Ready(None),
+    })
+}
+
+#[cfg(test)]
+mod tests;
