@@ -17,7 +17,7 @@ use ottla_protocol::header::RequestHeader;
 use ottla_protocol::messages::{self, ApiVersionsRequest, Request};
 use ottla_protocol::metadata_view::{METADATA_KEY, MetadataView};
 use ottla_protocol::produce_view::PRODUCE_KEY;
-use ottla_protocol::{api as wire, messages::decode_request, messages::encode_response};
+use ottla_protocol::{api as wire, messages::decode_request_lossy, messages::encode_response};
 use ottla_replica::purgatory::ConnectionSignal;
 
 use crate::authorize::{self, Guarded, Right, table};
@@ -261,7 +261,7 @@ where
 {
     let version = ctx.version;
     let correlation_id = ctx.correlation_id;
-    match decode_request::<R>(body.freeze(), version) {
+    match decode_request_lossy::<R>(body.freeze(), version) {
         Ok(request) => authorize::guarded(ctx, request, handle)
             .map(move |response| encode(correlation_id, version, &response)),
         Err(error) => refuse_body(ctx, R::KEY, &error),

@@ -380,13 +380,20 @@ fn parse_type(key_type: KeyType, text: &str) -> Result<Value, ValueError> {
         KeyType::Int => text.parse().map(Value::Int).map_err(|_| wrong(())),
         KeyType::Short => text.parse().map(Value::Short).map_err(|_| wrong(())),
         KeyType::Long => text.parse().map(Value::Long).map_err(|_| wrong(())),
-        KeyType::Double => match text.parse::<f64>() {
+        KeyType::Double => match without_java_suffix(text).parse::<f64>() {
             Ok(number) if !number.is_nan() => Ok(Value::Double(number)),
             _ => Err(wrong(())),
         },
         KeyType::String | KeyType::Class | KeyType::Password => Ok(Value::Text(text.to_owned())),
         KeyType::List => Ok(Value::List(split_list(text))),
     }
+}
+
+/// Java reads `0.5f` and `0.5d` as numbers.
+fn without_java_suffix(number: &str) -> &str {
+    let digits = number.strip_suffix(['f', 'F', 'd', 'D']);
+    let is_number = |digits: &&str| digits.ends_with(|c: char| c.is_ascii_digit() || c == '.');
+    digits.filter(is_number).unwrap_or(number)
 }
 
 /// Kafka's list grammar: comma separated, blanks around the commas ignored, empty text = empty

@@ -463,7 +463,7 @@ pub enum CreateTopicError {
     InvalidPartitions { requested: i32 },
     #[error("{requested} is not a replication factor")]
     InvalidReplicationFactor { requested: i16 },
-    #[error("replication factor {requested} needs more than the {alive} brokers that are there")]
+    #[error("replication factor {requested} needs more than the {alive} registered brokers")]
     NotEnoughBrokers { requested: i16, alive: usize },
     #[error("with replicas assigned by hand, partitions and replication factor must be -1")]
     CountsWithAssignment,
@@ -495,7 +495,7 @@ pub enum CreatePartitionsError {
         current: i32,
         requested: i32,
     },
-    #[error("replication factor {needed} needs more than the {alive} brokers that are there")]
+    #[error("replication factor {needed} needs more than the {alive} registered brokers")]
     NotEnoughBrokers { needed: usize, alive: usize },
     #[error(transparent)]
     InvalidAssignment(#[from] AssignmentError),

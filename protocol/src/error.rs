@@ -26,8 +26,6 @@ pub enum DecodeError {
     TooManyElements { max: u32 },
     #[error("{count} tagged fields in one section")]
     TooManyTaggedFields { count: u32 },
-    #[error("tagged field {tag} repeats or is out of order")]
-    TagOrder { tag: u32 },
     #[error("tagged field {tag} has bytes after its value")]
     TagSize { tag: u32 },
     #[error("tagged field {tag} does not exist in this version")]

@@ -4,9 +4,9 @@
 //! the process; so no body reaches its decoders before [`check_request`] or [`check_response`]
 //! accepted it. The guard follows the shapes generated from Kafka's message schemas and refuses:
 //! lengths that are negative or beyond the end, counts the bytes left cannot hold, null where the
-//! schema has none, text that is not UTF-8, tags that repeat or do not ascend, known tags whose
-//! value does not fill their size, and more elements or tagged fields than the [`Budget`] allows.
-//! Bytes after the last field are accepted and ignored.
+//! schema has none, text that is not UTF-8, known tags whose value does not fill their size, and
+//! more elements or tagged fields than the [`Budget`] allows. As in Kafka, tags may come in any
+//! order, and bytes after the last field are accepted and ignored.
 //!
 //! What decoding will allocate is added up from the size in memory of each array's element, so a
 //! frame of n bytes takes at most 64 KiB + 8n. What clients send stays below: a ListOffsets
@@ -27,8 +27,11 @@ mod shape;
 mod shapes;
 #[cfg(test)]
 mod tests;
+mod text;
 
 use shape::{Array, Field, Item, Kind, Message};
+use text::Rewrite;
+pub(crate) use text::with_valid_text;
 
 /// What decoding one message may cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,7 +101,7 @@ pub fn measure_request(
     body: &[u8],
     budget: &Budget,
 ) -> Result<Cost, DecodeError> {
-    walk(shapes::REQUESTS, key, version, body, budget)
+    walk(shapes::REQUESTS, key, version, body, budget, None)
 }
 
 /// Like [`check_response`], and tells what decoding will cost.
@@ -108,7 +111,7 @@ pub fn measure_response(
     body: &[u8],
     budget: &Budget,
 ) -> Result<Cost, DecodeError> {
-    walk(shapes::RESPONSES, key, version, body, budget)
+    walk(shapes::RESPONSES, key, version, body, budget, None)
 }
 
 fn find(messages: &'static [Message], key: i16) -> Option<&'static Message> {
@@ -118,12 +121,13 @@ fn find(messages: &'static [Message], key: i16) -> Option<&'static Message> {
     Some(&messages[index])
 }
 
-fn walk(
+fn walk<'a>(
     messages: &'static [Message],
     key: i16,
     version: i16,
-    body: &[u8],
+    body: &'a [u8],
     budget: &Budget,
+    rewrite: Option<&mut Rewrite<'a>>,
 ) -> Result<Cost, DecodeError> {
     let message = find(messages, key).ok_or(DecodeError::UnknownApi { key })?;
     if !crate::api::facts(key).is_some_and(|facts| facts.has_version(version)) {
@@ -137,6 +141,7 @@ fn walk(
         tagged_fields_max: budget.tagged_fields_max,
         allowed_bytes: budget.allowed_bytes(body.len()),
         cost: Cost::default(),
+        rewrite,
     };
     walk.fields(message.fields)?;
     Ok(walk.cost)
@@ -148,7 +153,7 @@ const TAG_LEAF_BYTES: u64 = 448;
 /// inner nodes hold at least five leaves.
 const TAG_BYTES: u64 = 112;
 
-struct Walk<'a> {
+struct Walk<'a, 'r> {
     reader: Reader<'a>,
     version: i16,
     flexible: bool,
@@ -156,9 +161,11 @@ struct Walk<'a> {
     tagged_fields_max: u32,
     allowed_bytes: u64,
     cost: Cost,
+    /// With it, text that is not UTF-8 is replaced instead of refused.
+    rewrite: Option<&'r mut Rewrite<'a>>,
 }
 
-impl Walk<'_> {
+impl<'a> Walk<'a, '_> {
     fn fields(&mut self, fields: &'static [Field]) -> Result<(), DecodeError> {
         for field in fields {
             if field.tag.is_none() && field.versions.contains(self.version) {
@@ -196,14 +203,19 @@ impl Walk<'_> {
     }
 
     fn string(&mut self, nullable: bool) -> Result<(), DecodeError> {
+        let start = self.reader.position();
         let len = self.reader.string_len(self.flexible)?;
         let bytes = self.skip(len, nullable)?;
-        std::str::from_utf8(bytes)
-            .map(drop)
-            .map_err(|_| DecodeError::InvalidUtf8)
+        match (std::str::from_utf8(bytes), &mut self.rewrite) {
+            (Ok(_), _) => Ok(()),
+            (Err(_), None) => Err(DecodeError::InvalidUtf8),
+            (Err(_), Some(rewrite)) => {
+                rewrite.replace(start..self.reader.position(), bytes, self.flexible)
+            }
+        }
     }
 
-    fn skip(&mut self, len: Option<usize>, nullable: bool) -> Result<&[u8], DecodeError> {
+    fn skip(&mut self, len: Option<usize>, nullable: bool) -> Result<&'a [u8], DecodeError> {
         match len {
             Some(len) => self.reader.take(len),
             None if nullable => Ok(&[]),
@@ -258,14 +270,9 @@ impl Walk<'_> {
         if count > self.tagged_fields_max {
             return Err(DecodeError::TooManyTaggedFields { count });
         }
-        let mut previous = None;
         let mut unknown = 0u64;
         for _ in 0..count {
             let tag = self.reader.unsigned_varint()?;
-            if previous.is_some_and(|previous| tag <= previous) {
-                return Err(DecodeError::TagOrder { tag });
-            }
-            previous = Some(tag);
             let size = self.reader.unsigned_varint()? as usize;
             match fields
                 .iter()

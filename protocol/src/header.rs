@@ -59,7 +59,7 @@ impl<'a> RequestHeaderView<'a> {
             api_key: reader.i16()?,
             api_version: reader.i16()?,
             correlation_id: reader.i32()?,
-            client_id: reader.nullable_string(false)?,
+            client_id: client_id(&mut reader)?,
         };
         if flexible {
             reader.skip_tagged_fields()?;
@@ -77,6 +77,16 @@ impl<'a> RequestHeaderView<'a> {
                 .map(|id| Bytes::copy_from_slice(id.as_bytes())),
         }
     }
+}
+
+/// A client id is only a label, so one that is not UTF-8 is cut before its first invalid byte.
+fn client_id<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a str>, DecodeError> {
+    let Some(len) = reader.string_len(false)? else {
+        return Ok(None);
+    };
+    let bytes = reader.take(len)?;
+    let valid_part = |_| bytes.utf8_chunks().next().map_or("", |part| part.valid());
+    Ok(Some(std::str::from_utf8(bytes).unwrap_or_else(valid_part)))
 }
 
 /// Writes a request header; `client_id` is at most `i16::MAX` bytes long or is cut.
@@ -139,26 +149,20 @@ mod tests {
     }
 
     #[test]
-    fn unknown_tags_are_skipped_but_must_ascend() {
-        let mut good = frame(None, false);
-        good.extend_from_slice(&[2, 0, 1, 9, 5, 0]);
-        assert_eq!(RequestHeader::parse(&good, true).unwrap().1, good.len());
-        let mut bad = frame(None, false);
-        bad.extend_from_slice(&[2, 5, 0, 5, 0]);
-        assert_eq!(
-            RequestHeader::parse(&bad, true),
-            Err(DecodeError::TagOrder { tag: 5 })
-        );
+    fn unknown_tags_are_skipped_in_any_order() {
+        for tags in [&[2, 0, 1, 9, 5, 0][..], &[2, 5, 0, 5, 0], &[2, 5, 0, 4, 0]] {
+            let mut frame = frame(None, false);
+            frame.extend_from_slice(tags);
+            assert_eq!(RequestHeader::parse(&frame, true).unwrap().1, frame.len());
+        }
     }
 
     #[test]
-    fn a_client_id_must_be_utf8() {
-        let mut frame = frame(Some("xx"), false);
+    fn a_client_id_is_cut_where_it_is_not_utf8() {
+        let mut frame = frame(Some("abc"), false);
         let end = frame.len();
-        frame[end - 1] = 0xff;
-        assert_eq!(
-            RequestHeader::parse(&frame, false),
-            Err(DecodeError::InvalidUtf8)
-        );
+        frame[end - 2] = 0xff;
+        let (header, body_start) = RequestHeader::parse(&frame, false).unwrap();
+        assert_eq!((header.client_id(), body_start), (Some("a"), end));
     }
 }

@@ -56,6 +56,18 @@ pub fn decode_request<R: Request>(body: Bytes, version: i16) -> Result<R, Decode
     decode_guarded(body, struct_version::<R>(R::KEY, version))
 }
 
+/// Like [`decode_request`], but text that is not UTF-8 is read as Kafka reads it.
+pub fn decode_request_lossy<R: Request>(body: Bytes, version: i16) -> Result<R, DecodeError> {
+    let budget = Budget::default();
+    let body = match check_request(R::KEY, version, &body, &budget) {
+        Err(DecodeError::InvalidUtf8) => {
+            crate::guard::with_valid_text(R::KEY, version, &body, &budget)?
+        }
+        checked => checked.map(|()| body)?,
+    };
+    decode_guarded(body, struct_version::<R>(R::KEY, version))
+}
+
 /// Checks and decodes a response frame (without its length): correlation id and body.
 pub fn decode_response<R: Response>(
     mut frame: Bytes,

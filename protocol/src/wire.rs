@@ -210,13 +210,8 @@ impl<'a> Reader<'a> {
         if count > MAX_TAGGED_FIELDS {
             return Err(DecodeError::TooManyTaggedFields { count });
         }
-        let mut previous = None;
         for _ in 0..count {
             let tag = self.unsigned_varint()?;
-            if previous.is_some_and(|previous| tag <= previous) {
-                return Err(DecodeError::TagOrder { tag });
-            }
-            previous = Some(tag);
             let size = self.unsigned_varint()? as usize;
             let start = self.position;
             known(tag, start, &mut Reader::new(self.take(size)?))?;

@@ -630,6 +630,7 @@ fn fetch_errors_are_told_at_once_and_per_partition() {
     assert_eq!(found(&wire.fetch(11, &patient(epoch(77))), 0).0, 75);
     wire.world.bump_leader_epochs();
     assert_eq!(found(&wire.fetch(11, &patient(epoch(0))), 0).0, 74);
+    assert_eq!(found(&wire.fetch(11, &patient(epoch(-2))), 0).0, 0);
     let response = wire.fetch(11, &fetch(vec![fetch_at(0, 2)]));
     assert_eq!(found(&response, 0), (0, 0), "records are empty, never null");
     let follower = fetch(vec![fetch_at(0, 0)]).with_replica_id(3.into());

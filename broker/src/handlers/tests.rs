@@ -174,6 +174,21 @@ fn what_is_switched_off_is_refused_entry_by_entry() {
 }
 
 #[test]
+fn an_acl_filter_with_an_unknown_operation_matches_nothing() {
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let broker = TestBroker::with_config(&[
+        ("authorizer.class.name", authorizer),
+        ("super.users", "User:ANONYMOUS"),
+    ]);
+    let request = messages::DescribeAclsRequest::default()
+        .with_resource_type_filter(1)
+        .with_operation(99)
+        .with_permission_type(1);
+    let response = broker.call(3, request);
+    assert_eq!((response.error_code, response.resources.len()), (0, 0));
+}
+
+#[test]
 fn a_client_that_comes_with_sasl_is_told_that_there_is_none() {
     use messages::*;
     let broker = TestBroker::new();

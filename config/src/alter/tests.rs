@@ -205,3 +205,11 @@ fn operations_have_the_protocols_numbers() {
     assert_eq!([0, 1, 2, 3].map(Operation::from_code), all);
     assert_eq!(Operation::from_code(4), None);
 }
+
+#[test]
+fn doubles_that_kafka_accepts_are_accepted() {
+    let accepts = |key, value| one(Target::Broker, &stored(&[]), set(key, value)).is_ok();
+    assert!(accepts("sasl.login.refresh.window.jitter", "1"));
+    assert!(accepts("log.cleaner.min.cleanable.ratio", ".5f"));
+    assert!(!accepts("log.cleaner.min.cleanable.ratio", "1.5d"));
+}

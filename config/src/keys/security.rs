@@ -187,7 +187,6 @@ pub(super) const SASL_KEYS: &[Key] = &[
         "0.8",
         "Share of a token's life after which it is renewed.",
     )
-    .between_doubles(0.5, 1.0)
     .per_broker()
     .without_effect(why::PROVIDER),
     double(
@@ -195,7 +194,6 @@ pub(super) const SASL_KEYS: &[Key] = &[
         "0.05",
         "Random share added to the time at which a token is renewed.",
     )
-    .between_doubles(0.0, 0.25)
     .per_broker()
     .without_effect(why::PROVIDER),
     long(

@@ -1,7 +1,8 @@
 //! Where new replicas go. Leaders go round all brokers from a random start, so that leadership is
 //! even; the further replicas of a partition follow in the same circle, at a distance that grows
 //! with every turn, so that the load of a failed broker spreads over all others. Racks that a
-//! partition does not use yet come first.
+//! partition does not use yet come first. Fenced brokers get only the replicas for which there are
+//! too few live ones, so that topics can be created while a broker restarts.
 //!
 //! [`FactorChange`] adds replicas to partitions that exist, or removes some. It takes plain values
 //! instead of an image, so that the command line can use it with the Metadata of any Kafka cluster.
@@ -21,6 +22,7 @@ type Slot = (BrokerId, usize);
 pub(super) struct Circle {
     slots: Vec<Slot>,
     racks: usize,
+    fenced: Vec<BrokerId>,
 }
 
 impl Circle {
@@ -41,15 +43,20 @@ impl Circle {
                 slots.extend(brokers.get(turn).map(|broker| (*broker, rack)));
             }
         }
+        let fenced = brokers.iter().filter(|broker| broker.fenced);
         Circle {
             slots,
             racks: racks.len(),
+            fenced: fenced.map(|broker| broker.id).collect(),
         }
     }
 
-    /// Number of brokers.
+    /// The most replicas that a partition can get: none without a live broker to lead it.
     pub(super) fn len(&self) -> usize {
-        self.slots.len()
+        match self.slots.len() {
+            0 => 0,
+            live => live + self.fenced.len(),
+        }
     }
 
     /// Replicas of `partitions` partitions, the first of which is partition `first`.
@@ -63,14 +70,19 @@ impl Circle {
     ) -> Vec<Vec<BrokerId>> {
         let n = self.slots.len();
         assert!(
-            (1..=n).contains(&replication_factor),
-            "{replication_factor} replicas on {n}"
+            (1..=self.len()).contains(&replication_factor),
+            "{replication_factor} replicas on {n} live brokers"
         );
         let start = rng.random_range(0..n as u64) as usize;
         (first..first + partitions)
             .map(|partition| {
                 let shift = if n > 1 { (partition / n) % (n - 1) } else { 0 };
-                self.replicas((start + partition) % n, shift, replication_factor)
+                let mut replicas =
+                    self.replicas((start + partition) % n, shift, replication_factor);
+                let turn = partition.checked_rem(self.fenced.len()).unwrap_or(0);
+                let fenced = self.fenced.iter().cycle().skip(turn);
+                replicas.extend(fenced.take(replication_factor - replicas.len()));
+                replicas
             })
             .collect()
     }

@@ -80,16 +80,10 @@ fn with_tags(tags: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn tags_must_ascend_and_fit() {
+fn tags_come_in_any_order_and_must_fit() {
     assert_eq!(check(12, &with_tags(&[2, 7, 0, 8, 1, 9])), Ok(()));
-    assert_eq!(
-        check(12, &with_tags(&[2, 8, 0, 7, 0])),
-        Err(DecodeError::TagOrder { tag: 7 })
-    );
-    assert_eq!(
-        check(12, &with_tags(&[2, 8, 0, 8, 0])),
-        Err(DecodeError::TagOrder { tag: 8 })
-    );
+    assert_eq!(check(12, &with_tags(&[2, 8, 0, 7, 0])), Ok(()));
+    assert_eq!(check(12, &with_tags(&[2, 8, 0, 8, 0])), Ok(()));
     let cut = DecodeError::Truncated {
         needed: 5,
         remaining: 1,
@@ -190,4 +184,25 @@ fn what_real_clients_send_is_accepted() {
         let accepted = check_request(2, version, &body, &Budget::default());
         assert_eq!(accepted, Ok(()), "ListOffsets {version}");
     }
+}
+
+#[test]
+fn text_that_is_not_utf8_is_read_with_replacement_characters() {
+    use crate::messages::{DeleteGroupsRequest, decode_request_lossy};
+
+    let groups = |version, body: &[u8]| {
+        let request = decode_request_lossy::<DeleteGroupsRequest>(body.to_vec().into(), version)?;
+        Ok(Vec::from_iter(
+            request.groups_names.iter().map(|id| id.0.to_string()),
+        ))
+    };
+    let expected = Ok(["f\u{fffd}r", "g", "\u{fffd}"].map(str::to_owned).to_vec());
+    assert_eq!(
+        groups(1, b"\0\0\0\x03\0\x03f\xfcr\0\x01g\0\x01\xff"),
+        expected
+    );
+    assert_eq!(groups(2, b"\x04\x04f\xfcr\x02g\x02\xff\0"), expected);
+    // Three bytes for each would not fit the length of a string.
+    let long = [&b"\0\0\0\x01\x40\0"[..], &[0xff; 0x4000]].concat();
+    assert_eq!(groups(1, &long), Err(DecodeError::InvalidUtf8));
 }

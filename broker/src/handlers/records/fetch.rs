@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::{FetchRequest, FetchTopic};
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, LeaderEpoch};
 use ottla_replica::isr_changes::hear_objection;
 use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::{Follower, Isolation};
@@ -132,7 +132,8 @@ fn translate(
                 partition.fetch_offset,
                 max_bytes,
             );
-            target.current_leader_epoch = partition.current_leader_epoch;
+            // In a Fetch, Kafka takes every negative epoch for none.
+            target.current_leader_epoch = partition.current_leader_epoch.max(LeaderEpoch::NONE);
             target.last_fetched_epoch = partition.last_fetched_epoch;
             asked.push(target);
         }

@@ -38,10 +38,10 @@ pub fn describe(
         .with_host_filter(request.host_filter)
         .with_operation(request.operation)
         .with_permission_type(request.permission_type);
-    let filter = filter(cluster, &asked);
     let mut response = DescribeAclsResponse::default();
-    (response.error_code, response.error_message) = code_and_message(&filter);
-    if let Ok(filter) = filter {
+    (response.error_code, response.error_message) = code_and_message(&needs_authorizer(cluster));
+    // A filter with a code of a later release matches nothing, as in Kafka.
+    if let Ok(filter) = filter(cluster, &asked) {
         let image = cluster.metadata.image();
         let found = Vec::from_iter(image.acls.iter().filter(|acl| filter.matches(acl)));
         let alike = found.chunk_by(|a, b| {

@@ -1,5 +1,6 @@
-//! Where replicas go when the replication factor of a topic changes.
+//! Where replicas go when brokers are down, and when the replication factor of a topic changes.
 
+use super::replicas::fence;
 use super::*;
 
 const TWO_RACKS: [(i32, Option<&str>); 4] = [
@@ -51,4 +52,29 @@ fn replicas_in_sync_stay_even_in_one_rack_or_on_a_dead_broker() {
     assert_eq!(kept, ids(&[1, 2]));
     let kept = change.place(ids(&[1, 9, 3]), &ids(&[9]), BrokerId::NONE, 1);
     assert_eq!(kept, ids(&[9]));
+}
+
+#[test]
+fn a_fenced_broker_gets_replicas_of_a_new_topic_only_if_too_few_are_alive() {
+    let mut cluster = Cluster::with_brokers(3);
+    fence(&mut cluster, 2);
+    let create = |cluster: &mut Cluster, name: &str, replication_factor| {
+        let wanted = NewTopic {
+            replication_factor,
+            ..topic(name)
+        };
+        let id = cluster.create(wanted).ok()?.topic_id;
+        Some(cluster.image.topics.by_id(id).unwrap().partitions.clone())
+    };
+    for p in create(&mut cluster, "two", 2).unwrap() {
+        assert!(!p.replicas.contains(&BrokerId(2)), "{p:?}");
+    }
+    for p in create(&mut cluster, "three", 3).unwrap() {
+        assert_eq!(p.replicas, [p.isr.clone(), ids(&[2])].concat());
+        assert_eq!((p.isr.len(), p.leader), (2, p.replicas[0]));
+    }
+    assert_eq!(create(&mut cluster, "four", 4), None);
+    fence(&mut cluster, 1);
+    fence(&mut cluster, 3);
+    assert_eq!(create(&mut cluster, "leaderless", 1), None);
 }
