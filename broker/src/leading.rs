@@ -18,7 +18,7 @@ use ottla_replica::trust::Trust;
 use crate::broker::Broker;
 
 /// So many partitions are asked for at once.
-const PARTITIONS_MAX: usize = 1_000;
+pub(crate) const PARTITIONS_MAX: usize = 1_000;
 
 /// Proposes the ISRs that this broker's partitions want; `all`: also where followers may have
 /// fallen silent.
@@ -70,7 +70,8 @@ pub fn reports_of_logs(broker: &Broker) -> Vec<Command> {
         .map(|some| Command::ElectLongest {
             partitions: some.to_vec(),
         });
-    doubts.chain(elections).collect()
+    let confirmations = crate::reassignments::confirm_isr(broker);
+    doubts.chain(elections).chain(confirmations).collect()
 }
 
 fn log_ends(broker: &Broker) -> Vec<LogEnds> {

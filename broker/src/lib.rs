@@ -34,6 +34,7 @@ mod producer_ids;
 mod proxy;
 pub mod publisher;
 pub mod quotas;
+mod reassignments;
 #[cfg(test)]
 mod replica_tests;
 pub mod reply;

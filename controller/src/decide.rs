@@ -79,18 +79,6 @@ pub fn decide(
     now_ms: i64,
     rng: &mut impl Rng,
 ) -> Decision {
-    let mut decision = decide_command(image, limits, command, now_ms, rng);
-    reassignment::finish_waiting(image, limits, &mut decision);
-    decision
-}
-
-fn decide_command(
-    image: &MetadataImage,
-    limits: &Limits,
-    command: &Command,
-    now_ms: i64,
-    rng: &mut impl Rng,
-) -> Decision {
     match command {
         Command::RegisterBroker(request) => brokers::register(image, limits, request),
         Command::UnregisterBroker { broker_id } => brokers::unregister(image, limits, *broker_id),

@@ -5,13 +5,17 @@
 //! Only `finished` removes a replica that is in the ISR or the ELR. When a reassignment is
 //! cancelled or replaced, such a replica that it had added stays in `adding` and is also put in
 //! `removing`: it belongs neither to the original replicas nor to the target.
+//!
+//! A reassignment that waits finishes when the leader proposes an ISR, which may be the current one
+//! (`broker/src/reassignments.rs`). An election does not finish it: the new leader may yet report
+//! that it has lost records, and the old replicas are needed then.
 
 use std::collections::BTreeSet;
 
 use ottla_protocol::types::{BrokerId, TopicId};
 
 use crate::command::{AssignmentError, CommandReply, ReassignError, Reassignment};
-use crate::decide::succession::{MIN_ISR, Rules};
+use crate::decide::succession::Rules;
 use crate::decide::{Decision, Limits};
 use crate::elect::elect;
 use crate::image::{MetadataImage, PartitionImage};
@@ -41,44 +45,6 @@ pub(super) fn reassign(
     });
     let reply = CommandReply::PartitionsReassigned(decided.collect());
     Decision { records, reply }
-}
-
-/// Adds the records that finish the reassignments which `decision` allows to finish: an election
-/// can put the target in sync, and `min.insync.replicas` can be lowered.
-pub(super) fn finish_waiting(image: &MetadataImage, limits: &Limits, decision: &mut Decision) {
-    let all_partitions = || image.topics.iter().flat_map(|topic| &topic.partitions);
-    let changes_waiting_partition = |record: &MetadataRecord| match record {
-        MetadataRecord::PartitionChange(change) => {
-            let topic = image.topics.by_id(change.topic_id);
-            let p = topic.and_then(|topic| topic.partition(change.partition));
-            p.is_some_and(PartitionImage::is_reassigning)
-        }
-        _ => false,
-    };
-    // A registration counts because a restart can change the default in `limits`.
-    let may_change_rules = |record: &MetadataRecord| match record {
-        MetadataRecord::Config { name, .. } => &**name == MIN_ISR,
-        MetadataRecord::BrokerRegistration(_) => true,
-        _ => false,
-    };
-    let records = &mut decision.records;
-    let may_finish = records.iter().any(changes_waiting_partition)
-        || (records.iter().any(may_change_rules)
-            && all_partitions().any(PartitionImage::is_reassigning));
-    if !may_finish {
-        return;
-    }
-    let mut after = image.clone();
-    for record in records.iter() {
-        after.apply(record);
-    }
-    for topic in after.topics.iter() {
-        let partitions = (0i32..).zip(&topic.partitions);
-        for (index, p) in partitions.filter(|(_, p)| p.is_reassigning()) {
-            let done = finished(&after, p, Rules::of(&after, limits, &topic.name));
-            records.extend(done.map(|done| replace(topic.id, index, p, done)));
-        }
-    }
 }
 
 fn without(ids: &[BrokerId], others: &[BrokerId]) -> Vec<BrokerId> {

@@ -15,7 +15,7 @@ use crate::elect::elect;
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{ConfigResource, MetadataRecord, PartitionChangeRecord, PartitionEpoch};
 
-pub(super) const MIN_ISR: &str = "min.insync.replicas";
+const MIN_ISR: &str = "min.insync.replicas";
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
 /// What the configuration says of a topic's elections.

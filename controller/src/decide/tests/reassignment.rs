@@ -90,19 +90,13 @@ fn needing_two() -> (Cluster, TopicId) {
     (cluster, id)
 }
 
-/// The partition of `needing_two` on its way to brokers 1 and 2, while 2 is down.
-fn waiting_for_second() -> (Cluster, TopicId) {
+#[test]
+fn a_replica_is_not_removed_before_enough_of_the_target_are_in_sync() {
     let (mut cluster, id) = needing_two();
     fence(&mut cluster, 2);
     assert_eq!(reassign(&mut cluster, id, Some(&[1, 2])), Ok(()));
     let waiting = [vec![1, 2, 3], vec![], vec![3], vec![1, 3], vec![1, 0]];
     assert_eq!(state(&cluster, id), waiting);
-    (cluster, id)
-}
-
-#[test]
-fn a_replica_is_not_removed_before_enough_of_the_target_are_in_sync() {
-    let (mut cluster, id) = waiting_for_second();
     unfence(&mut cluster, 2);
     assert_eq!(state(&cluster, id)[2], [3]);
     join(&mut cluster, id, &[1, 3, 2]);
@@ -111,33 +105,17 @@ fn a_replica_is_not_removed_before_enough_of_the_target_are_in_sync() {
 }
 
 #[test]
-fn a_waiting_reassignment_finishes_when_min_insync_replicas_is_lowered() {
-    let done = [vec![1, 2], vec![], vec![], vec![1], vec![1, 1]];
-    let topic = ConfigResource::Topic(Arc::from("t"));
-    for resource in [topic, ConfigResource::BrokerDefault] {
-        let (mut cluster, id) = waiting_for_second();
-        let lower = (Arc::from("min.insync.replicas"), ConfigOp::Set("1".into()));
-        let (_, result) = cluster.alter(resource, ConfigChange::Incremental(vec![lower]));
-        assert_eq!((result, state(&cluster, id)), (Ok(()), done.clone()));
-    }
-    let (mut cluster, id) = waiting_for_second();
-    cluster.limits.min_insync_replicas = 1;
-    cluster.run(&Command::RegisterBroker(registration(5, 2)));
-    assert_eq!(state(&cluster, id), done, "by a restart with another file");
-}
-
-#[test]
-fn a_waiting_reassignment_finishes_when_its_target_is_elected() {
+fn a_broker_that_restarts_is_not_left_as_the_only_replica_before_it_proposes_an_isr() {
     let (mut cluster, id) = needing_two();
-    for broker in [3, 2, 1] {
+    for broker in [3, 1, 2] {
         fence(&mut cluster, broker);
     }
     assert_eq!(reassign(&mut cluster, id, Some(&[2])), Ok(()));
-    assert_eq!(state(&cluster, id)[2], [1, 3]);
-    unfence(&mut cluster, 2);
-    let [replicas, _, removing, isr, leader] = state(&cluster, id);
-    assert_eq!((replicas, removing, isr), (vec![2], vec![], vec![2]));
-    assert_eq!(leader[0], 2);
+    cluster.run(&Command::RegisterBroker(registration(2, 2)));
+    let [_, _, removing, _, leader] = state(&cluster, id);
+    assert_eq!((removing, leader[0]), (vec![1, 3], 2));
+    join(&mut cluster, id, &[2]);
+    assert_eq!(state(&cluster, id)[..4], [vec![2], vec![], vec![], vec![2]]);
 }
 
 #[test]

@@ -1,0 +1,127 @@
+//! The leader's part in a reassignment that waits although its new replicas are in sync.
+//!
+//! The controller finishes a reassignment when the leader proposes an ISR. After an election, or
+//! when `min.insync.replicas` was lowered, the ISR may need no change, so the leader proposes the
+//! current one. While the reassignment must still wait, that writes no record.
+
+use ottla_controller::Command;
+use ottla_controller::command::{AlterPartitions, IsrChange};
+use ottla_controller::image::PartitionImage;
+use ottla_protocol::types::BrokerId;
+
+use crate::broker::Broker;
+use crate::leading::PARTITIONS_MAX;
+
+/// The proposals for such partitions that this broker leads with a log that it trusts.
+pub(crate) fn confirm_isr(broker: &Broker) -> Vec<Command> {
+    let image = broker.metadata.image();
+    let Some(own) = image.brokers.get(broker.node_id) else {
+        return Vec::new();
+    };
+    let waits = |p: &PartitionImage| {
+        let is_ready = |id: &BrokerId| p.isr.contains(id) || p.removing.contains(id);
+        p.leader == own.id && p.is_reassigning() && p.adding.iter().all(is_ready)
+    };
+    let with_epoch = |id: &BrokerId| Some((*id, image.brokers.get(*id)?.epoch));
+    let mut changes = Vec::new();
+    for topic in image.topics.iter() {
+        for (index, p) in (0i32..).zip(&topic.partitions).filter(|(_, p)| waits(p)) {
+            let replica = broker.replicas.partitions.get(&topic.name, index);
+            let leads = replica.is_some_and(|replica| {
+                !replica.log_dir().hang.hangs()
+                    && replica.leadership().1 == p.leader_epoch
+                    && replica.is_led_here()
+            });
+            if leads && let Some(isr) = p.isr.iter().map(with_epoch).collect() {
+                changes.push(IsrChange {
+                    topic_id: topic.id,
+                    partition: index,
+                    leader_epoch: p.leader_epoch,
+                    partition_epoch: p.partition_epoch,
+                    isr,
+                });
+            }
+        }
+    }
+    let command = |some: &[IsrChange]| {
+        Command::AlterPartitions(AlterPartitions {
+            broker_id: own.id,
+            broker_epoch: own.epoch,
+            partitions: some.to_vec(),
+        })
+    };
+    changes.chunks(PARTITIONS_MAX).map(command).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_controller::command::{Reassignment, RegisterBroker};
+
+    use super::*;
+    use crate::handlers::testing::TestBroker;
+    use crate::leading::reports_of_logs;
+
+    const TOPIC: i8 = 2;
+
+    #[test]
+    fn a_waiting_reassignment_finishes_when_min_insync_replicas_is_lowered() {
+        let test = TestBroker::new();
+        test.create_topic("t", 1);
+        let submit = |command| test.broker.controller.submit(command, Box::new(drop));
+        let first = test.image().brokers.get(BrokerId(1)).unwrap().clone();
+        for id in [2, 3] {
+            submit(Command::RegisterBroker(RegisterBroker {
+                broker_id: BrokerId(id),
+                cluster_id: None,
+                incarnation_id: first.incarnation_id,
+                endpoints: first.endpoints.clone(),
+                features: first.features.clone(),
+                rack: None,
+                log_dirs: Vec::new(),
+            }));
+        }
+        let topic = || test.image().topics.by_name("t").unwrap().clone();
+        let reassign = |target: &[i32]| {
+            let partitions = vec![Reassignment {
+                topic_id: topic().id,
+                partition: 0,
+                replicas: Some(target.iter().copied().map(BrokerId).collect()),
+            }];
+            submit(Command::Reassign {
+                partitions,
+                may_change_factor: true,
+            });
+        };
+        let propose = |isr: &[i32]| {
+            let with_epoch = |id: &i32| {
+                let member = test.image().brokers.get(BrokerId(*id)).unwrap().clone();
+                (member.id, member.epoch)
+            };
+            submit(Command::AlterPartitions(AlterPartitions {
+                broker_id: first.id,
+                broker_epoch: first.epoch,
+                partitions: vec![IsrChange {
+                    topic_id: topic().id,
+                    partition: 0,
+                    leader_epoch: topic().partitions[0].leader_epoch,
+                    partition_epoch: topic().partitions[0].partition_epoch,
+                    isr: isr.iter().map(with_epoch).collect(),
+                }],
+            }));
+        };
+        test.set_config(TOPIC, "t", "min.insync.replicas", "2");
+        reassign(&[1, 2, 3]);
+        propose(&[1, 2, 3]);
+        propose(&[1, 3]);
+        reassign(&[1, 2]);
+        let waiting = topic().partitions[0].clone();
+        assert_eq!(waiting.removing, [BrokerId(3)]);
+        reports_of_logs(&test.broker).into_iter().for_each(submit);
+        assert_eq!(topic().partitions[0], waiting);
+
+        test.set_config(TOPIC, "t", "min.insync.replicas", "1");
+        reports_of_logs(&test.broker).into_iter().for_each(submit);
+        assert_eq!(topic().partitions[0].replicas, [BrokerId(1), BrokerId(2)]);
+        assert!(confirm_isr(&test.broker).is_empty());
+    }
+}
