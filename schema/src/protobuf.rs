@@ -95,3 +95,15 @@ pub fn is_catching_panics() -> bool {
 fn refuse<T>(why: impl Into<String>) -> Result<T, Invalid> {
     Err(Invalid(why.into()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panic_hook_is_told_when_a_panic_will_be_caught() {
+        assert_eq!(contained(|| Ok(is_catching_panics())), Ok(true));
+        assert!(contained::<()>(|| panic!("injected")).is_err());
+        assert!(!is_catching_panics());
+    }
+}
