@@ -21,6 +21,7 @@ mod operator;
 mod puller;
 mod seat;
 pub mod states;
+mod upgrades;
 mod wires;
 
 use std::collections::BTreeMap;
@@ -94,6 +95,8 @@ pub struct Summary {
     pub reassignments: u32,
     pub full_disks: u32,
     pub hung_disks: u32,
+    /// From level 0, with nodes of both levels in the storm.
+    pub upgrades: u32,
     /// Leader epochs of all partitions at the end.
     pub leaderships: u64,
 }
@@ -118,6 +121,8 @@ struct World {
     greetings: Vec<Underway>,
     /// A disk was lost, and not everybody had everything since.
     is_copy_missing: bool,
+    /// An operator has asked to finalise the feature level.
+    is_finalizing: bool,
     summary: Summary,
     trace: u64,
     history: Vec<String>,
@@ -194,6 +199,7 @@ impl World {
             next_greeting: Duration::ZERO,
             greetings: Vec::new(),
             is_copy_missing: false,
+            is_finalizing: false,
             summary: Summary::default(),
             trace: seed,
             history: Vec::new(),
@@ -220,6 +226,10 @@ impl World {
         {
             seat.second_disk = Some(MemoryDisk::with_seed(self.rng.random()));
         }
+        // With two old nodes the cluster begins at level 0, whichever node founds it.
+        for seat in self.seats.iter_mut().take(2) {
+            seat.is_old = self.plan.habits.upgrades > 0;
+        }
         self.begin()?;
         let storm_ends = self.clock.elapsed() + STORM;
         while self.clock.elapsed() < storm_ends {
@@ -229,6 +239,7 @@ impl World {
         }
         self.calm_down();
         self.judge()?;
+        self.finish_upgrade()?;
         self.drill()?;
         self.judge_failover()?;
         let hashes = self.seats.iter().map(|seat| seat.disk.trace_hash());
@@ -286,7 +297,11 @@ impl World {
 
     /// All start and become a cluster.
     fn found(&mut self) -> Result<(), Violation> {
-        (0..self.seats.len()).for_each(|at| self.start(at));
+        for at in 0..self.seats.len() {
+            if self.seats[at].is_down() {
+                self.start(at);
+            }
+        }
         self.run_until("a cluster", |world| {
             world.seats.iter().all(|seat| seat.up().is_some())
         })
@@ -416,6 +431,10 @@ impl World {
     fn deliver_letters(&mut self) {
         while let Some(mut letter) = self.wires.next() {
             let seat = seat_of(&self.seats, letter.to);
+            let ends = [seat, seat_of(&self.seats, letter.from)];
+            if ends.into_iter().flatten().any(|seat| seat.is_old) {
+                upgrades::downgrade_letter(&mut letter.what);
+            }
             if let (Some(defect), Some(seat)) = (self.defect, seat)
                 && !defect.falsify(&mut letter.what, seat)
             {
@@ -432,6 +451,7 @@ impl World {
     }
 
     fn start(&mut self, at: usize) {
+        self.choose_binary(at);
         let seat = &mut self.seats[at];
         let mut chance = seat.chance(&mut self.rng, self.defect);
         let started = seat.start(&self.wires, &mut chance);

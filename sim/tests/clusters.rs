@@ -55,6 +55,7 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
             met.reassignments += ran.reassignments;
             met.full_disks += ran.full_disks;
             met.hung_disks += ran.hung_disks;
+            met.upgrades += ran.upgrades;
             met.leaderships += ran.leaderships;
         }
         Err(failure) => failures
@@ -84,10 +85,15 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
         met.full_disks,
         met.hung_disks,
     ];
-    let losses = [met.logs_lost, met.disks_restored, met.ids_reused];
+    let rare = [
+        met.logs_lost,
+        met.disks_restored,
+        met.ids_reused,
+        met.upgrades,
+    ];
     assert!(
         counts.iter().all(|count| *count > 50)
-            && losses.iter().all(|count| *count > 10)
+            && rare.iter().all(|count| *count > 10)
             && met.acked > 50_000
             && met.commits > 5_000
             && met.leaderships > 500,

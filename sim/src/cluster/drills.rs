@@ -59,6 +59,8 @@ impl World {
     /// The cluster is stopped, and an operator removes the last leader's log together with the
     /// checkpoint files that would tell. Its followers must not delete their records.
     fn erase_leader(&mut self) -> Result<(), Violation> {
+        // Until it resigns, the leader tells consumers that their offsets are out of range.
+        self.clients.clear();
         let last = self.leader().0 as usize - 1;
         let replicas = self.known[&self.topics[0]][0].replicas.clone();
         let mut order: Vec<usize> = (0..self.seats.len()).collect();

@@ -37,6 +37,7 @@ impl World {
                     && self.are_connected(from, to)
                     && let Some(mut greeting) = from.greeting(to.id)
                 {
+                    super::upgrades::downgrade_greeting(&mut greeting, from, to);
                     if self.defect == Some(Defect::SickDisksKeepLeading) {
                         greeting
                             .heartbeat

@@ -30,6 +30,8 @@ pub(super) struct Habits {
     reassignments: u32,
     full_disks: u32,
     hung_disks: u32,
+    /// Attempts to finalise the feature level; the cluster begins at level 0 if there are any.
+    pub(super) upgrades: u32,
 }
 
 impl Habits {
@@ -40,6 +42,7 @@ impl Habits {
             reassignments: often(rng, 500),
             full_disks: often(rng, 1_500),
             hung_disks: often(rng, 1_500),
+            upgrades: if rng.random_ratio(1, 5) { 3_000 } else { 0 },
         }
     }
 }
@@ -64,6 +67,9 @@ impl World {
             let at = self.victim();
             let lasts = Duration::from_millis(self.rng.random_range(500..9_000));
             self.hang_disk(at, lasts);
+        }
+        if self.strikes(habits.upgrades) {
+            self.finalize();
         }
         for seat in &mut self.seats {
             if seat
@@ -99,7 +105,7 @@ impl World {
     }
 
     /// The active controller, if it runs.
-    fn controller(&self) -> Option<&Arc<Mailbox>> {
+    pub(super) fn controller(&self) -> Option<&Arc<Mailbox>> {
         let running = self.seats.iter().filter(|seat| !seat.is_frozen());
         let mut leaders = running.filter_map(|seat| Some((seat.id, &seat.up()?.mailbox)));
         let found = leaders.find(|(id, mailbox)| mailbox.quorum().leader == Some(*id));

@@ -74,6 +74,8 @@ pub(super) struct Seat {
     /// No process starts before then, nor while this lives.
     pub(super) off_until: Duration,
     pub(super) kept_down: Weak<()>,
+    /// It stands for a node of feature level 0.
+    pub(super) is_old: bool,
     pub(super) process: Process,
     /// Counts the processes that ran here.
     pub(super) number: u64,
@@ -99,6 +101,7 @@ impl Seat {
             hung_until: Duration::ZERO,
             off_until: Duration::ZERO,
             kept_down: Weak::new(),
+            is_old: false,
             process: Process::Down,
             number: 0,
             frozen_until: Duration::ZERO,

@@ -1,0 +1,110 @@
+//! Nodes of two feature levels in one cluster: they are upgraded, go back, and the level is
+//! finalised at last.
+//!
+//! All nodes run this release's code. One that stands for level 0 announces no version, and the
+//! fields that level 0 does not know are removed from its heartbeats and commands, in both
+//! directions. `scripts/upgrade-test` runs the real binary.
+
+use ottla_broker::broker::ControllerHandle as _;
+use ottla_broker::peers::Greeting;
+use ottla_controller::Command;
+use ottla_controller::command::{FeatureUpdate, FeatureUpdateMode};
+use ottla_controller::version::{Level, OTTLA_VERSION, Version};
+use ottla_protocol::types::BrokerId;
+use ottla_storage::disk::memory::Crash;
+use rand::Rng as _;
+
+use super::seat::Seat;
+use super::wires::What;
+use super::{World, seat_of};
+use crate::model::Violation;
+
+impl World {
+    /// Before a start: an operator may have changed the node's binary.
+    pub(super) fn choose_binary(&mut self, at: usize) {
+        let seat = &mut self.seats[at];
+        if self.plan.habits.upgrades > 0 && seat.number > 0 && self.rng.random() {
+            seat.is_old = !seat.is_old && !self.is_finalizing;
+        }
+    }
+
+    /// The controller must refuse it while a node is old. No node goes back afterwards.
+    pub(super) fn finalize(&mut self) {
+        // A controller of level 0 does not know the feature.
+        let is_new = |id: BrokerId| seat_of(&self.seats, id).is_some_and(|seat| !seat.is_old);
+        let controller = self.controller().cloned();
+        let Some(controller) = controller.filter(|one| one.quorum().leader.is_some_and(is_new))
+        else {
+            return;
+        };
+        self.is_finalizing = true;
+        let command = Command::UpdateFeatures {
+            updates: vec![FeatureUpdate {
+                name: OTTLA_VERSION.into(),
+                level: Level::NEWEST.0,
+                mode: FeatureUpdateMode::Upgrade,
+            }],
+            validate_only: false,
+        };
+        controller.submit_foreign(command, Box::new(drop));
+    }
+
+    fn is_finalized(&self) -> bool {
+        let image = self.newest_image();
+        image.is_some_and(|image| Level::of(&image) == Level::NEWEST)
+    }
+
+    /// In the healed cluster the remaining nodes are upgraded, and the level is finalised.
+    pub(super) fn finish_upgrade(&mut self) -> Result<(), Violation> {
+        if self.plan.habits.upgrades == 0 {
+            return Ok(());
+        }
+        self.is_finalizing = true;
+        while let Some(at) = self.seats.iter().position(|seat| seat.is_old) {
+            if self.is_finalized() {
+                let what = format!("the level is finalised, and node {} is old", at + 1);
+                return Err(Violation::Answer { what });
+            }
+            self.crash(at, Crash::Process);
+            self.seats[at].is_old = false;
+            self.found()?;
+            self.judge()?;
+        }
+        self.finalize();
+        self.run_until("finalised level", World::is_finalized)?;
+        self.summary.upgrades += 1;
+        Ok(())
+    }
+}
+
+/// A greeting between two nodes of which one or both are old.
+pub(super) fn downgrade_greeting(greeting: &mut Greeting, from: &Seat, to: &Seat) {
+    if from.is_old {
+        greeting.version = Version::unannounced();
+    }
+    if let Some(heartbeat) = greeting
+        .heartbeat
+        .as_mut()
+        .filter(|_| from.is_old || to.is_old)
+    {
+        heartbeat.trouble = None;
+    }
+}
+
+/// A command from or to an old node.
+pub(super) fn downgrade_letter(what: &mut What) {
+    match what {
+        What::Command {
+            command: Command::DoubtLogs { is_intact, .. },
+            ..
+        } => *is_intact = false,
+        What::Command {
+            command: Command::ElectLongest { partitions },
+            ..
+        } => {
+            let replicas = partitions.iter_mut().flat_map(|one| &mut one.replicas);
+            replicas.for_each(|replica| replica.is_intact = false);
+        }
+        _ => {}
+    }
+}
