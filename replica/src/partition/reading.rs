@@ -237,21 +237,25 @@ impl Partition {
         }
     }
 
+    /// Copies are served by any replica, all other readers by the leader only.
+    fn check_reader(&self, inner: &Inner, from: &ReadFrom) -> Result<(), PartitionError> {
+        match from.isolation {
+            Isolation::Copy | Isolation::StableCopy | Isolation::Verbatim => Ok(()),
+            Isolation::Follower(_) | Isolation::All => inner.check_epoch(from.current_leader_epoch),
+            Isolation::ReadUncommitted | Isolation::ReadCommitted => {
+                inner.check_epoch(from.current_leader_epoch)?;
+                self.check_not_deserted(inner)
+            }
+        }
+    }
+
     fn read_from<C>(
         &self,
         (inner, effects): (&mut Inner, &mut Effects),
         from: &ReadFrom,
         find: impl FnOnce(&Log, Offset) -> Result<Result<Records, C>, ReadError>,
     ) -> Result<Result<PartitionRead, C>, PartitionError> {
-        if !matches!(
-            from.isolation,
-            Isolation::Copy | Isolation::StableCopy | Isolation::Verbatim
-        ) {
-            inner.check_epoch(from.current_leader_epoch)?;
-        }
-        if let Isolation::ReadUncommitted | Isolation::ReadCommitted = from.isolation {
-            self.check_not_deserted(inner)?;
-        }
+        self.check_reader(inner, from)?;
         let mut marks = inner.marks()?;
         let log = inner.log()?;
         if let Some(diverging) = diverging(log, from) {

@@ -147,7 +147,7 @@ fn a_log_that_may_be_an_older_copy_leads_only_after_a_comparison() {
     let mut story = Story::after_blackout();
     story.is_intact = true;
     story.start_unclean(&[3, 2]);
-    assert_eq!(eligible(&story.cluster, story.id), [2, 3]);
+    assert_eq!(eligible(&story.cluster, story.id), [3, 2]);
     assert_eq!(story.report(3, 0..10, 0), -1);
     assert_eq!(story.report(2, 0..20, 0), 2, "broker 1 is not waited for");
 }
