@@ -12,6 +12,7 @@
 //! partitions name them, and every transaction has an epoch of its own, so that nothing late can
 //! get into the next one.
 
+mod connections;
 mod end;
 mod init;
 pub mod record;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::ProducerId;
 
+use connections::Connections;
 pub use end::{EndTransaction, Generation};
 pub use init::InitProducer;
 pub use record::{Partitions, State, TransactionRecord, TransactionValue};
@@ -84,8 +86,7 @@ struct Transaction {
     value: TransactionValue,
     /// The epoch before the current one, if its producer may not know yet that it has another.
     last_epoch: Option<i16>,
-    /// The newest connection on which it has spoken of its transactions.
-    connection: u64,
+    connections: Connections,
     /// When its transaction is aborted, if it is open, by the clock of this broker.
     due_ms: i64,
 }
@@ -114,9 +115,11 @@ impl TransactionCoordinator {
                     one.value.state == State::Ongoing && value.state == State::Ongoing
                 };
                 let due_ms = known.filter(goes_on).map(|one| one.due_ms);
+                let same_epoch = known.filter(|one| one.value.producer == value.producer);
+                let connections = same_epoch.map(|one| one.connections.clone());
                 let transaction = Transaction {
                     last_epoch: None,
-                    connection: known.map_or(0, |one| one.connection),
+                    connections: connections.unwrap_or_default().after(value.state),
                     due_ms: due_ms.unwrap_or_else(|| value.times_out_ms()),
                     value,
                 };
@@ -225,20 +228,6 @@ impl TransactionCoordinator {
             }
             self.replay(record);
         }
-    }
-
-    /// Clients of the older generation end every transaction with the same words. Those that were
-    /// said on a connection which the client has given up since may be read late, and would end the
-    /// next one: they are refused. Connections are numbered as they come.
-    pub fn hear(&mut self, id: &str, connection: u64) -> Result<(), ErrorCode> {
-        let Some(transaction) = self.ids.get_mut(id) else {
-            return Ok(());
-        };
-        if connection < transaction.connection {
-            return Err(ErrorCode::INVALID_TXN_STATE);
-        }
-        transaction.connection = connection;
-        Ok(())
     }
 
     /// Partitions that a producer is about to write to become part of its transaction, which begins

@@ -48,6 +48,7 @@ pub fn apply(
     {
         replicas.configure(image);
     }
+    replicas.deleted_topics.add(delta.topics_deleted.values());
     let deleted: Vec<_> = delta
         .topics_deleted
         .keys()
@@ -259,6 +260,9 @@ pub fn partition(
         }
     });
     partition.lead_under(Arc::clone(&replicas.lease));
+    if replicas.deleted_topics.contains(&partition.topic) {
+        partition.expect_earlier_producers();
+    }
     partition.date_by(Arc::clone(&replicas.clock));
     finish_release(replicas, &partition, &known);
     follow(replicas, &partition, &known);

@@ -10,6 +10,7 @@ pub mod assignments;
 pub mod cleaner;
 pub mod clock;
 pub mod cold_reads;
+pub mod deleted_topics;
 pub mod dirty;
 pub mod failures;
 pub mod fetcher;

@@ -21,6 +21,7 @@ use rand::rngs::StdRng;
 use crate::cleaner::Cleaner;
 use crate::clock::Clock;
 use crate::cold_reads::ColdReads;
+use crate::deleted_topics::DeletedTopics;
 use crate::failures;
 use crate::flusher::FlushQueue;
 use crate::following::Following;
@@ -61,6 +62,7 @@ pub struct ReplicaManager {
     pub clock: Arc<dyn Clock>,
     pub metadata: Arc<MetadataCache>,
     pub partitions: PartitionMap,
+    pub deleted_topics: DeletedTopics,
     pub following: Following,
     pub isr_changes: IsrChanges,
     pub lease: Arc<Lease>,
@@ -120,6 +122,7 @@ impl ReplicaManager {
             live: ArcSwap::from(live),
             metadata: Arc::new(MetadataCache::new(seams.image)),
             partitions: PartitionMap::default(),
+            deleted_topics: DeletedTopics::default(),
             following: Following::default(),
             isr_changes: IsrChanges::default(),
             lease: seams.lease,

@@ -27,6 +27,14 @@ pub(crate) const TOPICS: [&str; 2] = ["ledger-0", "ledger-1"];
 pub(crate) const GROUP: &str = "ledger";
 const ID: &str = "ledger";
 const TIMEOUT_MS: i32 = 10_000;
+/// The passing errors that real clients retry when a coordinator gives them.
+const COORDINATOR_ERRORS: [ErrorCode; 5] = [
+    ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode::COORDINATOR_NOT_AVAILABLE,
+    ErrorCode::NOT_COORDINATOR,
+    ErrorCode::CONCURRENT_TRANSACTIONS,
+    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+];
 
 /// What was told of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,10 +170,20 @@ impl Transactor {
         self.is_interrupted |= self.awaited.take().is_some();
     }
 
-    /// Nothing tells the offsets of two transactions apart that share an epoch: what is late gets
-    /// into the next one, in Kafka, too. The newer generation of clients has no such gap.
+    /// Nothing tells the offsets of two transactions apart that share an epoch, nor a batch that
+    /// was never written: what is late gets into the next one, in Kafka, too. The newer generation
+    /// of clients has no such gap.
     pub(crate) fn may_be_late(&self) -> bool {
-        self.is_new || self.step != Step::Offset
+        match self.step {
+            Step::Offset => self.is_new,
+            Step::Write(_) => !self.keeps_epoch_after_abort(),
+            _ => true,
+        }
+    }
+
+    /// As librdkafka does: the next transaction reuses the sequence of the unacknowledged batch.
+    fn keeps_epoch_after_abort(&self) -> bool {
+        !self.is_new && self.number % 2 == 0
     }
 
     pub(crate) fn waits(&self) -> bool {
@@ -190,7 +208,8 @@ impl Transactor {
         // Who does not know whether a record was written sends it again, or aborts.
         let is_lost = std::mem::take(&mut self.is_interrupted);
         if is_lost && matches!(self.step, Step::Write(_)) && rng.random_bool(0.5) {
-            (self.step, self.commits, self.starts_over) = (Step::End, false, true);
+            (self.step, self.commits) = (Step::End, false);
+            self.starts_over = !self.keeps_epoch_after_abort();
         }
         let frame = self.request();
         link.send(&frame);
@@ -327,6 +346,10 @@ impl Transactor {
         if error.is_ok() {
             self.go_on(next_producer, ledger);
         } else if error.retriable() && error != ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER {
+            if !matches!(self.step, Step::Write(_)) && !COORDINATOR_ERRORS.contains(&error) {
+                let what = format!("a coordinator answered {:?} with {error:?}", self.step);
+                return Err(Violation::Answer { what });
+            }
             self.rests_until = now + Duration::from_millis(rng.random_range(1..100));
         } else {
             self.give_up(ledger);

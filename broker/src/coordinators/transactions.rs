@@ -14,7 +14,6 @@ use ottla_storage::log::Marker;
 use super::journal::arrange;
 use super::{After, Committed, Coordinators, Shard, Turned};
 use crate::broker::Broker;
-use crate::errors::ToErrorCode;
 
 impl Coordinators {
     /// Counts as every answer does once it is committed, and for readers of offsets with the end of
@@ -68,7 +67,8 @@ impl Coordinators {
 
 impl Shard {
     pub fn last_marker(&self, producer: Producer) -> Result<Option<Offset>, ErrorCode> {
+        // Clients abort the transaction when a coordinator answers with the error of a partition.
         let marker = self.partition.last_marker(producer.id);
-        marker.map_err(|error| error.error_code())
+        marker.map_err(|_| ErrorCode::NOT_COORDINATOR)
     }
 }

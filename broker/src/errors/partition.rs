@@ -75,6 +75,8 @@ impl ToErrorCode for ProducerError {
     fn error_code(&self) -> ErrorCode {
         match self {
             ProducerError::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
+            // Clients abort and take a new epoch; the error above is fatal to librdkafka.
+            ProducerError::SequenceOfEndedTransaction { .. } => ErrorCode::UNKNOWN_PRODUCER_ID,
             ProducerError::InvalidEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
             ProducerError::InvalidTransactionState => ErrorCode::INVALID_TXN_STATE,
             ProducerError::CoordinatorFenced { .. } => ErrorCode::TRANSACTION_COORDINATOR_FENCED,

@@ -196,6 +196,8 @@ fn record_rows(rows: &mut Vec<(Box<dyn ToErrorCode>, ErrorCode)>) {
         AppendError::InvalidRecord(InvalidRecord::Codec) => UNSUPPORTED_COMPRESSION_TYPE;
         AppendError::Producer(ProducerError::OutOfOrderSequence { got: 5, last: 3 })
             => OUT_OF_ORDER_SEQUENCE_NUMBER;
+        AppendError::Producer(ProducerError::SequenceOfEndedTransaction { got: 5 })
+            => UNKNOWN_PRODUCER_ID;
         AppendError::Producer(ProducerError::InvalidEpoch { got: 1, current: 2 })
             => INVALID_PRODUCER_EPOCH;
         AppendError::Producer(ProducerError::InvalidTransactionState) => INVALID_TXN_STATE;

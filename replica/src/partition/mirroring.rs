@@ -214,11 +214,10 @@ impl Inner {
 
     /// Why it takes none.
     #[cold]
-    pub(super) fn closed_to(&mut self, origin: Origin, batch: &RecordBatch) -> PartitionError {
+    pub(super) fn closed_to(&self, origin: Origin) -> PartitionError {
         if self.is_mirror() && origin.is_client() {
             return PartitionError::Mirror;
         }
-        self.refuse(batch.header(), origin);
         PartitionError::Unreleased
     }
 

@@ -1,22 +1,78 @@
-//! Batches of clients that were refused because the partition's lock could not be had.
+//! Keeps a producer's second batch from overtaking its refused first one, which would then be out
+//! of order for ever.
 //!
-//! What follows such a batch must not take its place ([`ottla_storage::log::Log::refused`]); the
-//! log is told by whoever has the lock next. A disk may hang for hours while clients try again, so
-//! only what matters is kept: the first refused batch of each idempotent producer.
+//! The log is told of each refused batch that its client sends again
+//! ([`ottla_storage::log::Log::refused`]). When the partition's lock cannot be had, whoever has it
+//! next tells the log. A disk may hang for hours while clients try again, so only what matters is
+//! kept: the first refused batch of each idempotent producer.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use ottla_protocol::batch::BatchHeader;
+use ottla_protocol::types::Offset;
+use ottla_storage::log::{AppendError, Origin, ProducerError};
 
+use super::{Inner, Partition, PartitionError};
 use crate::sync::{AtomicBool, Mutex};
 
 /// The log itself remembers no more producers than this.
 const PRODUCERS_MAX: usize = 10_000;
 
+/// Whether clients send the same sequence again after this error. They split a batch that is too
+/// large, and give up records that are invalid.
+pub(super) fn is_sent_again(error: &PartitionError) -> bool {
+    match error {
+        PartitionError::Mirror => false,
+        PartitionError::Append(error) => matches!(
+            error,
+            AppendError::MessageTooLarge { .. }
+                | AppendError::LeaderEpoch { .. }
+                | AppendError::Producer(ProducerError::OutOfOrderSequence { .. })
+                | AppendError::Log(_)
+        ),
+        _ => true,
+    }
+}
+
+/// For a batch that must be the first of its producer's epoch. The real first one may have been
+/// refused where this log could not be told: on another broker, or before the partition existed.
+pub(super) fn check_first_sequence(header: &BatchHeader) -> Result<(), PartitionError> {
+    let got = header.base_sequence;
+    if header.producer_id.is_some() && got > 0 {
+        let error = ProducerError::OutOfOrderSequence { got, last: -1 };
+        return Err(AppendError::Producer(error).into());
+    }
+    Ok(())
+}
+
+impl Partition {
+    /// Producers may go on here with the sequences of a deleted topic of the same name.
+    pub(crate) fn expect_earlier_producers(&self) {
+        self.refused.has_predecessor.store(true, Ordering::Release);
+    }
+
+    /// No producer can have expired from a log that never had a record: each begins at 0.
+    pub(super) fn check_first_batch(
+        &self,
+        inner: &Inner,
+        origin: Origin,
+        header: &BatchHeader,
+    ) -> Result<(), PartitionError> {
+        let is_first = origin.is_client()
+            && inner.log()?.log_end_offset() == Offset::ZERO
+            && !self.refused.has_predecessor.load(Ordering::Acquire);
+        match is_first {
+            true => check_first_sequence(header),
+            false => Ok(()),
+        }
+    }
+}
+
 pub(super) struct Refused {
     firsts: Mutex<BTreeMap<i64, BatchHeader>>,
     any: AtomicBool,
+    has_predecessor: AtomicBool,
 }
 
 impl Default for Refused {
@@ -24,6 +80,7 @@ impl Default for Refused {
         Refused {
             firsts: Mutex::default(),
             any: AtomicBool::new(false),
+            has_predecessor: AtomicBool::new(false),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! A partition on the memory disk: what is acknowledged when, and what a failing disk does to it.
 
 use ottla_config::{Config, Durability};
+use ottla_controller::record::PartitionEpoch;
 use ottla_protocol::batch::{BatchBuilder, RecordBatch};
 use ottla_protocol::types::ProducerId;
 use ottla_storage::disk::memory::{InjectedError, Injection, Operation};
@@ -22,9 +23,13 @@ struct World {
 }
 
 fn world(durability: Durability) -> World {
+    world_with(durability, &[])
+}
+
+fn world_with(durability: Durability, settings: &[(&str, &str)]) -> World {
     let disk = Arc::new(MemoryDisk::new());
     let dyn_disk: Arc<dyn Disk> = disk.clone();
-    let config = Config::from_pairs([("node.id", "1")]).unwrap();
+    let config = Config::from_pairs([&[("node.id", "1")], settings].concat()).unwrap();
     let topic = Arc::new(TopicConfig {
         durability,
         ..config.topic_defaults.clone()
@@ -183,6 +188,33 @@ fn a_checkpoint_that_finds_no_descriptor_is_due_again() {
     assert!(result.is_err());
     world.partition.finish_flush(checkpoint, result, world.now);
     assert!(!world.partition.is_offline() && world.partition.unchecked_bytes() > 0);
+}
+
+#[test]
+fn a_second_batch_does_not_overtake_a_first_that_met_a_follower_or_too_few_replicas() {
+    let role = |leader, epoch, isr: &[i32]| Assignment {
+        leader: BrokerId(leader),
+        partition_epoch: PartitionEpoch(epoch),
+        replicas: vec![BrokerId(1), BrokerId(2)],
+        isr: isr.iter().copied().map(BrokerId).collect(),
+        ..Assignment::alone(BrokerId(1), LeaderEpoch(epoch))
+    };
+    for refusing in [role(2, 4, &[1, 2]), role(1, 4, &[1])] {
+        let world = world_with(Durability::Memory, &[("min.insync.replicas", "2")]);
+        world.append(1).unwrap();
+        let is_taken = |sequence| {
+            let mut builder = BatchBuilder::new().producer(ProducerId(5), 0, sequence);
+            builder.append(1_000, None, Some(b"value"), &[]);
+            let mut wait = LazyWait::new(&world.signal);
+            let (batch, times) = (builder.build().unwrap(), (world.now, 1_000));
+            let appended = world.partition.append(batch, times, Some(&mut wait));
+            appended.is_ok()
+        };
+        world.partition.assign(refusing, world.now);
+        assert!(!is_taken(0));
+        world.partition.assign(role(1, 5, &[1, 2]), world.now);
+        assert_eq!([1, 0, 1].map(is_taken), [false, true, true]);
+    }
 }
 
 /// Of a backfill or a mirror: the records are a year old, and just written.

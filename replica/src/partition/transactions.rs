@@ -12,6 +12,7 @@ use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::{Offset, ProducerId};
 use ottla_storage::log::{Marker, Origin, ProducerEntry};
 
+use super::refused::check_first_sequence;
 use super::{Appended, Inner, Partition, PartitionError, Promise};
 use crate::purgatory::LazyWait;
 
@@ -76,14 +77,20 @@ impl Partition {
         wait: Option<&mut LazyWait<'_>>,
         guard: Guard,
     ) -> Result<Appended, PartitionError> {
-        let (producer, epoch) = (batch.header().producer_id, batch.header().producer_epoch);
-        self.append_from(Origin::Participant, batch, times, wait, |inner| match inner
-            .standing(producer, epoch)?
-        {
-            Standing::Begins(last_marker) if guard.is_late(last_marker) => {
-                Err(PartitionError::TransactionEnded)
+        let header = *batch.header();
+        self.append_from(Origin::Participant, batch, times, wait, |inner| {
+            match inner.standing(header.producer_id, header.producer_epoch)? {
+                Standing::Begins(last_marker) if guard.is_late(last_marker) => {
+                    Err(PartitionError::TransactionEnded)
+                }
+                // Each transaction has a new epoch, which begins with sequence 0. The log checks
+                // that for the producers that it knows.
+                _ if guard == Guard::Epoch && inner.producer(header.producer_id)?.is_none() => {
+                    inner.check_leads()?;
+                    check_first_sequence(&header)
+                }
+                _ => Ok(()),
             }
-            _ => Ok(()),
         })
     }
 

@@ -14,6 +14,7 @@ use ottla_storage::log::{
     AppendAt, AppendError, FlushWork, Log, LogError, Origin, ReadError, RecordWork, WriteBack,
 };
 
+use super::refused::is_sent_again;
 use super::state::{FlushDue, FlushPolicy, Position};
 use super::{DiskTrouble, Effects, Inner, LogSlot, Partition, PartitionError, Promise, copy_of};
 use crate::purgatory::{LazyWait, ProduceWait};
@@ -123,7 +124,13 @@ impl Partition {
 
     /// Its client will send this batch again: the next one must not take its place.
     pub fn put_off(&self, header: &BatchHeader) {
-        self.refused.note(header);
+        let noted = self.with_soon(|inner, _| {
+            inner.refuse(header, Origin::Client);
+            Ok(())
+        });
+        if noted.is_err() {
+            self.refused.note(header);
+        }
     }
 
     /// Appends a batch of the broker's own; see [`Partition::watch_promise`].
@@ -241,7 +248,6 @@ impl Partition {
     fn check_lease(
         &self,
         inner: &mut Inner,
-        batch: &RecordBatch,
         by_all: bool,
         now: Instant,
     ) -> Result<(), PartitionError> {
@@ -252,11 +258,26 @@ impl Partition {
             return Err(PartitionError::NotLeader);
         }
         if insync.waits_to_shrink() && has_lapsed() {
-            inner.log_mut()?.refused(batch.header());
             return Err(PartitionError::InMinority);
         }
         inner.state.insync.has_acknowledged_alone |= !by_all;
         Ok(())
+    }
+
+    /// Whether all replicas in sync must have the batch before its answer, and where it lies.
+    fn check_and_write(
+        &self,
+        (inner, effects): (&mut Inner, &mut Effects),
+        batch: RecordBatch,
+        (at, now): (&AppendAt, Instant),
+        wait: Option<&LazyWait<'_>>,
+    ) -> Result<(bool, ottla_storage::log::Appended), PartitionError> {
+        let by_all = inner.may_append(at.origin, &batch, wait)?;
+        self.check_lease(inner, by_all, now)?;
+        self.check_first_batch(inner, at.origin, batch.header())?;
+        let appended = inner.log_mut()?.append(batch, at);
+        let done = appended.map_err(|error| self.not_written(inner, error, effects))?;
+        Ok((by_all, done))
     }
 
     fn append_locked(
@@ -268,10 +289,13 @@ impl Partition {
         wait: Option<&mut LazyWait<'_>>,
     ) -> Result<Appended, PartitionError> {
         let at = inner.append_at(origin, now_ms);
-        let by_all = inner.may_append(origin, &batch, wait.as_deref())?;
-        self.check_lease(inner, &batch, by_all, now)?;
-        let appended = inner.log_mut()?.append(batch, &at);
-        let done = appended.map_err(|error| self.not_written(inner, error, effects))?;
+        let header = *batch.header();
+        let appended = self.check_and_write((inner, effects), batch, (&at, now), wait.as_deref());
+        let (by_all, done) = appended.inspect_err(|error| {
+            if is_sent_again(error) {
+                inner.refuse(&header, origin);
+            }
+        })?;
         inner.seat.space.took(u64::from(done.size_bytes));
         let end_offset = done.last_offset.next();
         let (mut flush, mut slow) = (FlushDue::No, false);
@@ -557,14 +581,14 @@ impl Inner {
         self.check_not_held()?;
         self.check_leads()?;
         if !self.takes_producers() {
-            return Err(self.closed_to(origin, batch));
+            return Err(self.closed_to(origin));
         }
         let by_all = wait.is_none_or(LazyWait::is_for_all);
         if by_all && (wait.is_some() || !origin.is_client()) {
             self.check_enough()?;
         }
         if origin.is_client() {
-            self.admit(batch)?;
+            self.seat.admit(batch.size_bytes() as u64)?;
         }
         Ok(by_all)
     }
@@ -609,16 +633,6 @@ impl Inner {
         if let (true, Ok(log)) = (origin.is_client(), self.log_mut()) {
             log.refused(header);
         }
-    }
-
-    /// Whether the directory has room for a batch of a client.
-    fn admit(&mut self, batch: &RecordBatch) -> Result<(), PartitionError> {
-        let refused = self.seat.admit(batch.size_bytes() as u64);
-        if refused.is_err() {
-            let header = *batch.header();
-            self.log_mut()?.refused(&header);
-        }
-        Ok(refused?)
     }
 
     /// By a leadership that has ended it cannot be kept: whoever leads now may have other records

@@ -187,7 +187,7 @@ impl Log {
         })
     }
 
-    /// A batch of a client was refused for want of room: what follows it must not take its place.
+    /// A batch of a client was refused and may come again: what follows it must not take its place.
     pub fn refused(&mut self, header: &BatchHeader) {
         self.end_ahead();
         self.unwritten_firsts.note(header, &self.producers);

@@ -158,6 +158,8 @@ pub(crate) enum Sequence {
 pub enum ProducerError {
     #[error("sequence {got} does not follow {last}")]
     OutOfOrderSequence { got: i32, last: i32 },
+    #[error("sequence {got} was used in a transaction that has ended")]
+    SequenceOfEndedTransaction { got: i32 },
     #[error("producer epoch {got} is older than {current}")]
     InvalidEpoch { got: i16, current: i16 },
     #[error("the batch does not fit the producer's transaction state")]
@@ -219,6 +221,9 @@ impl Producers {
         let sequenced = origin.is_client();
         let entry = self.get(header.producer_id);
         if let Some(entry) = entry {
+            if sequenced && header.is_transactional() {
+                check_not_of_ended_transaction(entry, header)?;
+            }
             if sequenced && let Some(batch) = find_duplicate(entry, header) {
                 return Ok(Sequence::Duplicate(batch));
             }
@@ -486,6 +491,24 @@ impl Producers {
                 .all(|w| w[0].last_offset < w[1].last_offset);
             assert!(grows, "batches of producer {id} are in log order");
         }
+    }
+}
+
+/// After an abort librdkafka uses the sequences of unacknowledged batches again, for new records.
+/// Acknowledged as duplicates, they would be missing from a transaction that commits. They cannot
+/// be stored either, because a late retry of the aborted batch looks the same.
+fn check_not_of_ended_transaction(
+    entry: &ProducerEntry,
+    header: &BatchHeader,
+) -> Result<(), ProducerError> {
+    let (got, open) = (header.base_sequence, entry.current_transaction_first_offset);
+    let is_reused = |batch: &ProducerBatch| {
+        open.is_none_or(|first| batch.last_offset < first)
+            && (0..=batch.offset_delta).contains(&sequence_minus(batch.last_sequence, got))
+    };
+    match entry.epoch == header.producer_epoch && entry.batches().iter().any(is_reused) {
+        true => Err(ProducerError::SequenceOfEndedTransaction { got }),
+        false => Ok(()),
     }
 }
 

@@ -282,6 +282,8 @@ impl Log {
         self.epochs.clear();
         self.epochs_version += 1;
         self.producers.clear();
+        // They may have been written in the part of the log that is skipped.
+        self.unwritten_firsts.clear();
         self.log_start_offset = offset;
         self.log_end_offset = offset;
         self.tail.clear();

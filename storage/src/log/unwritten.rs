@@ -1,10 +1,11 @@
 //! Producers whose first batch could not be written.
 //!
 //! Of a producer that a log knows nothing about any sequence is accepted, because its state may
-//! have expired. When the write of such a first batch fails, the client sends it again; but batches
-//! behind it may be on their way already, and one of them would be taken for the first. So the
-//! failed one is remembered until it, or a new epoch, is written. In memory only: after a restart
-//! the client's connection is a new one, and it starts with the oldest batch.
+//! have expired. When such a first batch is refused or its write fails, the client sends it again;
+//! but batches behind it may be on their way already, and one of them would be taken for the first.
+//! So the lowest refused sequence is remembered, and later ones are refused, until a batch of the
+//! producer is written. In memory only: after a restart the client's connection is a new one, and
+//! it starts with the oldest batch.
 
 use std::collections::BTreeMap;
 
@@ -23,15 +24,15 @@ pub(super) struct UnwrittenFirsts {
 }
 
 impl UnwrittenFirsts {
-    /// The write of a batch failed.
+    /// A batch was refused, or its write failed.
     pub(super) fn note(&mut self, header: &BatchHeader, known: &Producers) {
         let id = header.producer_id;
         let counts = id.is_some() && header.base_sequence >= 0 && !header.is_control();
         let epoch = header.producer_epoch;
         let is_noted = || {
-            self.first
-                .get(&id.0)
-                .is_some_and(|(noted, _)| *noted >= epoch)
+            self.first.get(&id.0).is_some_and(|&(noted, sequence)| {
+                noted > epoch || (noted == epoch && !is_after(sequence, header.base_sequence))
+            })
         };
         // Of a known producer the next sequence is known.
         if !counts || known.get(id).is_some_and(|entry| !entry.is_foreign()) || is_noted() {
@@ -54,13 +55,17 @@ impl UnwrittenFirsts {
         }
         match self.first.get(&header.producer_id.0) {
             Some(&(epoch, sequence))
-                if epoch == header.producer_epoch && sequence != header.base_sequence =>
+                if epoch == header.producer_epoch && is_after(header.base_sequence, sequence) =>
             {
                 let (got, last) = (header.base_sequence, sequence.wrapping_sub(1));
                 Err(ProducerError::OutOfOrderSequence { got, last })
             }
             _ => Ok(()),
         }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.first.clear();
     }
 
     /// A batch was written.
@@ -71,6 +76,11 @@ impl UnwrittenFirsts {
     }
 }
 
+/// Whether `sequence` comes later than `other`, where 0 follows `i32::MAX`.
+fn is_after(sequence: i32, other: i32) -> bool {
+    (1..1 << 30).contains(&(sequence.wrapping_sub(other) & i32::MAX))
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -79,14 +89,30 @@ mod tests {
 
     use super::*;
 
+    fn header(epoch: i16, sequence: i32) -> BatchHeader {
+        let mut batch = BatchBuilder::new().producer(ProducerId(7), epoch, sequence);
+        batch.append(1, None, Some(b"v"), &[]);
+        *batch.build().unwrap().header()
+    }
+
+    #[test]
+    fn the_lowest_refused_sequence_counts_in_whatever_order_batches_are_refused() {
+        for [first, second, third] in [[0, 1, 2], [i32::MAX - 1, i32::MAX, 0]] {
+            let (mut firsts, known) = (UnwrittenFirsts::default(), Producers::default());
+            let is_taken = |firsts: &UnwrittenFirsts| {
+                [first, second, third].map(|one| firsts.check(&header(0, one), &known).is_ok())
+            };
+            firsts.note(&header(0, second), &known);
+            assert_eq!(is_taken(&firsts), [true, true, false]);
+            firsts.note(&header(0, first), &known);
+            firsts.note(&header(0, third), &known);
+            assert_eq!(is_taken(&firsts), [true, false, false]);
+        }
+    }
+
     #[test]
     fn a_new_epoch_begins_with_its_own_first_batch_and_an_old_one_does_not_come_back() {
         let (mut firsts, known) = (UnwrittenFirsts::default(), Producers::default());
-        let header = |epoch, sequence| {
-            let mut batch = BatchBuilder::new().producer(ProducerId(7), epoch, sequence);
-            batch.append(1, None, Some(b"v"), &[]);
-            *batch.build().unwrap().header()
-        };
         for (epoch, sequence) in [(0, 5), (0, 6), (1, 0), (1, 1), (0, 7)] {
             firsts.note(&header(epoch, sequence), &known);
         }

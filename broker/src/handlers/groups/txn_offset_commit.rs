@@ -115,7 +115,8 @@ fn commit(
         .coordinators
         .commit_in_transaction(broker, &shard, now, producer, command);
     let ends = vec![shard.kept_at(turned.end)];
-    when_kept((signal, now), ends, turned.result, |_, error| Err(error))
+    let lost = |_, _| Err(ErrorCode::NOT_COORDINATOR);
+    when_kept((signal, now), ends, turned.result, lost)
 }
 
 fn told(error: ErrorCode, version: i16) -> ErrorCode {
@@ -126,6 +127,8 @@ fn told(error: ErrorCode, version: i16) -> ErrorCode {
         }
         // Clients know it from the coordinator of the transaction only; they send again after this.
         ErrorCode::CONCURRENT_TRANSACTIONS => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        // The coordinator of the transaction does not know the topic of the offsets yet.
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         error => error,
     }
 }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use ottla_controller::command::AllocateProducerIdsError;
 use ottla_controller::{Command, CommandReply};
 use ottla_coordinator::transactions::{InitProducer, Producer};
 use ottla_protocol::error::ErrorCode;
@@ -112,10 +113,13 @@ fn add_block(
             broker.producer_ids.add(block.first, block.count);
             Ok(())
         }
-        Ok(CommandReply::ProducerIdsAllocated(Err(error))) => Err(error.error_code()),
-        Ok(CommandReply::Refused(refusal)) => Err(refusal.error_code()),
+        Ok(CommandReply::ProducerIdsAllocated(Err(
+            error @ AllocateProducerIdsError::Exhausted,
+        ))) => Err(error.error_code()),
+        // Producers retry after a coordinator's errors; the controller's are fatal to many.
+        Ok(CommandReply::ProducerIdsAllocated(Err(_)) | CommandReply::Refused(_))
+        | Err(TimedOut) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
         Ok(_) => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
-        Err(timed_out) => Err(timed_out.error_code()),
     }
 }
 

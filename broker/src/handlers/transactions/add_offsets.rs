@@ -40,7 +40,7 @@ pub fn handle(
         ctx.now,
         named,
         move |machine, scene| {
-            machine.hear(&id, connection)?;
+            machine.check_connection(&id, producer, connection)?;
             let wanted = (Generation::Explicit, &partitions);
             machine.add_partitions(scene, &id, producer, wanted)
         },

@@ -75,7 +75,7 @@ fn add(
     let connection = ctx.connection;
     carry_out(ctx.broker, waiter, ctx.now, named, move |machine, scene| {
         if generation == Generation::Explicit {
-            machine.hear(&id, connection)?;
+            machine.check_connection(&id, producer, connection)?;
         }
         machine.add_partitions(scene, &id, producer, (generation, &partitions))
     })

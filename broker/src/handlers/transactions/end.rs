@@ -44,9 +44,7 @@ pub fn handle(
             now,
             (id, Until::Told),
             move |machine, scene| {
-                if generation == Generation::Explicit {
-                    machine.hear(&wanted.transactional_id, connection)?;
-                }
+                machine.check_connection_to_end(&wanted, connection)?;
                 machine.end(scene, &wanted)
             },
         )

@@ -1,6 +1,9 @@
 //! Transactions over the wire, by both generations of clients.
 #![allow(clippy::unwrap_used)]
 
+mod flink;
+mod sequences;
+
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -60,6 +63,12 @@ impl Client {
             .with_key_type(1);
         assert_eq!(broker.call(3, request).error_code, 0);
         Client { broker }
+    }
+
+    /// From now on requests come on this connection; later ones have larger numbers.
+    fn on(&self, connection: u64) -> &Client {
+        self.broker.connection.store(connection, Ordering::Relaxed);
+        self
     }
 
     fn init(&self) -> Producer {
@@ -154,18 +163,21 @@ impl Client {
     }
 
     fn commit_offset(&self, version: i16, producer: Producer, offset: i64) -> i16 {
+        let response = self.broker.call(version, Client::offset(producer, offset));
+        response.topics[0].partitions[0].error_code
+    }
+
+    fn offset(producer: Producer, offset: i64) -> TxnOffsetCommitRequest {
         let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = TxnOffsetCommitRequestTopic::default()
             .with_name(wire_name("t"))
             .with_partitions(vec![partition]);
-        let request = TxnOffsetCommitRequest::default()
+        TxnOffsetCommitRequest::default()
             .with_transactional_id(id())
             .with_group_id(group())
             .with_producer_id(wire_id(producer))
             .with_producer_epoch(producer.epoch)
-            .with_topics(vec![topic]);
-        let response = self.broker.call(version, request);
-        response.topics[0].partitions[0].error_code
+            .with_topics(vec![topic])
     }
 
     fn committed(&self, only_stable: bool) -> (i16, i64) {
@@ -368,20 +380,68 @@ fn who_waits_for_committed_records_is_woken_by_the_end_of_their_transaction() {
 #[test]
 fn what_was_said_on_a_connection_that_was_given_up_does_not_end_the_next_transaction() {
     let client = Client::new();
-    let speak_on = |number| client.broker.connection.store(number, Ordering::Relaxed);
     let producer = client.init();
     assert_eq!(client.add(producer, &["t"]), [0]);
     assert_eq!(client.produce(OLD, producer, 0), 0);
-    speak_on(1);
-    assert!(client.end(3, producer, true).is_ok());
-    assert_eq!(client.add(producer, &["t"]), [0]);
+    assert!(client.on(3).end(3, producer, true).is_ok());
+    assert_eq!(client.on(0).add(producer, &["t"]), [14], "it comes late");
+    assert_eq!(client.on(1).add_offsets(producer), 14);
+    assert_eq!(client.on(3).add(producer, &["t"]), [0]);
     assert_eq!(client.produce(OLD, producer, 1), 0);
-    speak_on(0);
-    assert_eq!(client.end(3, producer, true), Err(48), "it comes late");
-    assert_eq!(client.add(producer, &["t"]), [48]);
-    speak_on(1);
+    assert_eq!(client.on(2).end(3, producer, true), Err(14));
     assert_eq!(client.seen(), [2, 3]);
-    assert!(client.end(3, producer, false).is_ok());
+    assert!(client.on(3).end(3, producer, false).is_ok());
+}
+
+#[test]
+fn a_client_that_returns_to_an_older_connection_is_served_when_it_retries() {
+    let client = Client::new();
+    let producer = client.on(5).init();
+    assert_eq!(client.add(producer, &["t"]), [0]);
+    assert!(client.end(3, producer, true).is_ok());
+    assert_eq!(client.on(1).add(producer, &["t"]), [14]);
+    assert_eq!(client.on(2).add(producer, &["t"]), [14]);
+    assert_eq!(client.on(1).add(producer, &["t"]), [0]);
+    assert_eq!(client.produce(OLD, producer, 0), 0);
+    assert!(client.end(3, producer, true).is_ok());
+    assert_eq!(client.seen(), [3, 3]);
+}
+
+#[test]
+fn a_fenced_producer_on_a_newer_connection_does_not_delay_its_successor() {
+    let client = Client::new();
+    let (fenced, producer) = (client.init(), client.init());
+    for _ in 0..2 {
+        assert_eq!(client.on(9).add(fenced, &["t"]), [90]);
+        assert_eq!(client.on(1).add(producer, &["t"]), [0]);
+        assert!(client.end(3, producer, true).is_ok());
+    }
+}
+
+#[test]
+fn offsets_whose_partition_changes_its_leader_get_the_error_of_a_coordinator() {
+    let client = Client::new();
+    let producer = client.init();
+    assert_eq!(client.add_offsets(producer), 0);
+    let Reply::Parked(mut parked) = client.broker.begin(3, &Client::offset(producer, 7)) else {
+        panic!("it waits for the disk");
+    };
+    client.broker.bump_leader_epochs();
+    let broker = &client.broker;
+    let response = broker.resume::<TxnOffsetCommitRequest>(3, parked.as_mut());
+    assert_eq!(response.unwrap().topics[0].partitions[0].error_code, 16);
+}
+
+#[test]
+fn a_producer_is_told_to_retry_while_the_controller_gives_no_ids() {
+    let client = Client::new();
+    client.broker.silence_controller();
+    for id in [None, Some(id())] {
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(id)
+            .with_transaction_timeout_ms(10_000);
+        assert_eq!(client.broker.call_until_timeout(4, request).error_code, 14);
+    }
 }
 
 /// Between the question to its coordinator and the commit the transaction has ended.

@@ -139,6 +139,27 @@ fn a_new_epoch_starts_at_zero_and_the_old_one_is_fenced() {
 }
 
 #[test]
+fn no_sequence_of_an_ended_transaction_is_used_again_also_after_a_restart() {
+    let mut producers = Producers::default();
+    producers.replay(&transactional(header(1, 0, i32::MAX, 3, 0)), None, 0);
+    producers.replay(&marker(1, 0, 3), Some(&end(false, 1)), 0);
+    let restored = snapshot::decode(&snapshot::encode(&producers), Offset(4)).unwrap();
+    for producers in [producers, restored] {
+        let check = |got, count| {
+            let header = transactional(header(1, 0, got, count, 4));
+            producers.check(&header, Origin::Participant)
+        };
+        for (got, count) in [(i32::MAX, 3), (i32::MAX, 1), (1, 5)] {
+            let error = ProducerError::SequenceOfEndedTransaction { got };
+            assert_eq!(check(got, count), Err(error));
+        }
+        assert_eq!(check(2, 1), Ok(Sequence::InOrder));
+        let gap = ProducerError::OutOfOrderSequence { got: 3, last: 1 };
+        assert_eq!(check(3, 1), Err(gap));
+    }
+}
+
+#[test]
 fn a_producer_of_whom_only_a_marker_is_known_starts_at_zero() {
     let mut producers = Producers::default();
     producers.replay(&marker(1, 0, 0), Some(&end(true, 1)), 0);

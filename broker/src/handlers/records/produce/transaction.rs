@@ -23,7 +23,7 @@ const ABORTABLE_FROM: i16 = 11;
 /// A batch that begins a transaction in its partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Beginning {
-    producer: Producer,
+    header: BatchHeader,
     /// Of the producer, when the coordinator was asked.
     last_marker: Option<Offset>,
 }
@@ -36,13 +36,17 @@ impl Beginning {
         }
         match partition.standing(header.producer_id, header.producer_epoch) {
             Ok(Standing::Begins(last_marker)) => Some(Beginning {
-                producer: Producer {
-                    id: header.producer_id,
-                    epoch: header.producer_epoch,
-                },
+                header: *header,
                 last_marker,
             }),
             _ => None,
+        }
+    }
+
+    fn producer(&self) -> Producer {
+        Producer {
+            id: self.header.producer_id,
+            epoch: self.header.producer_epoch,
         }
     }
 }
@@ -73,7 +77,7 @@ impl Produce {
         // A client has one producer.
         if beginnings
             .iter()
-            .any(|(_, one)| one.producer != first.producer)
+            .any(|(_, one)| one.producer() != first.producer())
         {
             return Reply::Now(Err(ErrorCode::INVALID_TXN_STATE));
         }
@@ -83,7 +87,7 @@ impl Produce {
         }
         let joining = Joining {
             transactional_id: id.clone(),
-            producer: first.producer,
+            producer: first.producer(),
             generation,
             partitions,
         };
@@ -99,6 +103,9 @@ impl Produce {
         times: (Instant, i64),
         wait: &mut LazyWait<'_>,
     ) -> Outcome {
+        if joined.is_err() || opened.is_err() {
+            partition.put_off(&beginning.header);
+        }
         if let Err(error) = joined {
             let told = told_to_producer(error, self.version >= ABORTABLE_FROM);
             return self.refused(partition, index, &Refused::Transaction(told));
