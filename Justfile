@@ -52,6 +52,10 @@ sim-state:
 storm *ARGS:
     scripts/storm {{ARGS}}
 
+# Flink copies a topic exactly once while brokers are killed: just flink POOLING
+flink *ARGS:
+    scripts/flink {{ARGS}}
+
 # Millions of steps of the random histories of a log (400 and 600 steps each): just model 5000
 model SEEDS="2000":
     SEEDS={{SEEDS}} cargo test --locked -p ottla-storage --test log -- random_histories

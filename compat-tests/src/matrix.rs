@@ -87,6 +87,7 @@ pub fn page(results: &Results, before: &str) -> String {
     page.push_str(&clients.matrix(results, before));
     page.push_str(BETWEEN);
     page.push_str(&members.matrix(results, before));
+    page.push_str(KNOWN_FAULTS);
     page.push_str("\n## What the scenarios check\n\n");
     page.push_str(&clients.legend());
     page.push_str("\nOf consumer groups:\n\n");
@@ -174,6 +175,17 @@ const BETWEEN: &str = "
 The same clients and more as members of groups. Each is a process of its own that the test tells
 what to do, kills or ends. A broker is asked through another client what is committed.
 
+";
+
+const KNOWN_FAULTS: &str = "
+## Known faults of clients
+
+- After all brokers were down, librdkafka 2.16 can hang in `send_offsets_to_transaction`, inside its
+  own rebootstrap. `metadata.recovery.strategy=none` avoids it.
+- After an abort, librdkafka can use the sequence number of an unacknowledged batch again. Ottla
+  refuses the new batch (UNKNOWN_PRODUCER_ID), so the commit fails: abort, and try again.
+
+Flink is checked by [a recipe of its own](../flink.md).
 ";
 
 #[cfg(test)]
