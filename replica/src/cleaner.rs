@@ -323,6 +323,8 @@ impl Cleaner {
     fn failed(&self, partition: &Arc<Partition>, error: &CompactionError) {
         match error {
             CompactionError::Stopped | CompactionError::Overtaken => return,
+            // The partition was deleted or moved away meanwhile, with its files.
+            _ if !partition.is_hosted() => return,
             lasting if lasting.is_lasting() => {
                 tracing::error!(
                     ?partition, %error,

@@ -378,11 +378,16 @@ impl FlushQueue {
         let began = self.clock.now();
         let result = flush.run();
         let took = self.clock.now().saturating_duration_since(began);
-        self.metrics.flush(took, result.is_ok());
-        if let Err(error) = &result {
+        // A partition that was deleted or moved away during the flush has lost its folder.
+        let is_failure = |error: &std::io::Error| {
+            error.kind() != std::io::ErrorKind::NotFound || partition.is_hosted()
+        };
+        let failure = result.as_ref().err().filter(|error| is_failure(error));
+        self.metrics.flush(took, failure.is_none());
+        if let Some(error) = failure {
             self.failed(&partition, error);
         }
-        if let Some(error) = flush.checkpoint_error() {
+        if let Some(error) = flush.checkpoint_error().filter(is_failure) {
             tracing::warn!(partition = ?partition, %error, "a checkpoint was not written");
         }
         let due = partition.finish_flush(flush, result, self.clock.now());

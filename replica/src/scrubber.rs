@@ -152,6 +152,8 @@ impl Scrubber {
             match work.run(pace) {
                 Ok(found) if !found.finished => return false,
                 Ok(found) => self.note(partition, &work, &found),
+                // The partition was deleted or moved away meanwhile, with its files.
+                Err(_) if !partition.is_hosted() => return true,
                 Err(error) => {
                     self.counters.lock().errors += 1;
                     tracing::error!(?partition, %error, "a segment could not be scrubbed");

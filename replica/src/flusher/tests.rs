@@ -140,3 +140,19 @@ fn work_goes_to_the_line_of_its_directory() {
     let (place, work) = (None, Box::new(|| {}));
     assert_eq!(flush.line_for(&Job::Call { place, work }), 2);
 }
+
+#[test]
+fn a_folder_that_goes_during_a_flush_is_a_failure_only_if_the_partition_is_still_hosted() {
+    for (is_deleted, failures) in [(true, 0), (false, 1)] {
+        let test = queued(1);
+        let partition = test.partition("t", 0);
+        let flush = partition.begin_flush().unwrap();
+        if is_deleted {
+            partition.retire();
+            partition.forget();
+        }
+        test.disk.rename("t-0", "elsewhere").unwrap();
+        test.replicas.flush.flush(partition, flush, None);
+        assert_eq!(test.replicas.metrics.snapshot().flush_failures, failures);
+    }
+}
