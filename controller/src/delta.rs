@@ -101,6 +101,7 @@ impl MetadataDelta {
             }
             MetadataRecord::ProducerIds { .. } => self.producer_ids_changed = true,
             MetadataRecord::Security(_) => self.security_changed = true,
+            MetadataRecord::Removals { .. } => {}
         }
     }
 

@@ -10,6 +10,7 @@
 mod brokers;
 mod configs;
 mod features;
+mod removals;
 mod security;
 mod topics;
 
@@ -20,11 +21,13 @@ use ottla_security::acl::Acls;
 use ottla_security::credential::Credentials;
 use ottla_security::quota::Quotas;
 
-use crate::record::MetadataRecord;
+use crate::record::{MetadataRecord, PartitionRecord, RemovedReplica};
+use crate::version::Level;
 
 pub use brokers::{BrokerImage, BrokersImage};
 pub use configs::ConfigsImage;
 pub use features::FeaturesImage;
+pub use removals::RemovalsImage;
 pub use topics::{PartitionImage, TopicImage, TopicsImage};
 
 /// Everything the cluster knows at position `applied` of the metadata log.
@@ -43,6 +46,7 @@ pub struct MetadataImage {
     pub acls: Arc<Acls>,
     pub credentials: Arc<Credentials>,
     pub quotas: Arc<Quotas>,
+    pub removals: Arc<RemovalsImage>,
     /// Ids below this one are handed out.
     pub next_producer_id: ProducerId,
 }
@@ -61,6 +65,7 @@ impl MetadataImage {
             acls: Arc::default(),
             credentials: Arc::default(),
             quotas: Arc::default(),
+            removals: Arc::default(),
             next_producer_id: ProducerId(0),
         }
     }
@@ -72,6 +77,9 @@ impl MetadataImage {
             MetadataRecord::Cluster { cluster_id } => self.cluster_id = cluster_id.clone(),
             MetadataRecord::Feature { name, level, epoch } => {
                 Arc::make_mut(&mut self.features).finalize(name, *level, *epoch);
+                if Level::of(self) < Level::HISTORY {
+                    self.removals = Arc::default();
+                }
             }
             MetadataRecord::BrokerRegistration(r) => Arc::make_mut(&mut self.brokers).register(r),
             MetadataRecord::BrokerUnregistered { broker_id } => {
@@ -89,9 +97,15 @@ impl MetadataImage {
             MetadataRecord::RemoveTopic { topic_id } => {
                 if let Some(name) = Arc::make_mut(&mut self.topics).remove(*topic_id) {
                     Arc::make_mut(&mut self.configs).remove_topic(&name);
+                    if Level::of(self) >= Level::HISTORY {
+                        Arc::make_mut(&mut self.removals).add(&[*topic_id], &[]);
+                    }
                 }
             }
-            MetadataRecord::Partition(r) => Arc::make_mut(&mut self.topics).set_partition(r),
+            MetadataRecord::Partition(r) => {
+                self.note_removed_replicas(r);
+                Arc::make_mut(&mut self.topics).set_partition(r);
+            }
             MetadataRecord::PartitionChange(r) => {
                 Arc::make_mut(&mut self.topics).change_partition(r);
             }
@@ -114,6 +128,31 @@ impl MetadataImage {
                 self.next_producer_id = *next_producer_id;
             }
             MetadataRecord::Security(record) => security::apply(self, record.clone()),
+            MetadataRecord::Removals { topics, replicas } => {
+                Arc::make_mut(&mut self.removals).add(topics, replicas);
+            }
+        }
+    }
+
+    /// Remembers the replicas that the partition has now and `next` lacks.
+    fn note_removed_replicas(&mut self, next: &PartitionRecord) {
+        let topic = self.topics.by_id(next.topic_id);
+        let Some(current) = topic.and_then(|topic| topic.partition(next.partition)) else {
+            return;
+        };
+        let removed = current
+            .replicas
+            .iter()
+            .filter(|id| !next.replicas.contains(id));
+        let removed = removed.map(|broker_id| RemovedReplica {
+            topic_id: next.topic_id,
+            partition: next.partition,
+            broker_id: *broker_id,
+            leader_epoch: next.leader_epoch,
+        });
+        let removed: Vec<_> = removed.collect();
+        if !removed.is_empty() && Level::of(self) >= Level::HISTORY {
+            Arc::make_mut(&mut self.removals).add(&[], &removed);
         }
     }
 
@@ -130,6 +169,7 @@ impl MetadataImage {
         self.features.snapshot(&mut records);
         self.brokers.snapshot(&mut records);
         self.topics.snapshot(&mut records);
+        self.removals.snapshot(&mut records);
         self.configs.snapshot(&mut records);
         security::snapshot(self, &mut records);
         if self.next_producer_id != ProducerId(0) {

@@ -119,6 +119,16 @@ pub struct PartitionChangeRecord {
     pub partition_epoch: PartitionEpoch,
 }
 
+/// A broker stopped being a replica of a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RemovedReplica {
+    pub topic_id: TopicId,
+    pub partition: i32,
+    pub broker_id: BrokerId,
+    /// The first leader epoch without that replica.
+    pub leader_epoch: LeaderEpoch,
+}
+
 /// One change of who may do what, and how much. `None` removes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SecurityRecord {
@@ -186,6 +196,12 @@ pub enum MetadataRecord {
         next_producer_id: ProducerId,
     },
     Security(SecurityRecord),
+    /// Earlier deletions of topics and removals of replicas, the oldest first. Only snapshots have
+    /// this record, and only from `Level::HISTORY` on.
+    Removals {
+        topics: Vec<TopicId>,
+        replicas: Vec<RemovedReplica>,
+    },
 }
 
 #[cfg(test)]

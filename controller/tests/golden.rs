@@ -14,8 +14,8 @@ use ottla_controller::command::{CreateTopics, NewTopic, RegisterBroker, TopicDef
 use ottla_controller::decide::supported_features;
 use ottla_controller::record::{
     BrokerEndpoint, BrokerEpoch, BrokerRegistrationRecord, ConfigResource, FeatureRange,
-    MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord, SecurityRecord,
-    decode_batch, encode_batch,
+    MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord, RemovedReplica,
+    SecurityRecord, decode_batch, encode_batch,
 };
 use ottla_controller::{Command, Controller, ControllerOptions};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, ProducerId, TopicId};
@@ -82,6 +82,18 @@ fn records() -> Vec<(&'static str, MetadataRecord)> {
             },
         ),
         ("remove_topic.1", MetadataRecord::RemoveTopic { topic_id }),
+        (
+            "removals.1",
+            MetadataRecord::Removals {
+                topics: vec![topic_id],
+                replicas: vec![RemovedReplica {
+                    topic_id,
+                    partition: 5,
+                    broker_id: BrokerId(300),
+                    leader_epoch: LeaderEpoch(7),
+                }],
+            },
+        ),
         (
             "partition.1",
             MetadataRecord::Partition(PartitionRecord {

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::{
     BrokerEndpoint, BrokerEpoch, BrokerRegistrationRecord, ConfigResource, FeatureRange,
-    MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord,
+    MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord, RemovedReplica,
 };
 
 const BATCH_FORMAT: u8 = 1;
@@ -41,6 +41,7 @@ const REMOVE_ACL: u8 = 14;
 const SCRAM: u8 = 15;
 const TOKEN: u8 = 16;
 const QUOTA: u8 = 17;
+const REMOVALS: u8 = 18;
 const UNCLEAN_ELECTION: u8 = 19;
 
 const RESOURCE_TOPIC: u8 = 2;
@@ -156,6 +157,7 @@ fn encode_record(out: &mut Vec<u8>, record: &MetadataRecord) {
             out.extend_from_slice(&next_producer_id.0.to_be_bytes());
         }
         MetadataRecord::Security(record) => security::encode(out, record),
+        MetadataRecord::Removals { topics, replicas } => encode_removals(out, topics, replicas),
     }
 }
 
@@ -225,6 +227,7 @@ fn decode_record(bytes: &[u8]) -> Result<MetadataRecord, RecordError> {
         PRODUCER_IDS => MetadataRecord::ProducerIds {
             next_producer_id: ProducerId(r.i64()?),
         },
+        REMOVALS => decode_removals(r)?,
         _ => MetadataRecord::Security(security::decode(r, record_type)?),
     };
     reader.end()?;
@@ -380,6 +383,37 @@ fn decode_change(
         record.elr = r.brokers()?;
     }
     Ok(record)
+}
+
+fn encode_removals(out: &mut Vec<u8>, topics: &[TopicId], replicas: &[RemovedReplica]) {
+    out.push(REMOVALS);
+    put_varint(out, topics.len() as u64);
+    for topic_id in topics {
+        out.extend_from_slice(topic_id.0.as_bytes());
+    }
+    put_varint(out, replicas.len() as u64);
+    for replica in replicas {
+        out.extend_from_slice(replica.topic_id.0.as_bytes());
+        out.extend_from_slice(&replica.partition.to_be_bytes());
+        out.extend_from_slice(&replica.broker_id.0.to_be_bytes());
+        out.extend_from_slice(&replica.leader_epoch.0.to_be_bytes());
+    }
+}
+
+fn decode_removals(r: &mut Reader<'_>) -> Result<MetadataRecord, RecordError> {
+    let count = r.count(16)?;
+    let topics = (0..count).map(|_| r.topic_id()).collect::<Result<_, _>>()?;
+    let count = r.count(28)?;
+    let mut replicas = Vec::with_capacity(count);
+    for _ in 0..count {
+        replicas.push(RemovedReplica {
+            topic_id: r.topic_id()?,
+            partition: r.partition()?,
+            broker_id: r.broker_id()?,
+            leader_epoch: LeaderEpoch(r.i32()?),
+        });
+    }
+    Ok(MetadataRecord::Removals { topics, replicas })
 }
 
 fn encode_resource(out: &mut Vec<u8>, resource: &ConfigResource) {
