@@ -6,9 +6,14 @@ import { fill, h, keepFresh, tile, title } from "./dom.js";
 import { count, size } from "./format.js";
 
 /**
+ * @typedef {{severity: string, node: number | null, cause: string, next: string, count: number,
+ *   of: string[]}} Problem
+ */
+/**
  * @typedef {object} Cluster
  * @property {keyof typeof VERDICTS} verdict
  * @property {string[]} reasons
+ * @property {Problem[]} problems
  * @property {string} cluster_id
  * @property {string} version
  * @property {number} node_id
@@ -23,8 +28,10 @@ import { count, size } from "./format.js";
 const VERDICTS = {
   healthy: ["good", "Healthy"],
   degraded: ["warning", "Degraded"],
+  unknown: ["warning", "Cannot tell"],
   unavailable: ["bad", "Partly unavailable"],
 };
+const NAMED_MAX = 10;
 const SAMPLES_MAX = 90;
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -51,12 +58,31 @@ export function overviewPage(left) {
 }
 
 /** @param {Cluster} cluster */
-function verdict({ verdict, reasons }) {
+function verdict({ verdict, reasons, problems }) {
   const [colour, word] = VERDICTS[verdict];
-  const why = reasons.length
-    ? h("ul", {}, ...reasons.map((reason) => h("li", {}, reason)))
-    : h("p", {}, "Every partition has a leader, and all its replicas are in sync.");
-  return h("section", `card verdict ${colour}`, h("h2", {}, word), why);
+  return h(
+    "section",
+    `card verdict ${colour}`,
+    h("h2", {}, word),
+    reasons.length === 0 &&
+      h("p", {}, "Every partition has a leader, and all its replicas are in sync."),
+    problems.length > 0 && h("ul", {}, ...problems.map(problemItem)),
+  );
+}
+
+/** @param {Problem} problem */
+function problemItem({ severity, node, cause, next, count: affected, of }) {
+  const names = of.slice(0, NAMED_MAX);
+  if (names.length > 0 && affected > names.length) {
+    names.push(`and ${count(affected - names.length)} more`);
+  }
+  const text = [
+    severity === "remark" ? "Remark: " : "",
+    node === null ? "" : `node ${node}: `,
+    cause,
+    names.length > 0 ? ` (${names.join(", ")})` : "",
+  ];
+  return h("li", {}, text.join(""), h("div", "faint", `Next: ${next}`));
 }
 
 /** @param {Cluster} cluster */

@@ -377,6 +377,7 @@ impl ControllerDriver {
         let quorum = self.quorum(now);
         self.tell_office(&quorum, now);
         if !events.is_empty() {
+            crate::observe::changes::log_quorum(&self.mailbox.quorum.load(), &quorum);
             self.mailbox.quorum.store(Arc::new(quorum));
             let applied = self.controller.image().applied;
             self.mailbox.applied.store(applied.0, Ordering::Release);

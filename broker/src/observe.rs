@@ -1,12 +1,15 @@
 //! The broker as `/metrics` looks at it: a sample of its partitions, its cluster and its caches,
 //! taken when somebody asks.
 
+pub(crate) mod changes;
 pub mod clients;
 pub mod groups;
 pub mod leaders;
+pub mod problems;
 mod unread;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use ottla_controller::image::{BrokerImage, PartitionImage, TopicImage};
 use ottla_controller::{MetadataDelta, MetadataImage};
@@ -34,12 +37,7 @@ pub fn observe(broker: &Broker) -> Observation {
             .iter()
             .flat_map(|topic| samples(broker, topic))
             .collect(),
-        log_dirs: broker
-            .replicas
-            .log_dirs
-            .iter()
-            .map(|dir| log_dir(dir))
-            .collect(),
+        log_dirs: log_dirs(broker),
         certificates: broker
             .certificates
             .get()
@@ -71,7 +69,7 @@ pub fn observe(broker: &Broker) -> Observation {
         cleaner: broker.replicas.cleaner.sample(),
         scrub: broker.replicas.scrubber.sample(),
         archive: broker.replicas.hold.sample(&broker.replicas),
-        damaged: broker.replicas.scrubber.worries(),
+        problems: problems::problems(broker),
     }
 }
 
@@ -122,11 +120,17 @@ fn open_transactions(broker: &Broker) -> (usize, i64) {
     (count, oldest_ms)
 }
 
-fn log_dir(dir: &LogDir) -> LogDirSample {
+/// The state of each log directory. It waits for no disk.
+pub fn log_dirs(broker: &Broker) -> Vec<LogDirSample> {
+    let (dirs, now) = (broker.replicas.log_dirs.iter(), broker.clock.now());
+    dirs.map(|dir| log_dir(dir, now)).collect()
+}
+
+fn log_dir(dir: &LogDir, now: Instant) -> LogDirSample {
     let known = |bytes: u64| (dir.is_online() && bytes < u64::MAX).then_some(bytes);
     LogDirSample {
         path: Arc::clone(&dir.path),
-        state: match (dir.is_online(), dir.hang.hangs()) {
+        state: match (dir.is_online(), dir.is_hung(now)) {
             (true, false) => dir.space.room().name(),
             (true, true) => "hung",
             (false, _) => "offline",
@@ -149,11 +153,14 @@ fn samples(broker: &Broker, topic: &Arc<TopicImage>) -> Vec<PartitionSample> {
         .zip(&topic.partitions)
         .map(|(index, assigned)| {
             let partition = hosted.as_ref().and_then(|topic| topic.partition(index));
-            let followers = partition.map(|partition| partition.lags(now));
+            // A write that hangs holds the partition's lock, and the scrape must report that disk.
+            let readable = partition.filter(|partition| !partition.log_dir().is_hung(now));
+            let followers = readable.map(|partition| partition.lags(now));
             let followers = followers.unwrap_or_default().into_iter();
             let followers = followers.map(|(id, lag)| (id.0, lag.as_millis() as u64));
             PartitionSample {
                 followers: followers.collect(),
+                log: readable.and_then(|partition| log_sample(partition)),
                 ..sample(topic, index, assigned, partition, min_insync)
             }
         })
@@ -176,7 +183,7 @@ fn sample(
         replicas: assigned.replicas.len(),
         in_sync_replicas: assigned.isr.len(),
         min_insync_replicas: min_insync.min(assigned.replicas.len()),
-        log: partition.and_then(|partition| log_sample(partition)),
+        log: None,
         followers: Vec::new(),
         counts: partition
             .map(|partition| partition.counters.counts())

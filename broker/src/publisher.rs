@@ -16,6 +16,7 @@ use ottla_replica::assignments;
 use parking_lot::Mutex;
 
 use crate::broker::{Broker, Done};
+use crate::observe::changes;
 
 /// So many steps wait for a start to end.
 const HELD_MAX: usize = 1_000;
@@ -141,6 +142,7 @@ impl Publisher {
             match step {
                 Step::Applied { image, delta } => {
                     crate::observe::count_isr_changes(broker, &image, &delta);
+                    changes::log_metadata(&broker.metadata.image(), &image, &delta);
                     let same_acls = Arc::ptr_eq(&broker.metadata.image().acls, &image.acls);
                     let configs = Arc::clone(&broker.metadata.image().configs);
                     assignments::apply(&broker.replicas, &image, &delta, now);

@@ -6,3 +6,4 @@ mod compacted_offsets;
 mod failures;
 mod mover;
 mod recovery;
+mod strays;

@@ -23,6 +23,9 @@ pub use ottla_client::blocking::Access;
 
 use crate::fault::{Exit, Fault, Outcome};
 
+/// At most this many brokers are asked at the same time.
+const THREADS_MAX: usize = 32;
+
 /// How to reach a cluster; from `-b`, `-X`, `--command-config` and `--timeout`.
 #[derive(Debug, Clone)]
 pub struct ClientOptions {
@@ -166,6 +169,49 @@ impl Cluster {
         outcome
     }
 
+    /// Runs `ask` for several brokers at the same time, each on a connection of its own.
+    pub(crate) fn on_each_broker<T: Send>(
+        &self,
+        node_ids: &[i32],
+        timeout: Duration,
+        ask: impl Fn(&mut Connection) -> Outcome<T> + Sync,
+    ) -> Vec<(i32, Outcome<T>)> {
+        let options = ClientOptions {
+            timeout,
+            ..self.options.clone()
+        };
+        let (options, ask) = (&options, &ask);
+        let mut answers = Vec::new();
+        for node_ids in node_ids.chunks(THREADS_MAX) {
+            std::thread::scope(|scope| {
+                let threads = node_ids.iter().map(|id| {
+                    let address = self.reachable_at(*id);
+                    let thread =
+                        scope.spawn(move || ask(&mut Connection::open(address?, options)?));
+                    (*id, thread)
+                });
+                for (id, thread) in threads.collect::<Vec<_>>() {
+                    let answer = thread.join();
+                    answers.push((id, answer.unwrap_or_else(|p| std::panic::resume_unwind(p))));
+                }
+            });
+        }
+        answers
+    }
+
+    fn reachable_at(&self, node_id: i32) -> Outcome<&String> {
+        let address = match self.own == Some(node_id) {
+            true => self.options.bootstrap.first(),
+            false => self.addresses.get(&node_id),
+        };
+        address.ok_or_else(|| {
+            let what = format!("broker {node_id} is not known");
+            Fault::new("E1106", Exit::Unreachable, what)
+                .why("the metadata names it, but gives no address for it")
+                .hint("the broker may be down; try again")
+        })
+    }
+
     /// Asks the controller, which in a Kafka 4 cluster is any live broker.
     pub fn on_controller<R>(&mut self, build: impl FnOnce(i16) -> R) -> Outcome<R::Response>
     where
@@ -181,19 +227,7 @@ impl Cluster {
     /// The connection to broker `node_id`, opened when needed.
     pub fn connection(&mut self, node_id: i32) -> Outcome<&mut Connection> {
         if !self.connections.contains_key(&node_id) {
-            let address = match self.own == Some(node_id) {
-                true => self.options.bootstrap.first(),
-                false => self.addresses.get(&node_id),
-            };
-            let address = address.ok_or_else(|| {
-                Fault::new(
-                    "E1106",
-                    Exit::Unreachable,
-                    format!("broker {node_id} is not known"),
-                )
-                .why("the metadata names it, but gives no address for it")
-                .hint("the broker may be down; try again")
-            })?;
+            let address = self.reachable_at(node_id)?;
             let opened = Connection::open(address, &self.options).map_err(|fault| {
                 if fault.exit == Exit::Auth {
                     return fault;

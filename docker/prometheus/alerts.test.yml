@@ -19,6 +19,12 @@ tests:
       - { series: 'ottla_scrub_damaged_places', values: 0x10 1x60 }
       - { series: 'ottla_archive_backup_age_seconds', values: 0+60x70 }
       - { series: 'ottla_archive_interval_seconds', values: 300x70 }
+      - { series: 'ottla_health_problems{problem="no_lease"}', values: 0x10 1x60 }
+      - { series: 'ottla_health_problems{problem="metadata_stalled"}', values: 0x10 1x60 }
+      - { series: 'ottla_health_problems{problem="voters_behind"}', values: 0x10 1x60 }
+      - { series: 'ottla_health_problems{problem="replicas_offline"}', values: 0x10 1x60 }
+      - { series: 'ottla_health_problems{problem="log_dir_low"}', values: 0x10 1x60 }
+      - { series: 'ottla_health_problems{problem="records_quarantined"}', values: 0x10 1x60 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -35,3 +41,18 @@ tests:
           - { labels: '{alertname="OttlaDirectoryUnusable"}', value: 1 }
           - { labels: '{alertname="OttlaDataDamaged"}', value: 1 }
           - { labels: '{alertname="OttlaArchiveBehind"}', value: 1 }
+          - { labels: '{alertname="OttlaNodeCutOff"}', value: 1 }
+          - { labels: '{alertname="OttlaMetadataStalled"}', value: 1 }
+          - { labels: '{alertname="OttlaNodeMissing"}', value: 1 }
+          - { labels: '{alertname="OttlaReplicasOffline"}', value: 1 }
+          - { labels: '{alertname="OttlaDiskLow"}', value: 1 }
+          - { labels: '{alertname="OttlaRecordsAtRisk"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'ottla_health_problems{problem="reassignment_waiting"}', values: 1x400 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 5h, exp_samples: [] }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 390m
+        exp_samples:
+          - { labels: '{alertname="OttlaReassignmentStuck"}', value: 1 }

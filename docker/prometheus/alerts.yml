@@ -85,3 +85,52 @@ groups:
         annotations:
           summary: "Backups are overdue, or records were removed before they were archived"
           runbook: "The brokers' logs name the cause. Mend the store, or add disk: retention waits for the archive until a disk is short of room. Then run `ottla backup verify`."
+      - alert: OttlaNodeCutOff
+        expr: ottla_health_problems{problem=~"no_controller|no_lease"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has no contact with an active controller"
+          runbook: "Its metadata may be stale. Start a majority of the voters, and check that this node reaches their controller listeners."
+      - alert: OttlaMetadataStalled
+        expr: ottla_health_problems{problem="metadata_stalled"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its metadata log"
+          runbook: "Free space on the disk of its metadata log, or repair that disk."
+      - alert: OttlaNodeMissing
+        expr: max by (job, problem) (ottla_health_problems{problem=~"brokers_fenced|voters_behind"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} nodes are missing: {{ $labels.problem }}"
+          runbook: "`ottla cluster health` names them. Start them, and stop no other node."
+      - alert: OttlaReplicasOffline
+        expr: ottla_health_problems{problem="replicas_offline"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} offline replicas"
+          runbook: "Its log names the disk error. Repair the disk, then restart the broker."
+      - alert: OttlaDiskLow
+        expr: ottla_health_problems{problem="log_dir_low"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has little room on a disk"
+          runbook: "`GET /health` on it names the directory. Add space, delete topics, or lower `retention.ms` or `retention.bytes`."
+      - alert: OttlaRecordsAtRisk
+        expr: ottla_health_problems{problem=~"records_quarantined|possible_data_loss"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.problem }}"
+          runbook: "`ottla cluster health` names a folder on that broker. Restore the records if they are needed, then move or remove the folder."
+      - alert: OttlaReassignmentStuck
+        expr: max by (job, problem) (ottla_health_problems{problem="reassignment_waiting"}) > 0
+        for: 6h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} reassignments are waiting for replicas"
+          runbook: "`ottla cluster health` names the brokers that they wait for. Start those, or cancel the reassignment."

@@ -453,8 +453,9 @@ pub(crate) const ROUTES: &[Route] = &[
         .prints(r#"{"log_dirs":[{..."state":"online"...}],"phase":"ready",..."status":"ready"}"#),
     route("GET", "/health", || get(health::health))
         .help(
-            "As `/ready`, with reasons to worry: offline partitions and log directories, little \
-             room on a disk, damaged segments. With reasons the status is `degraded`.",
+            "As `/ready`, with the problems that this node knows of itself and of the cluster. \
+             With `reasons` the status is `degraded`. `problems` is there unless it is empty, and \
+             gives the id, the cause and the next step of each reason and remark.",
         )
         .open()
         .answers(&[(200, "clients are served, with or without reasons to worry"), (503, "they are not")])

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::health::Problem;
+
 use super::PartitionCounts;
 use super::recent::Latencies;
 
@@ -91,7 +93,7 @@ pub struct OffsetSample {
 #[derive(Clone, Debug)]
 pub struct LogDirSample {
     pub path: Arc<str>,
-    /// `online`, `low`, `full`, `read-only` or `offline`.
+    /// `online`, `low`, `full`, `read-only`, `hung` or `offline`.
     pub state: &'static str,
     /// Why it is offline.
     pub failure: Option<String>,
@@ -197,8 +199,8 @@ pub struct Observation {
     pub cleaner: CleanerSample,
     pub scrub: ScrubSample,
     pub archive: ArchiveSample,
-    /// Damaged places that the scrub knows, each in a few words.
-    pub damaged: Vec<String>,
+    /// What `/health` reports.
+    pub problems: Vec<Problem>,
 }
 
 /// This process at one moment, as the system sees it.

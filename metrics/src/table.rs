@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_coordinator::turn::{RebalanceCause, RemovalCause};
+use ottla_protocol::health::NODE_KINDS;
 use ottla_storage::log::Reason;
 
 use super::exposition::{Gathered, Samples};
@@ -729,11 +730,26 @@ pub const METRICS: &[Metric] = &[
     ),
     row(
         Gauge,
+        "ottla_health_problems",
+        "",
+        &["problem"],
+        "For each kind of problem that /health reports: how many partitions, brokers or files it \
+        affects, as this node sees it; 0 while it is absent.",
+        |gathered, samples| {
+            for kind in NODE_KINDS {
+                let problems = gathered.observation.problems.iter();
+                let count = problems.filter(|one| one.is(*kind)).map(|one| one.count);
+                samples.add(&[kind.id], count.sum::<usize>() as f64);
+            }
+        },
+    ),
+    row(
+        Gauge,
         "ottla_log_directory_state",
         "",
         &["log_dir", "state"],
         "Always 1: the state of a log directory: online, low (below the warning mark), full (records \
-        are refused), read-only or offline.",
+        are refused), read-only, hung or offline.",
         |gathered, samples| {
             for dir in &gathered.observation.log_dirs {
                 samples.add(&[&dir.path, dir.state], 1.0);

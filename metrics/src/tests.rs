@@ -81,7 +81,7 @@ fn observation() -> Observation {
             errors: 3,
             damaged: 4,
         },
-        damaged: vec!["t-0/00000000000000000000.log is damaged at 7".into()],
+        problems: vec![ottla_protocol::health::NO_LEASE.problem()],
         cleaner: CleanerSample {
             uncleanable: 2,
             ..CleanerSample::default()
@@ -218,6 +218,14 @@ fn value<'a>(text: &'a str, series: &str) -> &'a str {
         .unwrap_or_else(|| panic!("{series} is missing in\n{text}"));
     assert_eq!(lines.next(), None, "{series} appears twice");
     found
+}
+
+#[test]
+fn every_kind_of_problem_has_a_series_also_while_it_is_absent() {
+    let text = answer(Detail::Nameless);
+    let of = |id| value(&text, &format!("ottla_health_problems{{problem=\"{id}\"}}"));
+    assert_eq!(of("no_lease").parse(), Ok(1.0));
+    assert_eq!(of("no_controller").parse(), Ok(0.0));
 }
 
 #[test]

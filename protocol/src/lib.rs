@@ -13,6 +13,7 @@ pub mod fetch_writer;
 pub mod frame;
 pub mod guard;
 pub mod header;
+pub mod health;
 pub mod lag;
 pub mod leader_hint;
 pub mod link;

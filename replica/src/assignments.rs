@@ -339,16 +339,17 @@ pub fn remove_log(replicas: &ReplicaManager, place: &LogDir, name: &TopicPartiti
 pub fn set_aside(replicas: &ReplicaManager, place: &LogDir, dir: &str) {
     let disk = &place.disk;
     let unique = Uuid::from_u128(replicas.rng.lock().random());
-    let path = format!("{dir}.{}-stray", unique.simple());
+    let path = layout::stray_dir(dir, unique);
     match disk.rename(dir, &path).and_then(|()| disk.sync_dir("")) {
         Ok(()) => tracing::warn!(
             log_dir = %place.path,
             dir,
             path,
-            "kept a log that belongs to no topic of the cluster"
+            "renamed a stray log, which belongs to no replica of this broker"
         ),
         Err(error) => tracing::error!(dir, %error, "a log of no topic could not be moved away"),
     }
+    replicas.strays.found(place, &path);
 }
 
 fn configure_topic(

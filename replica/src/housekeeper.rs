@@ -22,6 +22,7 @@ use crate::log_starts;
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
 use crate::retention::Keeper;
+use crate::strays;
 use crate::trust::{self, Trust};
 
 /// How often files that nobody uses are closed while very many are open.
@@ -221,6 +222,9 @@ impl Housekeeper {
             self.next_space = now + SPACE_EVERY;
             if look_at_disks(replicas, &self.scope) {
                 self.keeper.hurry(now);
+            }
+            for dir in &self.scope.online(replicas) {
+                strays::review(replicas, dir, now);
             }
         }
         let next_retention = self.keeper.run(replicas, now);

@@ -32,6 +32,7 @@ pub mod readiness;
 pub mod recovery;
 pub mod retention;
 pub mod scrubber;
+pub mod strays;
 pub mod sync;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

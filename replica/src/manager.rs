@@ -35,6 +35,7 @@ use crate::mover::Mover;
 use crate::partition::map::{HostedTopic, PartitionMap};
 use crate::retention::Retention;
 use crate::scrubber::Scrubber;
+use crate::strays::Strays;
 use crate::trust::LastRun;
 
 /// Told why the broker cannot go on.
@@ -79,6 +80,7 @@ pub struct ReplicaManager {
     pub hold: Hold,
     pub mover: Mover,
     pub scrubber: Scrubber,
+    pub strays: Strays,
     /// What the newest batches of all partitions may take in memory.
     pub tail_budget: Arc<TailBudget>,
     /// How large a segment is before zeros are written ahead of small syncs; smaller in the
@@ -138,6 +140,7 @@ impl ReplicaManager {
             hold: Hold::new(seams.clock.wall_ms()),
             mover: Mover::default(),
             scrubber: Scrubber::default(),
+            strays: Strays::default(),
             tail_budget: TailBudget::new(tail_bytes),
             zeros_from_bytes: AtomicU32::new(ZEROS_FROM_BYTES),
             tenants: OnceLock::new(),

@@ -679,6 +679,12 @@ impl Partition {
         self.with(|inner, _| matches!(inner.slot, LogSlot::Offline))
     }
 
+    /// The same without waiting for a disk. Nobody holds the lock of an offline partition for long.
+    pub fn is_known_offline(&self) -> bool {
+        let inner = self.inner.try_lock_for(Duration::from_millis(1));
+        inner.is_some_and(|inner| matches!(inner.slot, LogSlot::Offline))
+    }
+
     /// Flushes and closes the log for a clean shutdown. Later requests get `NotHosted`. A log that
     /// is offline cannot be closed: the next start must not trust what the kernel remembers of it.
     pub fn close(&self) -> Result<(), LogError> {

@@ -649,7 +649,7 @@ fn sort_out(
             }
             DirName::Partition(name) => folders.push(name),
             DirName::Future => futures.push(entry.name),
-            DirName::Stray | DirName::Other => {}
+            DirName::Stray | DirName::Other => replicas.strays.found(dir, &entry.name),
         }
     }
     Ok((folders, futures))

@@ -139,6 +139,20 @@ pub fn future_dir(partition: &TopicPartition, unique: Uuid) -> String {
     format!("{}{suffix}", topic.get(..len).unwrap_or_default())
 }
 
+/// The name under which a folder is kept that belongs to no replica. A long name loses its first
+/// characters, so that the partition's number stays in it.
+pub fn stray_dir(folder: &str, unique: Uuid) -> String {
+    let suffix = format!(".{}-stray", unique.simple());
+    let excess = (folder.len() + suffix.len()).saturating_sub(NAME_SIZE_BYTES_MAX);
+    format!("{}{suffix}", folder.get(excess..).unwrap_or(folder))
+}
+
+/// The former name in a name of [`stray_dir`]; `None` for any other name.
+pub fn stray_origin(name: &str) -> Option<&str> {
+    let (origin, unique) = name.strip_suffix("-stray")?.rsplit_once('.')?;
+    Uuid::try_parse(unique).is_ok().then_some(origin)
+}
+
 /// The partition's number in a name of [`future_dir`]; the topic may be cut.
 pub fn future_index(name: &str) -> Option<i32> {
     let (partition, _) = name.strip_suffix("-future")?.rsplit_once('.')?;

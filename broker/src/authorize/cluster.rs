@@ -11,12 +11,15 @@ use super::{Asker, Right, Verdict, each, take_refused};
 use crate::audit::bounded;
 use crate::handlers::configs::resource::ResourceType;
 
-/// Everybody is told the brokers.
+/// Everybody is told the brokers. What the private tagged fields ask for needs the right.
 pub(super) fn describe(
-    _: &Asker,
+    asker: &Asker,
     [describe]: [Right; 1],
-    _: &mut api::DescribeClusterRequest,
+    request: &mut api::DescribeClusterRequest,
 ) -> Verdict<api::DescribeClusterResponse> {
+    if !request.unknown_tagged_fields.is_empty() && !asker.may(describe, CLUSTER) {
+        request.unknown_tagged_fields.clear();
+    }
     Verdict::amend(move |response: &mut api::DescribeClusterResponse, asker| {
         asker.narrow_cluster(&mut response.cluster_authorized_operations, describe);
     })

@@ -4,6 +4,7 @@ mod configure;
 mod describe;
 mod health;
 pub(super) mod log_dirs;
+mod strays;
 
 use clap::Subcommand;
 use ottla_cluster_client::fault::Outcome;

@@ -15,6 +15,7 @@ use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::health::troubles;
 use ottla_cluster_client::record::Record;
 use ottla_cluster_client::topics::{create, delete_all, new_topic};
+use ottla_protocol::health::NOT_AUTHORIZED;
 use ottla_protocol::messages::MetadataResponse;
 use serde_json::json;
 
@@ -272,13 +273,16 @@ fn advertised(told: &MetadataResponse, index: usize, options: &ClientOptions) ->
 }
 
 fn health(options: &ClientOptions) -> Outcome<String> {
-    let findings = troubles(&mut open(options)?)?.0;
-    if findings.is_empty() {
-        return Ok("every partition has a leader and all replicas in sync".to_owned());
+    let problems = troubles(&mut open(options)?)?.problems;
+    match &problems[..] {
+        [] => return Ok("every partition has a leader and all replicas in sync".to_owned()),
+        // An application's user need not have the rights of an operator.
+        [only] if only.is(NOT_AUTHORIZED) => return Ok(format!("not known: {}", only.summary(1))),
+        _ => {}
     }
-    let lines = findings
+    let lines = problems
         .iter()
-        .map(|(what, of)| format!("{what} ({})", of.len()));
+        .map(|one| format!("{} ({})", one.title(), one.count));
     Err(
         Fault::new("E1217", Exit::Unhealthy, "the cluster is not healthy")
             .why(Vec::from_iter(lines).join("\n"))

@@ -61,6 +61,21 @@ fn a_fetch_session_serves_its_user_for_as_long_as_the_right_lasts() {
 }
 
 #[test]
+fn health_cannot_tell_a_user_who_may_not_see_everything() {
+    let (server, _) = server("");
+    let refused = |line: &str, words: &str| {
+        let (is_ok, said) = ottla(&server, line);
+        assert!(!is_ok && said.contains(words), "{line}: {said}");
+    };
+    refused("cluster health", "DESCRIBE on the cluster");
+    refused("cluster can-stop 1", "cannot tell");
+    refused("cluster logdirs --strays", "does not list");
+    server.add_acl("reader", "allow describe cluster kafka-cluster");
+    assert!(ottla(&server, "cluster health").0);
+    refused("cluster can-stop 1", "more topic(s)");
+}
+
+#[test]
 fn who_fills_a_mirror_needs_cluster_action_and_write() {
     let (server, [open, hidden]) = server("");
     let (mut reader, mut orders) = (server.user("reader"), bytes::BytesMut::new());

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use ottla_client::blocking::{CallError, Client};
 use ottla_client::{ClientError, Software};
-use ottla_protocol::messages::{ProduceRequest, ProduceResponse, Request, Response};
+use ottla_protocol::messages::{
+    ApiVersionsRequest, ProduceRequest, ProduceResponse, Request, Response,
+};
 use ottla_security::tls;
 
-use super::ClientOptions;
+use super::{ClientOptions, str_bytes};
 use crate::fault::{Exit, Fault, Outcome};
 
 const SOFTWARE: Software = Software {
@@ -49,6 +51,16 @@ impl Connection {
         let learnt = client.learn_versions(SOFTWARE);
         learnt.map_err(|error| to.fault("ApiVersions", error))?;
         Ok(Self { client, to })
+    }
+
+    /// An ApiVersions request, whose response also lists the features.
+    pub(crate) fn versions_request(version: i16) -> ApiVersionsRequest {
+        match version {
+            ..3 => ApiVersionsRequest::default(),
+            _ => ApiVersionsRequest::default()
+                .with_client_software_name(str_bytes(SOFTWARE.name))
+                .with_client_software_version(str_bytes(SOFTWARE.version)),
+        }
     }
 
     /// The highest version of `R` that this client, the broker and `highest` allow.

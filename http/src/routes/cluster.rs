@@ -2,23 +2,25 @@
 
 use axum::Json;
 use ottla_broker::observe::clients::{self, ClientReport};
-use ottla_cluster_client::health::troubles;
+use ottla_cluster_client::health::{Findings, troubles};
+use ottla_protocol::health::{Problem, Severity};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::health::own_worries;
+use super::health::NAMED_MAX;
 use crate::problem::Answer;
 use crate::visit::Visit;
-
-/// So many brokers or partitions are named for each reason.
-const NAMED_MAX: usize = 10;
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Overview {
     /// `healthy`; `degraded` with reasons; `unavailable` when a partition or the metadata has no
-    /// leader.
+    /// leader; `unknown` when a broker does not answer or may have stale metadata.
     verdict: &'static str,
     reasons: Vec<String>,
+    /// The reasons in detail, then the remarks. Each has `id`, `severity`, `node`, `cause`, `next`,
+    /// `count` and `of`.
+    #[schemars(with = "Vec<serde_json::Map<String, serde_json::Value>>")]
+    problems: Vec<Problem>,
     cluster_id: String,
     /// The broker that answers.
     node_id: i32,
@@ -59,30 +61,14 @@ struct Traffic {
 
 pub(crate) async fn overview(node: Visit) -> Answer<Json<Overview>> {
     let shared = node.clone();
-    node.ask(move |cluster| {
-        let reasons = troubles(cluster)?.0.into_iter().map(|(what, mut of)| {
-            if of.len() > NAMED_MAX {
-                let more = of.split_off(NAMED_MAX).len();
-                of.push(format!("and {more} more"));
-            }
-            format!("{what} ({})", of.join(", "))
-        });
-        look(&shared, reasons.collect()).map(Json)
-    })
-    .await
+    node.ask(move |cluster| look(&shared, troubles(cluster)?).map(Json))
+        .await
 }
 
-fn look(node: &Visit, mut reasons: Vec<String>) -> Answer<Overview> {
+fn look(node: &Visit, findings: Findings) -> Answer<Overview> {
     let (broker, observation) = (node.broker()?, node.observation());
     let (image, quorum) = (broker.metadata.image(), broker.controller.quorum());
-    if quorum.leader.is_none() {
-        let why =
-            "the metadata has no leader: most controllers are away, or this broker is cut off";
-        reasons.insert(0, why.to_owned());
-    }
-    reasons.extend(own_worries(&observation));
     let partitions = || image.topics.iter().flat_map(|topic| &topic.partitions);
-    let is_led = quorum.leader.is_some() && partitions().all(|one| one.leader.0 >= 0);
     let brokers = observation.brokers.iter().map(|one| {
         let id = ottla_protocol::BrokerId(one.id);
         BrokerRow {
@@ -105,12 +91,14 @@ fn look(node: &Visit, mut reasons: Vec<String>) -> Answer<Overview> {
         traffic.bytes_out += partition.counts.bytes_out;
     }
     Ok(Overview {
-        verdict: match (is_led, reasons.is_empty()) {
-            (true, true) => "healthy",
-            (true, false) => "degraded",
-            (false, _) => "unavailable",
+        verdict: match findings.worst() {
+            None | Some(Severity::Remark) => "healthy",
+            Some(Severity::Unknown) => "unknown",
+            Some(Severity::Degraded) => "degraded",
+            Some(Severity::Unavailable) => "unavailable",
         },
-        reasons,
+        reasons: Vec::from_iter(findings.problems.iter().map(|one| one.summary(NAMED_MAX))),
+        problems: [findings.problems, findings.remarks].concat(),
         cluster_id: image.cluster_id.to_string(),
         node_id: broker.node_id.0,
         version: env!("CARGO_PKG_VERSION"),

@@ -2,14 +2,28 @@
 
 use axum::Json;
 use axum::http::StatusCode;
-use ottla_metrics::{LogDirSample, Observation, PartitionSample};
+use ottla_broker::observe::{self, problems::problems};
+use ottla_metrics::LogDirSample;
+use ottla_protocol::health::{self, Kind, Problem};
 use ottla_replica::readiness::Phase;
 use serde_json::{Value, json};
 
 use crate::state::This;
 
-/// So many damaged places are named one by one; the metric counts all of them.
-const DAMAGE_SHOWN_MAX: usize = 100;
+/// A reason names this many partitions, brokers or files.
+pub(super) const NAMED_MAX: usize = 10;
+/// Where HTTP needs a login, this open route gives names only for these kinds: the others name
+/// topics.
+const NAMED_TO_ALL: [Kind; 8] = [
+    health::VOTERS_BEHIND,
+    health::BROKERS_FENCED,
+    health::LOG_DIR_OFFLINE,
+    health::LOG_DIR_HUNG,
+    health::LOG_DIR_READ_ONLY,
+    health::LOG_DIR_FULL,
+    health::LOG_DIR_LOW,
+    health::SEGMENTS_DAMAGED,
+];
 
 /// The process runs and answers; nothing more.
 pub(crate) async fn live() -> Json<Value> {
@@ -20,10 +34,8 @@ pub(crate) async fn live() -> Json<Value> {
 pub(crate) async fn ready(node: This) -> (StatusCode, Json<Value>) {
     let progress = node.readiness.progress();
     let is_ready = progress.phase == Phase::Ready;
-    let dirs = match is_ready {
-        true => node.observation().log_dirs,
-        false => Vec::new(),
-    };
+    let broker = node.broker().ok().filter(|_| is_ready);
+    let dirs = broker.map_or_else(Vec::new, |broker| observe::log_dirs(&broker));
     let body = json!({
         "status": if is_ready { "ready" } else { "not ready" },
         "phase": progress.phase,
@@ -53,17 +65,23 @@ fn log_dir(dir: &LogDirSample) -> Value {
 pub(crate) async fn health(node: This) -> (StatusCode, Json<Value>) {
     let progress = node.readiness.progress();
     let is_ready = progress.phase == Phase::Ready;
-    let mut reasons = Vec::new();
-    if is_ready {
-        reasons = reasons_to_worry(&node.observation());
+    let broker = node.broker().ok().filter(|_| is_ready);
+    let mut problems = broker.map_or_else(Vec::new, |broker| problems(&broker));
+    if node.config.http_needs_login() {
+        problems.iter_mut().for_each(hide_topics);
     }
+    let reasons = problems.iter().filter(|problem| !problem.is_remark());
+    let reasons: Vec<String> = reasons.map(|problem| problem.summary(NAMED_MAX)).collect();
     let status = match (progress.phase, reasons.is_empty()) {
         (Phase::Ready, true) => "ok",
         (Phase::Ready, false) => "degraded",
         (Phase::Stopping, _) => "stopping",
         _ => "starting",
     };
-    let body = json!({ "status": status, "phase": progress.phase, "reasons": reasons });
+    let mut body = json!({ "status": status, "phase": progress.phase, "reasons": reasons });
+    if !problems.is_empty() {
+        body["problems"] = json!(problems);
+    }
     (status_of(is_ready), Json(body))
 }
 
@@ -75,54 +93,10 @@ fn status_of(is_ready: bool) -> StatusCode {
     }
 }
 
-fn reasons_to_worry(observation: &Observation) -> Vec<String> {
-    let mut reasons = own_worries(observation);
-    reasons.extend(partitions(observation, "have no leader", |one| {
-        one.leader < 0
-    }));
-    let is_behind = |one: &PartitionSample| one.in_sync_replicas < one.replicas;
-    reasons.extend(partitions(
-        observation,
-        "have replicas that are not in sync",
-        is_behind,
-    ));
-    reasons
-}
-
-/// What only this node knows: the state of its disks.
-pub(super) fn own_worries(observation: &Observation) -> Vec<String> {
-    let offline = partitions(
-        observation,
-        "are offline here after a disk error; restart the broker once the disk is repaired",
-        |one| one.leader == observation.node_id && one.log.is_none(),
-    );
-    let dirs = observation.log_dirs.iter().filter_map(worry_about);
-    let damaged = observation.damaged.iter().take(DAMAGE_SHOWN_MAX).cloned();
-    dirs.chain(offline).chain(damaged).collect()
-}
-
-fn partitions(
-    observation: &Observation,
-    what: &str,
-    concerned: impl Fn(&PartitionSample) -> bool,
-) -> Option<String> {
-    let count = observation
-        .partitions
-        .iter()
-        .filter(|one| concerned(one))
-        .count();
-    (count > 0).then(|| format!("{count} partition(s) {what}"))
-}
-
-fn worry_about(dir: &LogDirSample) -> Option<String> {
-    let what = match (dir.state, &dir.failure) {
-        (_, Some(why)) => format!("is offline: {why}"),
-        ("low", _) => "has little room on its disk".to_owned(),
-        ("full", _) => "has a full disk: records and new topics are refused".to_owned(),
-        ("read-only", _) => "is read-only: records are refused".to_owned(),
-        _ => return None,
-    };
-    Some(format!("log directory {} {what}", dir.path))
+fn hide_topics(problem: &mut Problem) {
+    if !NAMED_TO_ALL.iter().any(|kind| problem.is(*kind)) {
+        problem.of.clear();
+    }
 }
 
 #[cfg(test)]
@@ -130,25 +104,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_that_is_led_here_without_its_log_is_a_reason_to_worry() {
-        let offline = PartitionSample {
-            topic: "t".into(),
-            partition: 0,
-            leader: 1,
-            preferred_leader: 1,
-            replicas: 1,
-            in_sync_replicas: 1,
-            min_insync_replicas: 1,
-            log: None,
-            followers: Vec::new(),
-            counts: ottla_metrics::PartitionCounts::default(),
+    fn without_a_login_partitions_are_counted_and_only_brokers_are_named() {
+        let shown = |kind: Kind| {
+            let mut problem = kind.of(["name".to_owned()]).unwrap();
+            hide_topics(&mut problem);
+            (problem.count, problem.of.len())
         };
-        let seen_by = |node_id| Observation {
-            node_id,
-            partitions: vec![offline.clone()],
-            ..Observation::default()
-        };
-        assert!(reasons_to_worry(&seen_by(1))[0].starts_with("1 partition(s) are offline here"));
-        assert!(reasons_to_worry(&seen_by(2)).is_empty());
+        assert_eq!(shown(health::PARTITIONS_OFFLINE), (1, 0));
+        assert_eq!(shown(health::RECORDS_QUARANTINED), (1, 0));
+        assert_eq!(shown(health::BROKERS_FENCED), (1, 1));
     }
 }

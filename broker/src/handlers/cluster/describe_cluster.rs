@@ -1,15 +1,22 @@
 //! DescribeCluster: the cluster's id, its brokers as one listener sees them, and whom to ask for
-//! changes.
+//! changes. In private tagged fields it also gives this broker's health report and stray folders.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::health::{REPORT_TAG, Report, STRAYS_TAG};
 use ottla_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use ottla_security::acl::{Operation, ResourceType};
 
+use crate::authorize::would_allow;
 use crate::broker::Cluster;
 use crate::context::RequestContext;
 use crate::handlers::wire::{
     ALL_CLUSTER_OPERATIONS, OPERATIONS_NOT_ASKED, address, broker_id, text,
 };
+use crate::observe::problems::problems;
 use crate::reply::Reply;
 
 /// Brokers; the other type, 2, asks a controller for the controllers.
@@ -50,8 +57,45 @@ pub fn handle(
             .with_cluster_id(text(&image.cluster_id))
             .with_controller_id(broker_id(cluster.node_id))
             .with_brokers(brokers.collect())
-            .with_cluster_authorized_operations(operations),
+            .with_cluster_authorized_operations(operations)
+            .with_unknown_tagged_fields(private_fields(ctx, &request)),
     )
+}
+
+/// The guard has removed the tags from the request of a user who may not describe the cluster.
+fn private_fields(
+    ctx: &RequestContext<'_>,
+    request: &DescribeClusterRequest,
+) -> BTreeMap<i32, Bytes> {
+    let mut fields = BTreeMap::new();
+    if request.unknown_tagged_fields.contains_key(&REPORT_TAG) {
+        fields.insert(REPORT_TAG, json(&report(ctx)));
+    }
+    if request.unknown_tagged_fields.contains_key(&STRAYS_TAG) {
+        fields.insert(STRAYS_TAG, json(&ctx.broker.replicas.strays.list()));
+    }
+    fields
+}
+
+/// The report names topics to whoever may describe the cluster, as DescribeLogDirs does.
+fn report(ctx: &RequestContext<'_>) -> Report {
+    let (broker, who) = (ctx.broker, ctx.client.identity());
+    let may_describe =
+        |name: &str| would_allow(broker, &who, Operation::Describe, ResourceType::Topic, name);
+    let image = broker.metadata.image();
+    let hidden = image
+        .topics
+        .iter()
+        .filter(|topic| !may_describe(&topic.name));
+    Report {
+        node_id: broker.node_id.0,
+        problems: problems(broker),
+        hidden_topics: hidden.count(),
+    }
+}
+
+fn json(value: &impl serde::Serialize) -> Bytes {
+    Bytes::from(serde_json::to_vec(value).expect("texts and integers are JSON"))
 }
 
 fn wrong_endpoint(endpoint_type: i8) -> DescribeClusterResponse {

@@ -1,7 +1,10 @@
 //! AlterReplicaLogDirs: moves replicas between the directories of this broker. The answer says that
-//! the move was begun; DescribeLogDirs shows how far it has come.
+//! the move was begun; DescribeLogDirs shows how far it has come. A private tagged field names
+//! stray folders to remove.
 
+use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::health::{REMOVE_STRAYS_TAG, StrayFolder};
 use ottla_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDir;
 use ottla_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -34,7 +37,14 @@ pub fn handle(
             );
         }
     }
-    Reply::Now(AlterReplicaLogDirsResponse::default().with_results(results))
+    let mut response = AlterReplicaLogDirsResponse::default().with_results(results);
+    if let Some(json) = request.unknown_tagged_fields.get(&REMOVE_STRAYS_TAG)
+        && let Ok(folders) = serde_json::from_slice::<Vec<StrayFolder>>(json)
+    {
+        logs.broker.replicas.strays.remove(&folders);
+        response = response.with_unknown_tagged_field(REMOVE_STRAYS_TAG, Bytes::new());
+    }
+    Reply::Now(response)
 }
 
 fn decide(logs: &Logs<'_>, dir: &AlterReplicaLogDir, topic: &str, partition: i32) -> ErrorCode {

@@ -1,9 +1,12 @@
 //! `ottla cluster health` and `ottla cluster can-stop`: what a person would look up in several
 //! lists before going back to bed, or before restarting a broker. On any Kafka cluster.
+//!
+//! Standard output has the problems that decide the verdict. Remarks go to standard error.
 
 use clap::Args;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_cluster_client::health::{self, Findings};
+use ottla_protocol::health::Severity;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
@@ -11,6 +14,8 @@ use crate::output::{OutputFormat, Table, say};
 
 /// As many partitions are named of each kind of trouble.
 const NAMED_MAX: usize = 5;
+const HINT: &str = "take the next step of each problem, then ask again";
+
 #[derive(Debug, Args)]
 pub(crate) struct HealthArgs {}
 
@@ -23,43 +28,61 @@ pub(crate) struct CanStopArgs {
 pub(super) fn run(_args: &HealthArgs, client: &ClientArgs) -> Outcome {
     let findings = health::troubles(&mut client.connect()?)?;
     print(&findings, client);
-    if findings.0.is_empty() {
-        say("healthy: every partition has a leader and all replicas in sync");
-        return Ok(());
-    }
-    Err(
-        Fault::new("E1217", Exit::Unhealthy, "the cluster is not healthy")
-            .hint("replicas catch up by themselves once their brokers are there"),
-    )
+    let what = match findings.worst() {
+        None => {
+            say("healthy: every partition has a leader and all replicas in sync");
+            return Ok(());
+        }
+        Some(Severity::Unknown) => "cannot tell whether the cluster is healthy",
+        Some(_) => "the cluster is not healthy",
+    };
+    Err(Fault::new("E1217", Exit::Unhealthy, what).hint(HINT))
 }
 
 pub(super) fn can_stop(args: &CanStopArgs, client: &ClientArgs) -> Outcome {
     let id = args.broker;
     let findings = health::harm_of_stopping(&mut client.connect()?, id)?;
     print(&findings, client);
-    if findings.0.is_empty() {
-        say(&format!("broker {id} can be stopped"));
-        return Ok(());
-    }
-    let what = format!("broker {id} cannot be stopped without harm");
-    Err(Fault::new("E1218", Exit::Unhealthy, what))
+    let what = match findings.worst() {
+        None => {
+            say(&format!("broker {id} can be stopped"));
+            return Ok(());
+        }
+        Some(Severity::Unknown) => format!("cannot tell whether broker {id} can be stopped"),
+        Some(_) => format!("broker {id} cannot be stopped without harm"),
+    };
+    Err(Fault::new("E1218", Exit::Unhealthy, what).hint(HINT))
 }
 
 fn print(findings: &Findings, client: &ClientArgs) {
-    let mut table = Table::new(&["problem", "count", "of"]);
-    for (what, of) in &findings.0 {
-        let mut named = of
-            .iter()
-            .take(NAMED_MAX)
-            .cloned()
-            .collect::<Vec<_>>()
-            .join(", ");
-        if of.len() > NAMED_MAX {
-            named.push_str(", ...");
-        }
-        table.row(vec![json!(what), json!(of.len()), json!(named)]);
+    let is_for_people = client.output == OutputFormat::Table;
+    let columns = ["problem", "count", "of", "id", "severity", "node", "next"];
+    let columns = &columns[..if is_for_people { 3 } else { columns.len() }];
+    let mut table = Table::new(columns);
+    for problem in &findings.problems {
+        let cells = [
+            json!(problem.title()),
+            json!(problem.count),
+            json!(problem.names(NAMED_MAX)),
+            json!(problem.id),
+            json!(problem.severity),
+            json!(problem.node),
+            json!(problem.next),
+        ];
+        table.row(cells[..columns.len()].to_vec());
     }
-    if !findings.0.is_empty() || client.output != OutputFormat::Table {
+    if !(is_for_people && table.is_empty()) {
         table.print(client.output);
+    }
+    let mut told = Vec::new();
+    for problem in findings.problems.iter().filter(|_| is_for_people) {
+        if !told.contains(&&problem.id) {
+            told.push(&problem.id);
+            say(&format!("next ({}): {}", problem.id, problem.next));
+        }
+    }
+    for remark in &findings.remarks {
+        let summary = remark.summary(NAMED_MAX);
+        say(&format!("remark: {summary}\n  next: {}", remark.next));
     }
 }

@@ -10,6 +10,7 @@ use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use serde_json::{Value, json};
 
+use super::strays;
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::output::Table;
@@ -19,6 +20,16 @@ pub(crate) struct LogDirsArgs {
     /// One line per partition, the largest first
     #[arg(long)]
     partitions: bool,
+    /// One line per stray folder: a log that belongs to no replica of its broker
+    #[arg(long, conflicts_with = "partitions")]
+    strays: bool,
+    /// Remove these stray folders with their records; without names, all of them
+    #[arg(long, value_name = "FOLDER", num_args = 0..)]
+    #[arg(conflicts_with_all = ["partitions", "strays"])]
+    remove_strays: Option<Vec<String>>,
+    /// Do not ask before removing
+    #[arg(short, long, requires = "remove_strays")]
+    yes: bool,
     /// Only these brokers, separated by commas
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     broker: Vec<i32>,
@@ -37,6 +48,12 @@ pub(super) fn run(args: &LogDirsArgs, client: &ClientArgs) -> Outcome {
     } else {
         args.broker.clone()
     };
+    if let Some(names) = &args.remove_strays {
+        return strays::remove(&mut cluster, &brokers, (names, args.yes), client.output);
+    }
+    if args.strays {
+        return strays::list(&mut cluster, &brokers, client.output);
+    }
     let (mut described, mut failures) = (Vec::new(), Vec::new());
     for broker in &brokers {
         match ask(&mut cluster, *broker) {
@@ -49,6 +66,9 @@ pub(super) fn run(args: &LogDirsArgs, client: &ClientArgs) -> Outcome {
         false => directories(&described),
     };
     table.print(client.output);
+    let mut answered: Vec<i32> = described.iter().map(|(broker, _)| *broker).collect();
+    answered.dedup();
+    failures.extend(strays::mention(&mut cluster, &answered, client.output));
     first_of(failures, brokers.len())
 }
 

@@ -106,9 +106,9 @@ impl Look {
             look.problems
                 .push(format!("groups are not shown: {}", fault.what));
         }
-        let findings = troubles(cluster)?.0.into_iter();
+        let findings = troubles(cluster)?.problems.into_iter();
         look.problems
-            .extend(findings.map(|(what, of)| format!("{what} ({})", of.len())));
+            .extend(findings.map(|one| format!("{} ({})", one.title(), one.count)));
         Ok(look)
     }
 

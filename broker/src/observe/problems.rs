@@ -1,0 +1,186 @@
+//! The list of this node's problems, and of the cluster's problems as its metadata shows them.
+//!
+//! `/health`, `/metrics` and the report in DescribeCluster all come from here. Nothing here asks
+//! another node or waits for a disk, because the list is needed most when those do not answer.
+
+use std::time::Instant;
+
+use ottla_controller::image::PartitionImage;
+use ottla_controller::raft::ReplicaState;
+use ottla_controller::{MetadataImage, QuorumState};
+use ottla_protocol::health::{self, Kind, Problem};
+use ottla_protocol::types::BrokerId;
+use ottla_replica::assignments::topic_config;
+use ottla_replica::incidents::IncidentKind;
+use ottla_replica::log_dirs::{LogDir, Room};
+
+use crate::broker::Broker;
+
+/// A voter that lacks more committed entries than this does not keep up.
+const VOTER_LAG_MAX: i64 = 1_000;
+
+/// Returns all problems, the worst first.
+pub fn problems(broker: &Broker) -> Vec<Problem> {
+    let (now, image) = (broker.clock.now(), broker.metadata.image());
+    let quorum = broker.controller.quorum();
+    let mut own = of_metadata(broker, &quorum, now);
+    own.extend(of_log_dirs(broker, now));
+    own.extend(of_replicas(broker, now));
+    let node = Some(broker.node_id.0);
+    let mut all: Vec<Problem> = own.into_iter().map(|problem| problem.on(node)).collect();
+    let fenced = image.brokers.iter().filter(|broker| broker.fenced);
+    all.extend(health::BROKERS_FENCED.of(fenced.map(|broker| broker.id.to_string())));
+    all.extend(voters_behind(broker, &quorum));
+    all.extend(of_partitions(broker, &image));
+    all.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
+    all
+}
+
+fn of_metadata(broker: &Broker, quorum: &QuorumState, now: Instant) -> Vec<Problem> {
+    let (config, me) = (&broker.config.replication, broker.node_id);
+    let has_lease = broker.controller.lease().holds(now);
+    let is_observer = quorum.observers.iter().any(|one| one.id == me);
+    let should_vote = config.voters.iter().any(|voter| voter.id == me);
+    let is_opening = &broker.replicas.opening;
+    let is_opening = is_opening.load(std::sync::atomic::Ordering::Acquire);
+    let checks = [
+        (health::NO_CONTROLLER, quorum.leader.is_none()),
+        (health::NO_LEASE, config.is_broker && !has_lease),
+        (health::METADATA_STALLED, broker.controller.is_stalled(now)),
+        (health::VOTER_IS_OBSERVER, should_vote && is_observer),
+        (health::LOGS_RECOVERING, is_opening),
+    ];
+    let found = checks.into_iter().filter(|(_, is_so)| *is_so);
+    found.map(|(kind, _)| kind.problem()).collect()
+}
+
+/// Only the quorum's leader knows how far the voters are; the other nodes repeat what it says.
+fn voters_behind(broker: &Broker, quorum: &QuorumState) -> Option<Problem> {
+    let leader = quorum.voters.iter().find(|v| Some(v.id) == quorum.leader)?;
+    leader.silent_ms?;
+    let session_ms = broker.config.replication.session_timeout_ms;
+    let keeps_up = |voter: &ReplicaState| {
+        let end = voter.log_end_offset;
+        voter.silent_ms.is_some_and(|ms| ms <= session_ms)
+            && end.is_some_and(|end| end.0 + VOTER_LAG_MAX >= quorum.high_watermark.0)
+    };
+    let behind = quorum.voters.iter().filter(|voter| !keeps_up(voter));
+    health::VOTERS_BEHIND.of(behind.map(|voter| voter.id.to_string()))
+}
+
+fn of_log_dirs(broker: &Broker, now: Instant) -> Vec<Problem> {
+    let classify = |dir: &LogDir| {
+        let kind = match (dir.failure(), dir.space.room()) {
+            (Some(why), _) => {
+                return Some((health::LOG_DIR_OFFLINE, format!("{}: {why}", dir.path)));
+            }
+            _ if dir.is_hung(now) => health::LOG_DIR_HUNG,
+            (_, Room::ReadOnly) => health::LOG_DIR_READ_ONLY,
+            (_, Room::Full) => health::LOG_DIR_FULL,
+            (_, Room::Low) => health::LOG_DIR_LOW,
+            (_, Room::Ample) => return None,
+        };
+        Some((kind, dir.path.to_string()))
+    };
+    let dirs = broker.replicas.log_dirs.iter();
+    by_kind(&dirs.filter_map(|dir| classify(dir)).collect::<Vec<_>>())
+}
+
+fn of_replicas(broker: &Broker, now: Instant) -> Vec<Problem> {
+    let replicas = &broker.replicas;
+    let mut found = Vec::new();
+    for partition in replicas.partitions.all() {
+        if !partition.log_dir().is_hung(now) && partition.is_known_offline() {
+            let name = format!("{}-{}", partition.topic, partition.index);
+            found.push((health::REPLICAS_OFFLINE, name));
+        }
+    }
+    for incident in replicas.incidents() {
+        let kind = match incident.kind {
+            IncidentKind::Quarantined => health::RECORDS_QUARANTINED,
+            IncidentKind::PossibleLoss => health::POSSIBLE_DATA_LOSS,
+        };
+        let (topic, index) = (&incident.topic, incident.partition);
+        found.push((kind, format!("{topic}-{index}: {}", incident.path)));
+    }
+    let damaged = replicas.scrubber.worries().into_iter();
+    found.extend(damaged.map(|place| (health::SEGMENTS_DAMAGED, place)));
+    let strays = replicas.strays.list().into_iter();
+    found.extend(strays.map(|stray| (health::STRAY_FOLDERS, stray.folder)));
+    by_kind(&found)
+}
+
+fn of_partitions(broker: &Broker, image: &MetadataImage) -> Vec<Problem> {
+    // Only the first few partitions are shown, and people look for their own topics.
+    let mut topics: Vec<_> = image.topics.iter().collect();
+    topics.sort_by_key(|topic| topic.name.starts_with("__"));
+    let mut found = Vec::new();
+    for topic in topics {
+        let mut min_isr = None;
+        let mut min_isr = || {
+            *min_isr.get_or_insert_with(|| {
+                topic_config(&broker.replicas, image, &topic.name).min_insync_replicas as usize
+            })
+        };
+        for (index, partition) in topic.partitions.iter().enumerate() {
+            let mut add = |kind, awaited: Vec<BrokerId>| {
+                let name = format!("{}-{index}", topic.name);
+                found.push((kind, waiting_for(name, &awaited)));
+            };
+            if let Some((kind, awaited)) = classify(partition, &mut min_isr) {
+                add(kind, awaited);
+            }
+            if partition.is_reassigning() {
+                let mut awaited = out_of_sync(partition);
+                awaited.retain(|id| !partition.removing.contains(id));
+                add(health::REASSIGNMENT_WAITING, awaited);
+            }
+        }
+    }
+    by_kind(&found)
+}
+
+/// Returns what is wrong with a partition, and the brokers that it waits for.
+fn classify(p: &PartitionImage, min_isr: impl FnOnce() -> usize) -> Option<(Kind, Vec<BrokerId>)> {
+    if p.leader == BrokerId::NONE {
+        let kind = match p.compares_logs() {
+            true => health::PARTITIONS_COMPARING_LOGS,
+            false => health::PARTITIONS_OFFLINE,
+        };
+        return Some((kind, p.isr.iter().chain(&p.elr).copied().collect()));
+    }
+    if p.isr.len() >= p.replicas.len() {
+        return None;
+    }
+    let kind = match p.isr.len() < min_isr() {
+        true => health::UNDER_MIN_ISR,
+        false => health::UNDER_REPLICATED,
+    };
+    Some((kind, out_of_sync(p)))
+}
+
+fn out_of_sync(partition: &PartitionImage) -> Vec<BrokerId> {
+    let replicas = partition.replicas.iter().copied();
+    replicas.filter(|id| !partition.isr.contains(id)).collect()
+}
+
+fn waiting_for(name: String, brokers: &[BrokerId]) -> String {
+    let ids: Vec<String> = brokers.iter().map(BrokerId::to_string).collect();
+    match ids.len() {
+        0 => name,
+        1 => format!("{name} waits for broker {}", ids[0]),
+        _ => format!("{name} waits for brokers {}", ids.join("/")),
+    }
+}
+
+/// Makes one problem of all names that have the same kind.
+fn by_kind(found: &[(Kind, String)]) -> Vec<Problem> {
+    let problems = health::NODE_KINDS.iter().filter_map(|kind| {
+        let of_kind = found.iter().filter(|(other, _)| other.id == kind.id);
+        kind.of(of_kind.map(|(_, name)| name.clone()))
+    });
+    problems.collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,134 @@
+//! Which folders a start removes after the metadata changed while the broker was down.
+#![allow(clippy::unwrap_used)]
+
+use std::sync::Arc;
+
+use ottla_controller::MetadataImage;
+use ottla_controller::record::{MetadataRecord, PartitionEpoch, PartitionRecord};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
+use ottla_replica::flusher::Job;
+use ottla_replica::housekeeper::Housekeeper;
+use ottla_storage::disk::Disk as _;
+use ottla_storage::disk::memory::Crash;
+
+use crate::handlers::testing::TestBroker;
+
+/// A broker with one record of leader epoch 1 in `topic`.
+fn with_record(topic: &str) -> (TestBroker, TopicId) {
+    let test = TestBroker::new();
+    test.create_topic(topic, 1);
+    test.bump_leader_epochs();
+    test.append(topic, 0, &[b"x"]);
+    test.sync(topic, 0);
+    let id = TopicId(test.topic_id(topic));
+    (test, id)
+}
+
+fn moved_to(broker: i32, topic_id: TopicId, epoch: i32) -> MetadataRecord {
+    MetadataRecord::Partition(PartitionRecord {
+        topic_id,
+        partition: 0,
+        replicas: vec![BrokerId(broker)],
+        isr: vec![BrokerId(broker)],
+        elr: Vec::new(),
+        adding: Vec::new(),
+        removing: Vec::new(),
+        leader: BrokerId(broker),
+        leader_epoch: LeaderEpoch(epoch),
+        partition_epoch: PartitionEpoch(epoch),
+    })
+}
+
+/// Kills the broker, changes its metadata, and starts it again.
+fn restart(test: TestBroker, change: impl FnOnce(&mut MetadataImage)) -> TestBroker {
+    let (disks, mut image) = (test.disks.clone(), MetadataImage::clone(&test.image()));
+    drop(test);
+    disks[0].crash(Crash::Process);
+    change(&mut image);
+    let test = TestBroker::recovered(&disks, Arc::new(image));
+    keep_house(&test);
+    test
+}
+
+fn keep_house(test: &TestBroker) {
+    Housekeeper::new(&test.replicas, test.now).run(&test.replicas, test.now);
+    test.settle();
+}
+
+/// Why each stray is kept. The list must name exactly the folders that are on the disk.
+fn reasons(test: &TestBroker) -> Vec<String> {
+    let strays = test.replicas.strays.list();
+    let folders = test.disk.list("").unwrap().into_iter();
+    let folders: Vec<_> = folders.filter(|e| e.is_dir).map(|e| e.name).collect();
+    assert_eq!(
+        Vec::from_iter(strays.iter().map(|s| s.folder.clone())),
+        folders
+    );
+    strays.into_iter().map(|stray| stray.reason).collect()
+}
+
+#[test]
+fn the_log_of_a_deleted_topic_is_removed_however_long_its_name_is() {
+    for topic in ["t".to_owned(), "t".repeat(249)] {
+        let (test, topic_id) = with_record(&topic);
+        let deletion = MetadataRecord::RemoveTopic { topic_id };
+        let test = restart(test, |image| image.apply(&deletion));
+        assert_eq!(reasons(&test), [""; 0]);
+    }
+}
+
+#[test]
+fn a_log_is_removed_only_after_a_move_that_is_later_than_its_last_leader_epoch() {
+    let newer = ["its log is newer than the recorded move"];
+    for has_checkpoint in [false, true] {
+        for (epoch, expected) in [(2, &[][..]), (1, &newer[..])] {
+            let (test, id) = with_record("t");
+            if has_checkpoint {
+                let checkpoint = Job::Checkpoint(test.partition("t", 0));
+                test.replicas.flush.run(checkpoint);
+            }
+            let test = restart(test, |image| image.apply(&moved_to(2, id, epoch)));
+            assert_eq!(reasons(&test), expected);
+        }
+    }
+}
+
+#[test]
+fn a_replica_that_is_only_absent_from_the_metadata_is_kept() {
+    let (test, id) = with_record("t");
+    let test = restart(test, |image| {
+        image.apply(&moved_to(2, id, 9));
+        image.removals = Arc::default();
+    });
+    let expected = ["no move away from this broker is recorded"];
+    assert_eq!(reasons(&test), expected);
+}
+
+#[test]
+fn quarantined_records_are_kept_after_a_move() {
+    let (test, id) = with_record("t");
+    test.disk.create_dir("t-0/quarantine").unwrap();
+    let test = restart(test, |image| image.apply(&moved_to(2, id, 9)));
+    assert_eq!(reasons(&test), ["it has a quarantine folder"]);
+}
+
+#[test]
+fn with_a_new_metadata_log_everything_is_kept_until_an_operator_removes_it() {
+    let (test, _) = with_record("t");
+    let new = MetadataImage::clone(&TestBroker::new().image());
+    let test = restart(restart(test, |image| *image = new), |_| {});
+    let expected = ["its topic id is unknown, and no deletion is recorded"];
+    assert_eq!(reasons(&test), expected);
+    let listed = test.replicas.strays.list();
+    assert!(listed[0].size_bytes > 0);
+
+    test.create_topic("live", 1);
+    test.append("live", 0, &[b"x"]);
+    let mut named = vec![listed[0].clone(); 2];
+    named[1].folder = "live-0".to_owned();
+    test.replicas.strays.remove(&named);
+    keep_house(&test);
+    assert_eq!(test.replicas.strays.list(), []);
+    assert!(!test.disk.exists(&listed[0].folder).unwrap());
+    assert!(test.disk.exists("live-0").unwrap());
+}

@@ -1,0 +1,57 @@
+//! Lists and removes the stray folders of a broker. Apache Kafka and earlier releases list none.
+
+use std::time::{Duration, Instant};
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::health::{REMOVE_STRAYS_TAG, STRAYS_TAG, StrayFolder};
+use ottla_protocol::messages as api;
+
+use super::survey::{request, tagged};
+use crate::cluster::Cluster;
+use crate::fault::{Fault, Outcome};
+
+const DESCRIBE_CLUSTER: i16 = 60;
+const POLL_EVERY: Duration = Duration::from_millis(200);
+
+/// `None` if the broker does not list its strays.
+pub fn list(cluster: &mut Cluster, broker: i32) -> Outcome<Option<Vec<StrayFolder>>> {
+    if !cluster.connection(broker)?.serves(DESCRIBE_CLUSTER) {
+        return Ok(None);
+    }
+    let ask = |version| request(version, Some(STRAYS_TAG));
+    tagged(&cluster.on_broker(broker, i16::MAX, ask)?, STRAYS_TAG)
+}
+
+/// Asks the broker to remove `folders`, and waits until it lists none of them.
+pub fn remove(cluster: &mut Cluster, broker: i32, folders: &[StrayFolder]) -> Outcome {
+    let doing = format!("removing stray folders of broker {broker}");
+    let json = serde_json::to_vec(folders).expect("texts and integers are JSON");
+    let response = cluster.on_broker(broker, i16::MAX, |_version| {
+        api::AlterReplicaLogDirsRequest::default()
+            .with_unknown_tagged_field(REMOVE_STRAYS_TAG, json.into())
+    })?;
+    // The response has no error code of its own, and a broker that lists strays knows the tag.
+    let tags = response.unknown_tagged_fields;
+    if !tags.contains_key(&REMOVE_STRAYS_TAG) {
+        let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
+        return Err(Fault::broker(
+            &doing,
+            code,
+            Some("it needs ALTER on the cluster"),
+        ));
+    }
+    let give_up_at = Instant::now() + cluster.timeout();
+    loop {
+        let listed = list(cluster, broker)?.unwrap_or_default();
+        let was_named = |left: &&StrayFolder| folders.iter().any(|one| one.folder == left.folder);
+        let Some(left) = listed.iter().find(was_named) else {
+            return Ok(());
+        };
+        if Instant::now() >= give_up_at {
+            let why = format!("{} is still there: {}", left.folder, left.reason);
+            let code = ErrorCode::REQUEST_TIMED_OUT.0;
+            return Err(Fault::broker(&doing, code, Some(&why)));
+        }
+        std::thread::sleep(POLL_EVERY);
+    }
+}

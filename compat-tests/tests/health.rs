@@ -1,0 +1,141 @@
+//! An unwell cluster says so: on the command line, in `/health`, in its metrics and in its log.
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_compat_tests::broker::{Broker, Settings, ottla_binary};
+use ottla_compat_tests::cluster::Cluster;
+use ottla_compat_tests::rust_client as client;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// Runs the command line, and fails unless it ends with `code` and says all of `words`.
+fn says(broker: &Broker, line: &str, code: i32, words: &[&str]) -> Result<()> {
+    let mut command = Command::new(ottla_binary()?);
+    command.args(["-b", broker.bootstrap()]);
+    let output = command.args(line.split(' ')).output()?;
+    let said = String::from_utf8([output.stdout, output.stderr].concat())?;
+    let has_all = words.iter().all(|word| said.contains(word));
+    let status = output.status;
+    ensure!(
+        status.code() == Some(code) && has_all,
+        "{line}: {status}: {said}"
+    );
+    Ok(())
+}
+
+fn eventually(check: impl Fn() -> Result<()>) -> Result<()> {
+    let give_up_at = Instant::now() + Duration::from_secs(30);
+    while check().is_err() && Instant::now() < give_up_at {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    check()
+}
+
+fn signal(cluster: &Cluster, number: i32, name: &str) -> Result<()> {
+    let pid = cluster.pid(number)?.to_string();
+    ensure!(Command::new("kill").args([name, &pid]).status()?.success());
+    Ok(())
+}
+
+#[test]
+fn the_last_node_of_three_does_not_call_the_cluster_healthy() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(folder.path(), 3)?;
+    client::create_topic(&cluster.bootstrap, "t", 30, &[])?;
+    cluster.wait_until_whole("t")?;
+    eventually(|| says(cluster.broker(1)?, "cluster can-stop 1", 0, &[]))?;
+    // Both are frozen first, so that neither can fence the other.
+    for number in [2, 3] {
+        signal(&cluster, number, "-STOP")?;
+    }
+    for number in [2, 3] {
+        cluster.take(number)?.kill()?;
+    }
+    let one = cluster.broker(1)?;
+    says(one, "cluster health", 8, &[])?;
+    says(one, "cluster can-stop 1", 8, &[])?;
+    let ids = ["no_controller", "no_lease", "brokers_unreachable"];
+    eventually(|| says(one, "cluster health", 8, &ids))?;
+    says(one, "cluster can-stop 1", 8, &["cannot tell", ids[0]])?;
+    let (_, health) = one.http_get("/health")?;
+    ensure!(health.contains("degraded") && health.contains("start a majority"));
+    let (_, metrics) = one.http_get("/metrics")?;
+    ensure!(metrics.contains("ottla_health_problems{problem=\"no_controller\"} 1"));
+
+    cluster.begin(2)?;
+    let one = cluster.broker(1)?;
+    let words = ["brokers_fenced", "voters_behind", "waits for broker 3"];
+    eventually(|| says(one, "cluster health", 8, &words))?;
+    let log = one.settings().log_text();
+    for line in [
+        "the metadata quorum has no leader",
+        "quorum election completed",
+        "fenced broker",
+        "partition leader changed",
+        "Shrinking ISR",
+    ] {
+        let count = log.matches(line).count();
+        ensure!((1..10).contains(&count), "{count} times {line}: {log}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_full_disk_of_another_broker_is_named_and_that_broker_is_not_counted_on() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(folder.path(), 3)?;
+    client::create_topic(&cluster.bootstrap, "t", 1, &[("min.insync.replicas", "2")])?;
+    let settings = cluster.take(3)?.stop()?;
+    let _full = Broker::start(settings.with("ottla.disk.reject.free.bytes", 1u64 << 60))?;
+    let one = cluster.broker(1)?;
+    let words = ["node 3: a log directory has a full disk", "log_dir_full"];
+    eventually(|| says(one, "cluster health", 8, &words))?;
+    says(
+        one,
+        "cluster can-stop 2",
+        8,
+        &["would refuse acks=all", words[0]],
+    )?;
+    eventually(|| says(one, "cluster can-stop 3", 0, &[]))
+}
+
+#[test]
+fn a_log_that_the_metadata_does_not_know_is_listed_and_removed_on_request() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let broker = Broker::start(Settings::new(folder.path())?)?;
+    client::produce(
+        broker.bootstrap(),
+        "t",
+        0,
+        &[client::value_record(b"x")],
+        &[],
+    )?;
+    let settings = broker.stop()?;
+    let data = settings.data();
+    std::fs::create_dir(data.join("other-0"))?;
+    std::fs::write(data.join("other-0/00000000000000000000.log"), b"records")?;
+    let broker = Broker::start(settings)?;
+    let words = ["other-0.", "-stray", "--remove-strays"];
+    eventually(|| says(&broker, "cluster logdirs", 0, &words))?;
+    says(&broker, "cluster health", 0, &["remark: node 1: folders"])?;
+    let mut names = std::fs::read_dir(&data)?
+        .flatten()
+        .map(|entry| entry.path());
+    let stray = names.find(|path| path.to_string_lossy().ends_with("-stray"));
+    let stray = stray.context("a stray folder")?;
+    says(&broker, "cluster logdirs --remove-strays", 2, &["--yes"])?;
+    says(
+        &broker,
+        "cluster logdirs --remove-strays t-0 -y",
+        2,
+        &["no stray"],
+    )?;
+    ensure!(stray.exists());
+    says(
+        &broker,
+        "cluster logdirs --remove-strays -y",
+        0,
+        &["removed 1"],
+    )?;
+    ensure!(!stray.exists() && data.join("t-0").exists());
+    Ok(())
+}

@@ -1,0 +1,275 @@
+//! The problems that a node or a cluster can have, and how a broker reports them to a client.
+//!
+//! `/health`, the metric `ottla_health_problems`, `ottla cluster health` and the console all show
+//! [`Problem`]s of the kinds in this file. Reports travel as JSON in tagged fields. Apache Kafka
+//! and earlier releases ignore those fields, so they need no feature level.
+
+use serde::{Deserialize, Serialize};
+
+/// In a DescribeCluster request it is empty. In the response it holds a [`Report`].
+pub const REPORT_TAG: i32 = 10_000;
+/// In a DescribeCluster request it is empty. In the response it holds a list of [`StrayFolder`]s.
+pub const STRAYS_TAG: i32 = 10_001;
+/// In an AlterReplicaLogDirs request it holds the [`StrayFolder`]s to remove. In the response it is
+/// empty, and means that the broker has accepted the request.
+pub const REMOVE_STRAYS_TAG: i32 = 10_000;
+
+/// A problem names at most this many of the things that it affects.
+const NAMES_MAX: usize = 100;
+
+/// What a problem means for the verdict. Later variants are worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// It does not change the verdict.
+    Remark,
+    /// The state of the cluster cannot be determined.
+    Unknown,
+    Degraded,
+    /// A partition or the metadata has no leader.
+    Unavailable,
+}
+
+/// One kind of problem. Programs and alerts rely on `id`, so it never changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Kind {
+    pub id: &'static str,
+    pub severity: Severity,
+    pub cause: &'static str,
+    /// What the operator should do.
+    pub next: &'static str,
+}
+
+macro_rules! kinds {
+    ($(#[$doc:meta])* $list:ident:
+     $($name:ident $id:literal $severity:ident $cause:literal $next:literal;)*) => {
+        $(pub const $name: Kind =
+            Kind { id: $id, severity: Severity::$severity, cause: $cause, next: $next };)*
+        $(#[$doc])*
+        pub const $list: &[Kind] = &[$($name),*];
+    };
+}
+
+kinds! {
+    /// The kinds that a node reports.
+    NODE_KINDS:
+    NO_CONTROLLER "no_controller" Unavailable
+        "no active controller is known, so the metadata may be stale"
+        "start a majority of the voters, and check that this node reaches their controller \
+         listeners";
+    NO_LEASE "no_lease" Unknown
+        "no controller confirms its heartbeats: acks=1 is refused, metadata may be stale"
+        "check that a majority of the voters runs and that this broker reaches them";
+    METADATA_STALLED "metadata_stalled" Degraded
+        "the metadata log cannot be written, so the metadata is stale"
+        "free space on the disk of the metadata log, or repair that disk";
+    VOTERS_BEHIND "voters_behind" Degraded
+        "controllers that do not keep up"
+        "start these nodes, or check their disks and controller listeners; stop no other voter";
+    VOTER_IS_OBSERVER "voter_is_observer" Remark
+        "this node is configured as a voter, but is only an observer of the quorum"
+        "a new or restored node votes once it has caught up; take a node that was removed from the \
+         quorum out of controller.quorum.voters";
+    BROKERS_FENCED "brokers_fenced" Degraded
+        "brokers that are registered and not there"
+        "start these fenced brokers (the end of a broker's log says why it stopped), or unregister \
+         those that are gone for good";
+    LOGS_RECOVERING "logs_recovering" Degraded
+        "the broker is still opening its logs"
+        "wait; GET /ready on the broker shows the progress";
+    PARTITIONS_OFFLINE "partitions_offline" Unavailable
+        "partitions without a leader: nothing is read or written"
+        "start the brokers that they wait for, or run `kafka-leader-election --election-type \
+         unclean`, which may lose records";
+    PARTITIONS_COMPARING_LOGS "partitions_comparing_logs" Unavailable
+        "partitions without a leader until their replicas have compared their logs"
+        "start the brokers that they wait for, or run `kafka-leader-election --election-type \
+         unclean`, which may lose records";
+    UNDER_MIN_ISR "under_min_isr" Degraded
+        "partitions with too few replicas in sync: acks=all is refused"
+        "start or repair the brokers that are not in sync, and stop no other";
+    UNDER_REPLICATED "under_replicated" Degraded
+        "partitions with a replica that is not in sync"
+        "replicas catch up by themselves; if they do not, check their brokers' disks and network";
+    REASSIGNMENT_WAITING "reassignment_waiting" Remark
+        "reassignments that wait for replicas to be in sync"
+        "wait, start the brokers that they wait for, or run `kafka-reassign-partitions --cancel`";
+    REPLICAS_OFFLINE "replicas_offline" Degraded
+        "replicas that are offline after a disk error"
+        "the broker's log names the error; repair the disk, then restart the broker";
+    LOG_DIR_OFFLINE "log_dir_offline" Degraded
+        "a log directory is offline"
+        "repair or replace the disk, then restart the broker";
+    LOG_DIR_HUNG "log_dir_hung" Degraded
+        "the disk of a log directory does not answer"
+        "check the device and the kernel's log; the broker continues when the disk answers";
+    LOG_DIR_READ_ONLY "log_dir_read_only" Degraded
+        "a log directory is read-only: records are refused"
+        "repair the file system and mount it writable";
+    LOG_DIR_FULL "log_dir_full" Degraded
+        "a log directory has a full disk: records and new topics are refused"
+        "add space, delete topics, or lower retention.ms or retention.bytes";
+    LOG_DIR_LOW "log_dir_low" Degraded
+        "a log directory has little room on its disk"
+        "add space, delete topics, or lower retention.ms or retention.bytes";
+    SEGMENTS_DAMAGED "segments_damaged" Degraded
+        "segments are damaged"
+        "stop the broker and run `ottla storage repair`";
+    RECORDS_QUARANTINED "records_quarantined" Degraded
+        "committed records that the leader lacked were moved to quarantine"
+        "produce the records again if they are needed, then move or remove the named folder on that \
+         broker";
+    POSSIBLE_DATA_LOSS "possible_data_loss" Degraded
+        "the only replica leads with a log that was missing or older than before: records may be \
+         lost"
+        "read the note in the named folder on that broker, restore the records if they are needed, \
+         then move or remove the folder";
+    STRAY_FOLDERS "stray_folders" Remark
+        "folders that belong to no replica of this broker take up space"
+        "`ottla cluster logdirs --strays` lists them, and --remove-strays removes them";
+}
+
+kinds! {
+    /// The kinds that only a client can find.
+    CLIENT_KINDS:
+    BROKERS_UNREACHABLE "brokers_unreachable" Unknown
+        "brokers that do not answer"
+        "start them, or check their advertised.listeners and the network from here";
+    NOT_AUTHORIZED "not_authorized" Unknown
+        "this user lacks the rights to check everything"
+        "ask as a user who has the named rights";
+    UPGRADE_NOT_FINALIZED "upgrade_not_finalized" Remark
+        "an upgrade is not finalized"
+        "`ottla cluster upgrade` shows what it waits for";
+    STOP_LEAVES_NO_LEADER "stop_leaves_no_leader" Unavailable
+        "partitions that nobody else could lead"
+        "wait until another replica is in sync, or add replicas with `ottla topic alter`";
+    STOP_LEAVES_UNDER_MIN_ISR "stop_leaves_under_min_isr" Degraded
+        "partitions that would refuse acks=all"
+        "wait until more replicas are in sync on healthy brokers";
+    STOP_LEAVES_NO_QUORUM "stop_leaves_no_quorum" Unavailable
+        "the metadata would have no majority"
+        "bring the other voters back first";
+}
+
+impl Kind {
+    /// A problem of this kind that affects nothing in particular.
+    pub fn problem(self) -> Problem {
+        Problem {
+            id: self.id.to_owned(),
+            severity: self.severity,
+            node: None,
+            cause: self.cause.to_owned(),
+            next: self.next.to_owned(),
+            count: 1,
+            of: Vec::new(),
+        }
+    }
+
+    /// A problem of this kind that affects `names`; `None` if there are none.
+    pub fn of(self, names: impl IntoIterator<Item = String>) -> Option<Problem> {
+        let mut names = names.into_iter().fuse();
+        let of: Vec<String> = names.by_ref().take(NAMES_MAX).collect();
+        let count = of.len() + names.count();
+        (count > 0).then(|| Problem {
+            count,
+            of,
+            ..self.problem()
+        })
+    }
+}
+
+/// A problem carries its own texts, so that a client can show kinds that are newer than itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    pub id: String,
+    pub severity: Severity,
+    /// The node that has the problem; `None` if it is a problem of the cluster.
+    pub node: Option<i32>,
+    pub cause: String,
+    pub next: String,
+    /// How many partitions, brokers or files it affects.
+    pub count: usize,
+    /// The first of those.
+    pub of: Vec<String>,
+}
+
+impl Problem {
+    pub fn is(&self, kind: Kind) -> bool {
+        self.id == kind.id
+    }
+
+    pub fn is_remark(&self) -> bool {
+        self.severity == Severity::Remark
+    }
+
+    #[must_use]
+    pub fn on(self, node: Option<i32>) -> Problem {
+        Problem { node, ..self }
+    }
+
+    /// The cause, after the node that has it.
+    pub fn title(&self) -> String {
+        match self.node {
+            Some(node) => format!("node {node}: {}", self.cause),
+            None => self.cause.clone(),
+        }
+    }
+
+    /// At most `most` of the names, and how many more there are.
+    pub fn names(&self, most: usize) -> String {
+        let mut names: Vec<String> = self.of.iter().take(most).cloned().collect();
+        if !names.is_empty() && self.count > names.len() {
+            names.push(format!("and {} more", self.count - names.len()));
+        }
+        names.join(", ")
+    }
+
+    /// The title and at most `most` names in one line.
+    pub fn summary(&self, most: usize) -> String {
+        match self.of.is_empty() {
+            true => self.title(),
+            false => format!("{} ({})", self.title(), self.names(most)),
+        }
+    }
+}
+
+/// What a broker knows about itself and the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub node_id: i32,
+    pub problems: Vec<Problem>,
+    /// How many topics the asking user may not describe. Metadata leaves those out.
+    pub hidden_topics: usize,
+}
+
+/// A folder with a log that belongs to no replica of its broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StrayFolder {
+    pub log_dir: String,
+    pub folder: String,
+    pub size_bytes: u64,
+    /// Why the broker does not remove it.
+    pub reason: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_counts_everything_and_names_a_bounded_part() {
+        assert_eq!(UNDER_MIN_ISR.of([]), None);
+        let problem = BROKERS_FENCED.of((0..500).map(|n| n.to_string())).unwrap();
+        assert_eq!((problem.count, problem.of.len()), (500, NAMES_MAX));
+        assert_eq!(problem.names(2), "0, 1, and 498 more");
+    }
+
+    #[test]
+    fn every_kind_is_in_the_manual() {
+        let page = include_str!("../../docs/monitoring.md");
+        for kind in NODE_KINDS.iter().chain(CLIENT_KINDS) {
+            assert!(page.contains(&format!("`{}`", kind.id)), "{}", kind.id);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Stray folders: logs that belong to no replica of this broker. A start renames them to `-stray`,
+//! and the housekeeper of their log directory reviews them here.
+//!
+//! A stray is removed only if the metadata records the deletion of its topic id, or the removal of
+//! this replica after the log's last leader epoch, or if an operator asks for it. That the metadata
+//! lacks a topic proves nothing: the node may have been started with another metadata log. The
+//! metadata is current enough, because it contains this process's registration before any folder is
+//! found.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_controller::MetadataImage;
+use ottla_protocol::health::StrayFolder;
+use ottla_protocol::types::{LeaderEpoch, TopicPartition};
+use ottla_storage::checkpoint::{LEADER_EPOCHS, read_leader_epochs};
+use ottla_storage::disk::Disk;
+use ottla_storage::layout;
+use ottla_storage::log::inspect::{Expected, check_partition};
+use ottla_storage::log::repair::QUARANTINE;
+use parking_lot::Mutex;
+use rand::Rng;
+use uuid::Uuid;
+
+use crate::flusher::Job;
+use crate::log_dirs::LogDir;
+use crate::manager::ReplicaManager;
+
+/// Strays that were kept are reviewed this often: their topic may be deleted later, and an operator
+/// may move them away.
+const REVIEW_EVERY: Duration = Duration::from_secs(30);
+
+/// The strays of one log directory.
+#[derive(Default)]
+struct OfDir {
+    kept: Vec<StrayFolder>,
+    /// Folders that an operator wants removed.
+    to_remove: BTreeSet<String>,
+    has_changed: bool,
+    /// `None` while there are no strays.
+    next_review: Option<Instant>,
+}
+
+/// The strays of a broker, by the path of their log directory. No method waits for a disk.
+#[derive(Default)]
+pub struct Strays(Mutex<BTreeMap<Arc<str>, OfDir>>);
+
+impl Strays {
+    /// Schedules a review of `dir` if `folder` is a stray.
+    pub(crate) fn found(&self, dir: &LogDir, folder: &str) {
+        if layout::stray_origin(folder).is_some() {
+            let mut dirs = self.0.lock();
+            dirs.entry(Arc::clone(&dir.path)).or_default().has_changed = true;
+        }
+    }
+
+    /// The strays that the last review kept.
+    pub fn list(&self) -> Vec<StrayFolder> {
+        let dirs = self.0.lock();
+        dirs.values().flat_map(|dir| dir.kept.clone()).collect()
+    }
+
+    /// Schedules the removal of those of `folders` that are listed. Other names are ignored.
+    pub fn remove(&self, folders: &[StrayFolder]) {
+        let named = folders.iter().map(|one| (&*one.log_dir, &*one.folder));
+        let named: BTreeSet<_> = named.collect();
+        for dir in self.0.lock().values_mut() {
+            for stray in &dir.kept {
+                if named.contains(&(&*stray.log_dir, &*stray.folder)) {
+                    dir.to_remove.insert(stray.folder.clone());
+                    dir.has_changed = true;
+                }
+            }
+        }
+    }
+
+    /// If a review of `dir` is due, returns the folders that an operator wants removed.
+    fn begin_review(&self, dir: &LogDir, now: Instant) -> Option<BTreeSet<String>> {
+        let mut dirs = self.0.lock();
+        let dir = dirs.get_mut(&dir.path)?;
+        if !std::mem::take(&mut dir.has_changed) && dir.next_review.is_none_or(|at| now < at) {
+            return None;
+        }
+        dir.next_review = Some(now + REVIEW_EVERY);
+        Some(std::mem::take(&mut dir.to_remove))
+    }
+
+    fn end_review(&self, dir: &LogDir, kept: Vec<StrayFolder>) {
+        if let Some(dir) = self.0.lock().get_mut(&dir.path) {
+            dir.next_review = dir.next_review.filter(|_| !kept.is_empty());
+            dir.kept = kept;
+        }
+    }
+}
+
+/// Removes the strays of `dir` that may be removed and lists the others, if a review is due.
+pub(crate) fn review(replicas: &ReplicaManager, dir: &LogDir, now: Instant) {
+    let Some(to_remove) = replicas.strays.begin_review(dir, now) else {
+        return;
+    };
+    let log_dir = &*dir.path;
+    let entries = match dir.disk.list("") {
+        Ok(entries) => entries,
+        Err(error) => return tracing::warn!(log_dir, %error, "stray folders cannot be listed"),
+    };
+    let image = replicas.metadata.image();
+    let (mut kept, mut removed) = (Vec::new(), Vec::new());
+    let folders = entries.into_iter().filter(|entry| entry.is_dir);
+    let folders = folders.map(|entry| entry.name);
+    for folder in folders.filter(|name| layout::stray_origin(name).is_some()) {
+        let reason = match to_remove.contains(&folder) {
+            true => None,
+            false => reason_to_keep(replicas, &image, &*dir.disk, &folder),
+        };
+        let reason = reason.map(str::to_owned).or_else(|| {
+            let error = remove(replicas, dir, &folder).err()?;
+            Some(format!("it could not be removed: {error}"))
+        });
+        match reason {
+            None => removed.push(folder),
+            Some(reason) => kept.push(StrayFolder {
+                log_dir: log_dir.to_owned(),
+                size_bytes: size_bytes(&*dir.disk, &folder),
+                folder,
+                reason,
+            }),
+        }
+    }
+    if let Some(first) = removed.first() {
+        let (folders, requested) = (removed.len(), to_remove.len());
+        tracing::info!(
+            log_dir,
+            folders,
+            requested,
+            first,
+            "deleted stray partitions"
+        );
+    }
+    replicas.strays.end_review(dir, kept);
+}
+
+/// `None` if the metadata proves that the log is obsolete.
+fn reason_to_keep(
+    replicas: &ReplicaManager,
+    image: &MetadataImage,
+    disk: &dyn Disk,
+    folder: &str,
+) -> Option<&'static str> {
+    if !replicas.config.replication.is_broker {
+        // It does not register, so its metadata may be old.
+        return Some("this node is not a broker");
+    }
+    let Ok(Some(topic_id)) = layout::read_partition_metadata(disk, folder) else {
+        return Some("its topic id cannot be read");
+    };
+    let Some(topic) = image.topics.by_id(topic_id) else {
+        let is_deleted = image.removals.is_deleted(topic_id);
+        return (!is_deleted).then_some("its topic id is unknown, and no deletion is recorded");
+    };
+    let index = layout::stray_origin(folder).and_then(|name| name.rsplit_once('-'));
+    let Some(index) = index.and_then(|(_, digits)| digits.parse().ok()) else {
+        return Some("it is an unfinished copy from another log directory");
+    };
+    let me = replicas.node_id;
+    let assigned = topic.partition(index);
+    if assigned.is_some_and(|partition| partition.replicas.contains(&me)) {
+        return Some("this broker has another log of the partition");
+    }
+    let Some(removed_at) = image.removals.removed_at(topic_id, index, me) else {
+        return Some("no move away from this broker is recorded");
+    };
+    if disk
+        .exists(&format!("{folder}/{QUARANTINE}"))
+        .unwrap_or(true)
+    {
+        return Some("it has a quarantine folder");
+    }
+    match last_leader_epoch(disk, folder) {
+        Some(last) if last < removed_at => None,
+        Some(_) => Some("its log is newer than the recorded move"),
+        None => Some("its last leader epoch cannot be read"),
+    }
+}
+
+/// `LeaderEpoch::NONE` for an empty log; `None` if the log cannot be read.
+fn last_leader_epoch(disk: &dyn Disk, folder: &str) -> Option<LeaderEpoch> {
+    let entries = read_leader_epochs(disk, &format!("{folder}/{LEADER_EPOCHS}")).ok()?;
+    if let Some(last) = entries.as_ref().and_then(|entries| entries.last()) {
+        return Some(last.epoch);
+    }
+    // A log that has had no checkpoint yet is short, so reading it is cheap.
+    let checked = check_partition(disk, folder, Expected::default(), &mut |_| {}).ok()?;
+    Some(checked.latest_epoch.unwrap_or(LeaderEpoch::NONE))
+}
+
+/// Renames the folder first, so that the next start finishes a removal that a crash interrupts.
+fn remove(replicas: &ReplicaManager, dir: &LogDir, folder: &str) -> io::Result<()> {
+    let unique = Uuid::from_u128(replicas.rng.lock().random());
+    let path = layout::deleted_dir(&TopicPartition::new("stray", 0), unique);
+    dir.disk.rename(folder, &path)?;
+    dir.disk.sync_dir("")?;
+    let disk = Arc::clone(&dir.disk);
+    replicas.flush.push(Job::RemoveDir { disk, path });
+    Ok(())
+}
+
+fn size_bytes(disk: &dyn Disk, folder: &str) -> u64 {
+    let entries = disk.list(folder).unwrap_or_default().into_iter();
+    let sizes = entries.map(|entry| match entry.is_dir {
+        true => size_bytes(disk, &format!("{folder}/{}", entry.name)),
+        false => entry.len_bytes,
+    });
+    sizes.sum()
+}
