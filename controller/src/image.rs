@@ -16,7 +16,7 @@ mod topics;
 
 use std::sync::Arc;
 
-use ottla_protocol::types::{Offset, ProducerId};
+use ottla_protocol::types::{Offset, ProducerId, TopicId};
 use ottla_security::acl::Acls;
 use ottla_security::credential::Credentials;
 use ottla_security::quota::Quotas;
@@ -94,14 +94,7 @@ impl MetadataImage {
             MetadataRecord::Topic { topic_id, name } => {
                 Arc::make_mut(&mut self.topics).create(*topic_id, name);
             }
-            MetadataRecord::RemoveTopic { topic_id } => {
-                if let Some(name) = Arc::make_mut(&mut self.topics).remove(*topic_id) {
-                    Arc::make_mut(&mut self.configs).remove_topic(&name);
-                    if Level::of(self) >= Level::HISTORY {
-                        Arc::make_mut(&mut self.removals).add(&[*topic_id], &[]);
-                    }
-                }
-            }
+            MetadataRecord::RemoveTopic { topic_id } => self.remove_topic(*topic_id),
             MetadataRecord::Partition(r) => {
                 self.note_removed_replicas(r);
                 Arc::make_mut(&mut self.topics).set_partition(r);
@@ -130,6 +123,15 @@ impl MetadataImage {
             MetadataRecord::Security(record) => security::apply(self, record.clone()),
             MetadataRecord::Removals { topics, replicas } => {
                 Arc::make_mut(&mut self.removals).add(topics, replicas);
+            }
+        }
+    }
+
+    fn remove_topic(&mut self, topic_id: TopicId) {
+        if let Some(name) = Arc::make_mut(&mut self.topics).remove(topic_id) {
+            Arc::make_mut(&mut self.configs).remove_topic(&name);
+            if Level::of(self) >= Level::HISTORY {
+                Arc::make_mut(&mut self.removals).add(&[topic_id], &[]);
             }
         }
     }

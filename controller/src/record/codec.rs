@@ -109,10 +109,7 @@ fn encode_record(out: &mut Vec<u8>, record: &MetadataRecord) {
             out.extend_from_slice(&level.to_be_bytes());
             out.extend_from_slice(&epoch.to_be_bytes());
         }
-        MetadataRecord::BrokerRegistration(r) => {
-            out.push(BROKER_REGISTRATION);
-            encode_registration(out, r);
-        }
+        MetadataRecord::BrokerRegistration(r) => encode_registration(out, r),
         MetadataRecord::BrokerUnregistered { broker_id } => {
             put_about_broker(out, BROKER_UNREGISTERED, *broker_id);
         }
@@ -133,10 +130,7 @@ fn encode_record(out: &mut Vec<u8>, record: &MetadataRecord) {
             out.extend_from_slice(topic_id.0.as_bytes());
         }
         MetadataRecord::Partition(r) => encode_partition(out, r),
-        MetadataRecord::PartitionChange(r) => {
-            out.push(PARTITION_CHANGE);
-            encode_partition_change(out, r);
-        }
+        MetadataRecord::PartitionChange(r) => encode_partition_change(out, r),
         MetadataRecord::UncleanElection {
             topic_id,
             partition,
@@ -250,6 +244,7 @@ fn decode_unclean_election(r: &mut Reader<'_>) -> Result<MetadataRecord, RecordE
 }
 
 fn encode_registration(out: &mut Vec<u8>, r: &BrokerRegistrationRecord) {
+    out.push(BROKER_REGISTRATION);
     out.extend_from_slice(&r.broker_id.0.to_be_bytes());
     out.extend_from_slice(&r.broker_epoch.0.to_be_bytes());
     out.extend_from_slice(r.incarnation_id.as_bytes());
@@ -355,6 +350,7 @@ fn decode_partition(
 }
 
 fn encode_partition_change(out: &mut Vec<u8>, r: &PartitionChangeRecord) {
+    out.push(PARTITION_CHANGE);
     out.extend_from_slice(r.topic_id.0.as_bytes());
     out.extend_from_slice(&r.partition.to_be_bytes());
     put_brokers(out, &r.isr);
