@@ -1,6 +1,7 @@
 //! `ottla topic list` and `ottla topic describe`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use ottla_cluster_client::cluster::offsets::{At, EARLIEST, LATEST};
@@ -15,6 +16,10 @@ use serde_json::{Value, json};
 use super::resolve;
 use crate::arguments::ClientArgs;
 use crate::output::{OutputFormat, Table, say};
+
+/// For a moment after a broker has died, the metadata still names it as a leader.
+const FAILOVER_MAX: Duration = Duration::from_secs(3);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
@@ -85,7 +90,19 @@ pub(crate) fn describe(args: &DescribeArgs, client: &ClientArgs) -> Outcome {
     if names.is_empty() {
         return Err(Fault::new("E1204", Exit::NotFound, "no topic matches"));
     }
-    let mut topics = cluster.existing_topics(&names)?;
+    let give_up_at = Instant::now() + FAILOVER_MAX;
+    loop {
+        match partitions(&mut cluster, &names) {
+            Err(fault) if fault.exit == Exit::Unreachable && Instant::now() < give_up_at => {
+                std::thread::sleep(RETRY_BACKOFF);
+            }
+            outcome => return outcome.map(|table| table.print(client.output)),
+        }
+    }
+}
+
+fn partitions(cluster: &mut Cluster, names: &[String]) -> Outcome<Table> {
+    let mut topics = cluster.existing_topics(names)?;
     let mut table = Table::new(&[
         "topic",
         "partition",
@@ -97,11 +114,11 @@ pub(crate) fn describe(args: &DescribeArgs, client: &ClientArgs) -> Outcome {
         "end_offset",
         "lag",
     ]);
-    let leaders = cluster.leaders(&names.into_iter().collect())?;
+    let leaders = cluster.leaders(&names.iter().cloned().collect())?;
     let partitions: BTreeSet<At> = leaders.keys().cloned().collect();
     let start = cluster.list_offsets_at(&leaders, &partitions, EARLIEST)?;
     let end = cluster.list_offsets_at(&leaders, &partitions, LATEST)?;
-    let lags = lags(&mut cluster, &topics);
+    let lags = lags(cluster, &topics);
     for topic in &mut topics {
         topic
             .partitions
@@ -129,8 +146,7 @@ pub(crate) fn describe(args: &DescribeArgs, client: &ClientArgs) -> Outcome {
             ]);
         }
     }
-    table.print(client.output);
-    Ok(())
+    Ok(table)
 }
 
 /// What a replica does not have yet, by partition and broker.
