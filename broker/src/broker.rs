@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use ottla_config::Config;
 use ottla_controller::raft::History;
+use ottla_controller::version::ClusterVersions;
 use ottla_controller::{Command, CommandReply, ControllerError, MetadataImage, QuorumState};
 use ottla_metrics::Metrics;
 use ottla_protocol::types::{BrokerId, TopicId};
@@ -61,6 +62,8 @@ pub type Lent = Box<dyn FnOnce(Result<History, ControllerError>) + Send>;
 pub trait ControllerHandle: Send + Sync {
     fn submit(&self, command: Command, done: Done);
     fn quorum(&self) -> QuorumState;
+    /// The finalised `ottla.version`, and the versions of the nodes.
+    fn versions(&self) -> Arc<ClusterVersions>;
     /// This node's own copy of the metadata log.
     fn history(&self, lent: Lent);
     /// For how long this broker is a leader for others.

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use ottla_controller::decide::ReportedEnds;
 use ottla_controller::record::BrokerEpoch;
+use ottla_controller::version::ClusterVersions;
 use ottla_controller::{
     Command, CommandReply, Controller, ControllerError, Event, QuorumState, Refusal, StepError,
 };
@@ -104,6 +105,7 @@ pub struct Mailbox {
     quorum: ArcSwap<QuorumState>,
     /// As the leader sees it, which is another node.
     seen_by_leader: ArcSwap<Option<QuorumState>>,
+    versions: ArcSwap<ClusterVersions>,
     applied: AtomicI64,
     standing: Mutex<Standing>,
     stopping: AtomicBool,
@@ -114,11 +116,12 @@ pub struct Mailbox {
 }
 
 impl Mailbox {
-    fn new(quorum: QuorumState, heartbeats: Heartbeats) -> Arc<Mailbox> {
+    fn new(controller: &Controller, heartbeats: Heartbeats) -> Arc<Mailbox> {
         Arc::new(Mailbox {
             posted: Mutex::new(Some(Vec::new())),
             news: Mutex::default(),
-            quorum: ArcSwap::from_pointee(quorum),
+            quorum: ArcSwap::from_pointee(controller.quorum()),
+            versions: ArcSwap::from_pointee(controller.versions()),
             seen_by_leader: ArcSwap::default(),
             applied: AtomicI64::new(0),
             standing: Mutex::new(Standing::Starting),
@@ -251,6 +254,10 @@ impl ControllerHandle for Mailbox {
         seen.filter(same).unwrap_or(&own).clone()
     }
 
+    fn versions(&self) -> Arc<ClusterVersions> {
+        self.versions.load_full()
+    }
+
     fn history(&self, lent: Lent) {
         self.tell(News::WantsHistory(lent));
     }
@@ -309,7 +316,7 @@ impl ControllerDriver {
         };
         let heartbeats = Heartbeats::new(controller.node_id(), incarnation, session, now);
         ControllerDriver {
-            mailbox: Mailbox::new(controller.quorum(), heartbeats),
+            mailbox: Mailbox::new(&controller, heartbeats),
             controller,
             owed: BTreeMap::new(),
             company,
@@ -374,6 +381,8 @@ impl ControllerDriver {
             () if self.controller.is_untouched() => Standing::Founded,
             () => Standing::Member,
         };
+        let versions = Arc::new(self.controller.versions());
+        self.mailbox.versions.store(versions);
         let quorum = self.quorum(now);
         self.tell_office(&quorum, now);
         if !events.is_empty() {
@@ -453,11 +462,13 @@ impl ControllerDriver {
                 self.ended.remove(&node);
                 self.controller
                     .greeted(node, greeting.incarnation, greeting.votes, is_joining);
+                self.controller.note_version(node, greeting.version);
                 if let Some(said) = greeting.heartbeat {
                     self.controller.peer_lives(node, said.term, said.leader);
                 }
             }
             News::Ended(node) => {
+                self.controller.expire_version(node);
                 if self.ended.insert(node) {
                     self.controller.peer_ended(node);
                 }
@@ -505,6 +516,10 @@ impl ControllerDriver {
             }
             let ticket = self.controller.submit(command, now_ms);
             self.owed.insert(ticket, (kept, posted));
+            return;
+        }
+        if let Err(refusal) = self.controller.check_forwarding(&posted.command) {
+            (posted.done)(CommandReply::Refused(refusal));
             return;
         }
         let give_up_at = *posted.give_up_at.get_or_insert(now + PATIENCE);

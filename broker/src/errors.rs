@@ -93,6 +93,9 @@ impl ToErrorCode for Refusal {
             Refusal::LeadershipLost { .. } => ErrorCode::REQUEST_TIMED_OUT,
             Refusal::Overloaded | Refusal::Throttled => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
             Refusal::TooLarge { .. } => ErrorCode::POLICY_VIOLATION,
+            Refusal::NotFinalized { .. } | Refusal::UnknownCommand => {
+                ErrorCode::UNSUPPORTED_VERSION
+            }
         }
     }
 }
@@ -269,6 +272,7 @@ impl ToErrorCode for UpdateFeaturesError {
             UpdateFeaturesError::UnknownFeature { .. }
             | UpdateFeaturesError::UnsupportedLevel { .. }
             | UpdateFeaturesError::UnsupportedByBroker { .. }
+            | UpdateFeaturesError::CannotBeLowered { .. }
             | UpdateFeaturesError::DowngradeNotAllowed { .. }
             | UpdateFeaturesError::NotADowngrade { .. } => ErrorCode::INVALID_UPDATE_VERSION,
         }

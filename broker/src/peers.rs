@@ -4,7 +4,8 @@
 //! Every node connects to the voters, and whoever has a connection uses it in both directions. On a
 //! connection go frames, `[length u32][kind u8][body]`: a message of raft as it is, or a [`Word`]
 //! as JSON. A node greets first and again four times a second, with its [`heartbeats`]. Who belongs
-//! to another cluster, or uses a node id that somebody else has, is told so.
+//! to another cluster, uses a node id that somebody else has, or does not support the finalised
+//! `ottla.version`, is told so.
 //!
 //! All of it runs on a thread of its own: neither clients nor disks delay an election.
 
@@ -22,8 +23,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_config::Address;
-use ottla_controller::Command;
-use ottla_protocol::types::BrokerId;
+use ottla_controller::version::Version;
+use ottla_controller::{Command, CommandReply, Refusal};
+use ottla_protocol::types::{BrokerId, Offset};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{mpsc, watch};
 use uuid::Uuid;
@@ -32,7 +34,7 @@ use crate::broker::ControllerHandle as _;
 use crate::controller_driver::{Mailbox, News, Passed, Peers};
 pub use entry::Entry;
 pub use word::{Greeting, Standing};
-use word::{Word, raft_frame};
+use word::{Unknown, Word, raft_frame};
 
 type PassedOn = Box<dyn FnOnce(Passed) + Send>;
 
@@ -236,6 +238,7 @@ impl Network {
             quorum,
             answers_at: self.answers_at.clone(),
             heartbeat,
+            version: Version::current(),
         };
         Word::Greeting(Box::new(greeting)).frame()
     }
@@ -275,6 +278,9 @@ impl Network {
                 self.node, greeting.node
             ));
         }
+        if let Some(mailbox) = self.mailbox.get() {
+            greeting.check_level(mailbox.versions().finalized)?;
+        }
         let mut known = self.known.lock();
         let routes = known.routes.entry(greeting.node).or_default();
         if routes
@@ -286,14 +292,18 @@ impl Network {
                 greeting.node
             ));
         }
-        if !routes.iter().any(|known| known.link == link) {
+        let is_repeated = routes.iter().any(|known| known.link == link);
+        if !is_repeated {
             routes.push(Route {
                 link,
                 incarnation: greeting.incarnation,
                 frames: frames.clone(),
             });
         }
-        known.refusal = None;
+        // A peer sends its first greeting before it has judged this node.
+        if is_repeated {
+            known.refusal = None;
+        }
         known.greetings.insert(greeting.node, greeting.clone());
         drop(known);
         self.changed.notify_all();
@@ -355,6 +365,29 @@ impl Network {
         }
         if let Some(mailbox) = self.mailbox.get() {
             mailbox.tell(News::Ended(node));
+        }
+    }
+
+    /// A peer of a later release sent something that this one cannot read. The connection stays,
+    /// because it also carries raft.
+    fn heard_unknown(&self, from: BrokerId, unknown: &Unknown, frames: &mpsc::Sender<Bytes>) {
+        tracing::debug!(%from, ?unknown, "a peer sent a message that this release does not know");
+        match *unknown {
+            Unknown::Command { ticket } => {
+                let answer = Word::Answer {
+                    ticket,
+                    position: Offset(0),
+                    reply: CommandReply::Refused(Refusal::UnknownCommand),
+                };
+                let _ = frames.try_send(answer.frame());
+            }
+            Unknown::Answer { ticket } => {
+                let asked = self.asked.lock().remove(&ticket);
+                if let Some((_, done)) = asked {
+                    done(Passed::Lost);
+                }
+            }
+            Unknown::Other => {}
         }
     }
 

@@ -242,6 +242,33 @@ fn no_page_or_comment_names_a_place_of_one_machine() {
     );
 }
 
+/// Kafka's own tags are small numbers; ours begin at 10,000.
+#[test]
+fn every_private_tag_is_listed_with_its_level() {
+    let page = fs::read_to_string(root().join("docs/formats.md")).expect("the page is there");
+    let sources = files(&[".rs"]);
+    let tests = test_files(&sources);
+    let (mut unlisted, mut count) = (Vec::new(), 0);
+    for file in sources.iter().filter(|file| !tests.contains(&file.path)) {
+        for line in file.code_outside_tests().lines() {
+            let tag = line.split_once("TAG: i32 = ");
+            let tag = tag.or_else(|| line.split_once("TAG: u32 = "));
+            let number = tag.map(|(_, number)| number.replace(['_', ';'], ""));
+            let Some(number) = number.filter(|number| number.trim().len() >= 5) else {
+                continue;
+            };
+            count += 1;
+            let (number, path) = (format!("| {} |", number.trim()), &file.path);
+            let is_its_row = |row: &str| row.contains(&number) && row.contains(path);
+            if !page.lines().any(is_its_row) {
+                unlisted.push(format!("{path}: {}", line.trim()));
+            }
+        }
+    }
+    assert!(count > 0, "the declarations of tags are recognised");
+    expect_none(&unlisted, "Add a row to docs/formats.md");
+}
+
 #[test]
 fn crates_depend_only_downwards() {
     expect_none(

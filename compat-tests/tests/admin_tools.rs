@@ -19,6 +19,7 @@ fn said(tools: &mut Tools, tool: &str, arguments: &str) -> Result<Vec<String>> {
     ];
     let lines = text
         .lines()
+        .filter(|line| !line.contains("ottla.version"))
         .filter(|line| !kafkas_alone.iter().any(|name| line.contains(name)));
     // Epochs count the changes of the metadata, which are others.
     let lines = lines.map(|line| line.split("Epoch:").next().unwrap_or_default().trim());

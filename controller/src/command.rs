@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use crate::decide::DiskTroubles;
 use crate::record::{BrokerEndpoint, BrokerEpoch, ConfigResource, FeatureRange, PartitionEpoch};
+use crate::version::Level;
 
 pub use security::{SecurityChange, SecurityChanged, SecurityError};
 
@@ -346,6 +347,11 @@ pub enum Refusal {
         size_bytes: usize,
         size_bytes_max: usize,
     },
+    #[error("this needs ottla.version {needed}: see `ottla cluster upgrade`")]
+    NotFinalized { needed: Level },
+    /// Only a node of a later release gets this answer.
+    #[error("the release of the metadata quorum's leader does not know this command")]
+    UnknownCommand,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
@@ -546,12 +552,14 @@ pub enum UpdateFeaturesError {
         min: i16,
         max: i16,
     },
-    #[error("broker {broker} does not run feature {name} at level {level}")]
+    #[error("node {broker} is down, or does not run feature {name} at level {level}")]
     UnsupportedByBroker {
         name: Arc<str>,
         level: i16,
         broker: BrokerId,
     },
+    #[error("feature {name} is at level {current} and cannot be lowered")]
+    CannotBeLowered { name: Arc<str>, current: i16 },
     #[error("feature {name} is at level {current}; going down must be asked for")]
     DowngradeNotAllowed { name: Arc<str>, current: i16 },
     #[error("feature {name} is at level {current}, {requested} is not lower")]

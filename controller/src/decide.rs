@@ -32,7 +32,7 @@ use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
 pub use disks::{DiskTrouble, DiskTroubles};
-pub use features::{FEATURES, bootstrap, supported_features};
+pub use features::{FEATURES, bootstrap, bootstrap_at, supported_features};
 pub use longest_log::ReportedEnds;
 pub use placement::FactorChange;
 pub use producer_ids::PRODUCER_ID_BLOCK_COUNT;

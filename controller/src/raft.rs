@@ -23,6 +23,7 @@ mod proposals;
 mod quorum;
 mod state;
 mod store;
+mod versions;
 mod wire;
 
 #[cfg(test)]
@@ -42,7 +43,7 @@ use raft::{ProgressState, RawNode, Ready, SnapshotStatus, StateRole};
 use rand::Rng;
 
 use crate::command::{Command, CommandReply, Refusal};
-use crate::decide::{Decision, bootstrap};
+use crate::decide::{Decision, bootstrap_at};
 use crate::delta::MetadataDelta;
 use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, decode_batch, encode_batch};
@@ -51,6 +52,7 @@ use log::ENTRY_BYTES_MAX;
 use members::Newcomer;
 use proposals::{Proposals, Waiting};
 use store::Store;
+use versions::PeerVersions;
 use wire::{broker_id, raft_id};
 
 pub use error::{ControllerError, StepError};
@@ -84,6 +86,7 @@ pub struct Controller {
     newcomers: BTreeMap<u64, Newcomer>,
     /// Ticks since the last message of each node's controller.
     silent: BTreeMap<u64, u32>,
+    peer_versions: PeerVersions,
     replies: Vec<Event>,
     messages: Vec<Event>,
     next_ticket: u64,
@@ -134,6 +137,7 @@ impl Controller {
             ..ConfState::default()
         };
         let (store, image) = Store::open(disk, (!options.joins).then_some(&founders))?;
+        versions::check_supported(&image)?;
         let members = store.members().clone();
         // In company the leader takes in who is not, or no longer, a member.
         if alone && !members.voters.contains(&me) && !members.learners.contains(&me) {
@@ -155,6 +159,7 @@ impl Controller {
             snapshots_sent: BTreeMap::new(),
             newcomers: BTreeMap::new(),
             silent: BTreeMap::new(),
+            peer_versions: PeerVersions::default(),
             replies: Vec::new(),
             messages: Vec::new(),
             next_ticket: 0,
@@ -167,10 +172,8 @@ impl Controller {
         controller.check_cluster_id()?;
         controller.after_raft();
         if members.voters == [me] {
-            controller
-                .node
-                .campaign()
-                .map_err(ControllerError::Consensus)?;
+            let campaigned = controller.node.campaign();
+            campaigned.map_err(ControllerError::Consensus)?;
             controller.after_raft();
             controller.advance(now)?;
             controller.fail_if_stalled()?;
@@ -181,6 +184,7 @@ impl Controller {
     /// Lets time pass. Call it at `next_tick`, or more often.
     pub fn tick(&mut self, now: Instant) {
         for _ in 0..self.ticks.take(now) {
+            self.peer_versions.tick();
             // Others do not hear of a leader whose disk takes nothing, and elect another.
             if self.stopped || self.stalled.is_some() {
                 return;
@@ -479,6 +483,7 @@ impl Controller {
 
     fn install_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), ControllerError> {
         let image = self.node.mut_store().install(snapshot)?;
+        versions::check_supported(&image)?;
         self.delta
             .merge(MetadataDelta::between(&self.image, &image));
         self.image = Arc::new(image);
@@ -493,6 +498,7 @@ impl Controller {
         let mut image = (*self.image).clone();
         for entry in &entries {
             self.apply_entry(&mut image, entry)?;
+            versions::check_supported(&image)?;
             image.applied = position(entry.index);
             image.term = entry.term;
         }
@@ -574,6 +580,7 @@ impl Controller {
             else {
                 break;
             };
+            let decision = self.check_finalizing(&waiting.command, decision);
             self.carry_out(waiting.ticket, waiting.now_ms, decision);
         }
         Ok(())
@@ -587,8 +594,9 @@ impl Controller {
             Some(cluster_id) => cluster_id.clone(),
             None => new_cluster_id(drawn.unwrap_or_default()),
         };
+        let records = bootstrap_at(&cluster_id, self.founding_level());
         // The wall time of the founding is not known here; it matters to nobody.
-        if let Err(refusal) = self.propose(&bootstrap(&cluster_id), 0) {
+        if let Err(refusal) = self.propose(&records, 0) {
             tracing::warn!(%refusal, "the new cluster could not be named yet");
         }
     }
@@ -611,6 +619,7 @@ impl Controller {
 
     /// The index at which the records are proposed.
     fn propose(&mut self, records: &[MetadataRecord], now_ms: i64) -> Result<u64, Refusal> {
+        self.check_records(records)?;
         let data = encode_batch(records);
         if data.len() > ENTRY_BYTES_MAX {
             let (size_bytes, size_bytes_max) = (data.len(), ENTRY_BYTES_MAX);

@@ -1,15 +1,29 @@
 //! The feature `ottla.version`: which records, commands and files the nodes of a cluster may use.
 //!
 //! A node that does not announce the feature runs level 0. Anything that such a node could not read
-//! is used only after the level that introduced it has been finalised.
+//! is used only after the level that introduced it has been finalised. Records and commands name
+//! their levels here and `raft/versions.rs` enforces them; `docs/formats.md` lists the levels of
+//! private tags and files.
 
+use std::fmt;
+use std::sync::Arc;
+
+use ottla_protocol::types::BrokerId;
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Command, SecurityChange};
 use crate::image::MetadataImage;
+use crate::record::{MetadataRecord, SecurityRecord};
 
 /// The name of the feature.
 pub const OTTLA_VERSION: &str = "ottla.version";
 
+/// A private tagged field of DescribeQuorum: empty in the request, [`ClusterVersions`] as JSON in
+/// the response.
+pub const VERSIONS_TAG: i32 = 10_100;
+
 /// One level of `ottla.version`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Level(pub i16);
 
 impl Level {
@@ -24,4 +38,138 @@ impl Level {
     pub fn of(image: &MetadataImage) -> Level {
         Level(image.features.level(OTTLA_VERSION))
     }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl MetadataRecord {
+    /// The level that must be finalised before this record is written to the log or to a snapshot.
+    pub fn level(&self) -> Level {
+        match self {
+            MetadataRecord::Cluster { .. }
+            | MetadataRecord::Feature { .. }
+            | MetadataRecord::BrokerRegistration(_)
+            | MetadataRecord::BrokerUnregistered { .. }
+            | MetadataRecord::BrokerFencing { .. }
+            | MetadataRecord::LeaderEpochsBumped { .. }
+            | MetadataRecord::Topic { .. }
+            | MetadataRecord::RemoveTopic { .. }
+            | MetadataRecord::Partition(_)
+            | MetadataRecord::PartitionChange(_)
+            | MetadataRecord::Config { .. }
+            | MetadataRecord::ProducerIds { .. }
+            | MetadataRecord::Security(
+                SecurityRecord::Acl(_)
+                | SecurityRecord::RemoveAcl(_)
+                | SecurityRecord::Scram(..)
+                | SecurityRecord::Token(..)
+                | SecurityRecord::Quota(..),
+            ) => Level::BASE,
+            MetadataRecord::UncleanElection { .. } | MetadataRecord::Removals { .. } => Level::HISTORY,
+        }
+    }
+}
+
+impl Command {
+    /// The level that must be finalised before this command is forwarded to another node. The
+    /// quorum leader may submit any command to itself: only the resulting records are checked.
+    pub fn level(&self) -> Level {
+        match self {
+            Command::RegisterBroker(_)
+            | Command::UnregisterBroker { .. }
+            | Command::FenceBroker { .. }
+            | Command::UnfenceBroker { .. }
+            | Command::AlterPartitions(_)
+            | Command::ElectPreferred { .. }
+            | Command::ElectUnclean { .. }
+            | Command::DoubtLogs { .. }
+            | Command::ElectLongest { .. }
+            | Command::Reassign { .. }
+            | Command::CreateTopics(_)
+            | Command::DeleteTopics { .. }
+            | Command::CreatePartitions { .. }
+            | Command::AlterConfigs { .. }
+            | Command::AllocateProducerIds { .. }
+            | Command::UpdateFeatures { .. } => Level::BASE,
+            // It has no JSON form, so no level allows forwarding it.
+            Command::HandOver(_) => Level(i16::MAX),
+            Command::AlterSecurity { changes } => {
+                let levels = changes.iter().map(SecurityChange::level);
+                levels.max().unwrap_or(Level::BASE)
+            }
+        }
+    }
+}
+
+impl SecurityChange {
+    fn level(&self) -> Level {
+        match self {
+            SecurityChange::CreateAcl(_)
+            | SecurityChange::DeleteAcls(_)
+            | SecurityChange::Scram { .. }
+            | SecurityChange::CreateToken { .. }
+            | SecurityChange::ExpireToken { .. }
+            | SecurityChange::Quotas { .. } => Level::BASE,
+        }
+    }
+}
+
+/// The release of a node's binary and the levels that it runs.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Version {
+    pub release: Arc<str>,
+    pub min: Level,
+    pub max: Level,
+}
+
+impl Version {
+    /// The version of this binary.
+    pub fn current() -> Version {
+        Version {
+            release: Arc::from(env!("CARGO_PKG_VERSION")),
+            min: Level::BASE,
+            max: Level::NEWEST,
+        }
+    }
+
+    /// The version of a node that announces none.
+    pub fn unannounced() -> Version {
+        Version {
+            release: Arc::from("46b5426"),
+            min: Level::BASE,
+            max: Level::BASE,
+        }
+    }
+
+    pub fn supports(&self, level: Level) -> bool {
+        (self.min..=self.max).contains(&level)
+    }
+}
+
+/// What one node knows about the version of another node, or about its own.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NodeVersion {
+    pub node: BrokerId,
+    /// What the node announced last; `None` if it was never heard.
+    pub version: Option<Version>,
+    /// The node was heard recently. Otherwise it may come back with any binary.
+    pub is_running: bool,
+}
+
+impl NodeVersion {
+    /// Whether `level` may be finalised as far as this node is concerned.
+    pub fn is_ready_for(&self, level: Level) -> bool {
+        self.is_running && self.version.as_ref().is_some_and(|v| v.supports(level))
+    }
+}
+
+/// The finalised level and all nodes that have to support the next one, as one node sees them.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ClusterVersions {
+    pub finalized: Level,
+    pub nodes: Vec<NodeVersion>,
 }

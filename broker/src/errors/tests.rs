@@ -46,6 +46,7 @@ fn rows() -> Vec<(Box<dyn ToErrorCode>, ErrorCode)> {
         SecurityError::TooManyTokens => POLICY_VIOLATION;
         SecurityError::TooManyChanges { max: 10_000 } => INVALID_REQUEST;
         QuotaError::Combination => INVALID_REQUEST;
+        Refusal::UnknownCommand => UNSUPPORTED_VERSION;
         Refusal::Throttled => THROTTLING_QUOTA_EXCEEDED;
         ElectLeaderError::UnknownPartition => UNKNOWN_TOPIC_OR_PARTITION;
         ElectLeaderError::NotNeeded => ELECTION_NOT_NEEDED;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use ottla_config::{Config, ListenerName};
 use ottla_controller::raft::ReplicaState;
+use ottla_controller::version::{ClusterVersions, Level};
 use ottla_controller::{Command, MetadataImage, QuorumState};
 use ottla_protocol::frame::Piece;
 use ottla_protocol::messages::incremental_alter_configs_request::{
@@ -70,6 +71,13 @@ impl ControllerHandle for InlineController {
             voters: vec![voter(1, Some(42)), voter(2, None)],
             observers: Vec::new(),
         }
+    }
+
+    fn versions(&self) -> Arc<ClusterVersions> {
+        Arc::new(ClusterVersions {
+            finalized: Level::NEWEST,
+            nodes: Vec::new(),
+        })
     }
 
     /// It keeps no log.

@@ -46,6 +46,7 @@ pub fn begin(
 
 #[cfg(test)]
 mod tests {
+    use ottla_controller::version::Version;
     use uuid::Uuid;
 
     use super::*;
@@ -64,6 +65,7 @@ mod tests {
                 quorum: None,
                 answers_at: None,
                 heartbeat: None,
+                version: Version::current(),
             };
             (node, greeting)
         };

@@ -236,6 +236,7 @@ fn hear(
                 }
             }
             (Frame::Word(word), Some(from)) => network.heard(from, link, word, frames),
+            (Frame::Unknown(unknown), Some(from)) => network.heard_unknown(from, &unknown, frames),
             (_, None) => return Err(FrameError::Stranger.into()),
         }
     }
@@ -266,3 +267,6 @@ async fn write(
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,7 +1,9 @@
 //! What nodes say to each other, and its frames. A field that is added needs a default, so that
-//! nodes of different releases understand each other during an upgrade.
+//! nodes of different releases understand each other during an upgrade; `word/golden.txt` holds
+//! what released nodes send.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use ottla_controller::version::{Level, OTTLA_VERSION, Version};
 use ottla_controller::{Command, CommandReply, QuorumState};
 use ottla_protocol::types::{BrokerId, Offset};
 use serde::{Deserialize, Serialize};
@@ -46,6 +48,23 @@ pub struct Greeting {
     /// Once its controller runs.
     #[serde(default)]
     pub heartbeat: Option<Heartbeat>,
+    #[serde(default = "Version::unannounced")]
+    pub version: Version,
+}
+
+impl Greeting {
+    /// A node that lacks the finalised level must neither vote nor lead. The error is sent to it.
+    pub(super) fn check_level(&self, finalized: Level) -> Result<(), String> {
+        let Version { release, min, max } = &self.version;
+        if self.version.supports(finalized) {
+            return Ok(());
+        }
+        Err(format!(
+            "the cluster has finalised {OTTLA_VERSION} {finalized}, and node {} has release \
+             {release} with levels {min} to {max}: start it with the release of the other nodes",
+            self.node
+        ))
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -68,9 +87,18 @@ pub(super) enum Word {
     },
 }
 
+/// What can still be read of a frame that this release does not know.
+#[derive(Debug, Deserialize)]
+pub(super) enum Unknown {
+    Command { ticket: u64 },
+    Answer { ticket: u64 },
+    Other,
+}
+
 pub(super) enum Frame {
     Raft(Vec<u8>),
     Word(Word),
+    Unknown(Unknown),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -120,12 +148,21 @@ pub(super) fn next_frame(
         return Ok(None);
     }
     let frame = input.split_to(4 + length);
-    match frame[4] {
-        RAFT if has_greeted => Ok(Some(Frame::Raft(frame[5..].to_vec()))),
-        WORD => Ok(Some(Frame::Word(serde_json::from_slice(&frame[5..])?))),
-        _ => Err(FrameError::Stranger),
-    }
+    let body = &frame[5..];
+    Ok(Some(match (frame[4], has_greeted) {
+        (WORD, false) => Frame::Word(serde_json::from_slice(body)?),
+        (_, false) => return Err(FrameError::Stranger),
+        (RAFT, true) => Frame::Raft(body.to_vec()),
+        (WORD, true) => match serde_json::from_slice(body) {
+            Ok(word) => Frame::Word(word),
+            Err(_) => Frame::Unknown(serde_json::from_slice(body).unwrap_or(Unknown::Other)),
+        },
+        (_, true) => Frame::Unknown(Unknown::Other),
+    }))
 }
+
+#[cfg(test)]
+mod golden;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -145,6 +182,7 @@ mod tests {
             quorum: None,
             answers_at: None,
             heartbeat: None,
+            version: Version::current(),
         };
         let sent = [
             Word::Greeting(Box::new(greeting.clone())).frame(),
@@ -160,6 +198,7 @@ mod tests {
                 }
                 Some(Frame::Raft(message)) => seen.push(message),
                 Some(Frame::Word(other)) => panic!("{other:?}"),
+                Some(Frame::Unknown(other)) => panic!("{other:?}"),
                 None => {}
             }
         }

@@ -5,6 +5,7 @@ mod describe;
 mod health;
 pub(super) mod log_dirs;
 mod strays;
+mod upgrade;
 
 use clap::Subcommand;
 use ottla_cluster_client::fault::Outcome;
@@ -25,6 +26,8 @@ pub(crate) enum ClusterCommand {
     /// Show the log directories of all brokers: state, room, and what takes it
     #[command(visible_alias = "log-dirs")]
     Logdirs(log_dirs::LogDirsArgs),
+    /// Show the release of each node, and finalise an upgrade
+    Upgrade(upgrade::UpgradeArgs),
 }
 
 pub(crate) fn run(command: &ClusterCommand, client: &ClientArgs) -> Outcome {
@@ -34,5 +37,6 @@ pub(crate) fn run(command: &ClusterCommand, client: &ClientArgs) -> Outcome {
         ClusterCommand::CanStop(args) => health::can_stop(args, client),
         ClusterCommand::Config(args) => configure::run(args, client),
         ClusterCommand::Logdirs(args) => log_dirs::run(args, client),
+        ClusterCommand::Upgrade(args) => upgrade::run(args, client),
     }
 }

@@ -81,19 +81,23 @@ pub fn supported_features() -> Vec<FeatureRange> {
         .collect()
 }
 
-/// The first records of a cluster.
+/// The first records of a cluster whose nodes all run this release.
 pub fn bootstrap(cluster_id: &Arc<str>) -> Vec<MetadataRecord> {
+    bootstrap_at(cluster_id, Level::NEWEST)
+}
+
+/// The first records of a cluster that starts at that level of `ottla.version`.
+pub fn bootstrap_at(cluster_id: &Arc<str>, ottla_level: Level) -> Vec<MetadataRecord> {
     let mut records = vec![MetadataRecord::Cluster {
         cluster_id: cluster_id.clone(),
     }];
-    let finalised = FEATURES.iter().filter(|feature| feature.bootstrap > 0);
-    for (epoch, feature) in (0i64..).zip(finalised) {
-        let name = Arc::from(feature.name);
-        records.push(MetadataRecord::Feature {
-            name,
-            level: feature.bootstrap,
-            epoch,
-        });
+    let levels = FEATURES.iter().map(|feature| match feature.name {
+        OTTLA_VERSION => (feature.name, ottla_level.0),
+        name => (name, feature.bootstrap),
+    });
+    for (epoch, (name, level)) in (0i64..).zip(levels.filter(|(_, level)| *level > 0)) {
+        let name = Arc::from(name);
+        records.push(MetadataRecord::Feature { name, level, epoch });
     }
     records
 }
@@ -150,6 +154,10 @@ fn check(image: &MetadataImage, update: &FeatureUpdate) -> Result<(), UpdateFeat
     }
     let current = image.features.level(&update.name);
     match update.mode {
+        // The log and the snapshots may already hold records of the current level.
+        _ if feature.name == OTTLA_VERSION && level < current => {
+            return Err(UpdateFeaturesError::CannotBeLowered { name, current });
+        }
         FeatureUpdateMode::Upgrade if level < current => {
             return Err(UpdateFeaturesError::DowngradeNotAllowed { name, current });
         }

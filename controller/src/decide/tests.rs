@@ -787,22 +787,22 @@ fn features_move_within_their_range_and_their_epoch_only_grows() {
     use FeatureUpdateMode::{SafeDowngrade, Upgrade};
     let version = "metadata.version";
     let name: Arc<str> = Arc::from(version);
-    assert_eq!(update(version, 33, Upgrade), Ok((33, 2)));
+    assert_eq!(update(version, 33, Upgrade), Ok((33, 3)));
     let refused = UpdateFeaturesError::DowngradeNotAllowed {
         name: name.clone(),
         current: 33,
     };
     assert_eq!(update(version, 32, Upgrade), Err(refused));
-    assert_eq!(update(version, 32, SafeDowngrade), Ok((32, 3)));
+    assert_eq!(update(version, 32, SafeDowngrade), Ok((32, 4)));
     let refused = UpdateFeaturesError::NotADowngrade {
         name: name.clone(),
         current: 32,
         requested: 33,
     };
     assert_eq!(update(version, 33, SafeDowngrade), Err(refused));
-    assert_eq!(update(version, 33, Upgrade), Ok((33, 4)));
-    assert_eq!(update("group.version", 0, SafeDowngrade), Ok((33, 5)));
-    assert_eq!(update("group.version", 1, Upgrade), Ok((33, 6)));
+    assert_eq!(update(version, 33, Upgrade), Ok((33, 5)));
+    assert_eq!(update("group.version", 0, SafeDowngrade), Ok((33, 6)));
+    assert_eq!(update("group.version", 1, Upgrade), Ok((33, 7)));
     for level in [0, 6, 34, -1] {
         let name = name.clone();
         let refused = UpdateFeaturesError::UnsupportedLevel {
@@ -853,6 +853,7 @@ fn an_update_to_a_release_of_kafka_finalises_what_is_served_of_it() {
         ("group.version", 1),
         ("kraft.version", 1),
         ("metadata.version", 33),
+        ("ottla.version", crate::version::Level::NEWEST.0),
         ("transaction.version", 2),
     ];
     assert_eq!(finalised, expected);

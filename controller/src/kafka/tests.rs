@@ -167,6 +167,8 @@ fn a_snapshot_and_the_log_behind_it_make_one_cluster() {
     assert_eq!(configs.get("retention.ms").map(|value| &**value), Some("7"));
     let finalised = FEATURES.iter().filter(|feature| feature.bootstrap > 0);
     assert_eq!(image.features.iter().count(), finalised.count());
+    let level = crate::version::Level::of(&image);
+    assert_eq!(level, crate::version::Level::NEWEST);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use ottla_protocol::types::BrokerId;
 use ottla_storage::disk::is_out_of_descriptors;
 
 use crate::record::RecordError;
+use crate::version::Level;
 
 /// The controller stops: what it promised cannot be kept, or what it finds cannot be trusted.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +24,12 @@ pub enum ControllerError {
     UnknownFormat { path: String, found: u8, known: u8 },
     #[error("entry {index} of the metadata log cannot be read")]
     UnreadableEntry { index: u64, source: RecordError },
+    #[error(
+        "the cluster has finalised ottla.version {finalized}, and this release runs levels up to \
+         {}: start this node with the newer release",
+        Level::NEWEST
+    )]
+    UnsupportedLevel { finalized: Level },
     #[error("the metadata log has entries but no snapshot that they continue")]
     NoSnapshot,
     #[error("node {node_id} is not a member of this metadata quorum")]

@@ -114,6 +114,11 @@ impl Proposals {
         ))
     }
 
+    /// The image that decisions are made on.
+    pub(super) fn image(&self) -> Option<&MetadataImage> {
+        Some(&self.leadership.as_ref()?.proposed)
+    }
+
     pub(super) fn rng(&mut self) -> Option<&mut StdRng> {
         self.leadership
             .as_mut()

@@ -278,7 +278,7 @@ impl Store {
             index,
             term: image.term,
         };
-        let data = encode_batch(&image.snapshot());
+        let data = encode_batch(&super::versions::snapshot_records(image));
         let stored = StoredSnapshot {
             metadata: metadata.clone(),
             data,

@@ -5,6 +5,7 @@ mod cluster;
 mod crash;
 mod follower;
 mod members;
+mod versions;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -196,6 +196,7 @@ impl Seat {
                 .map(|mailbox| mailbox.quorum())
                 .filter(|quorum| quorum.leader == Some(self.id)),
             answers_at: None,
+            version: ottla_controller::version::Version::current(),
             heartbeat: self
                 .mailbox()
                 .map(|mailbox| mailbox.heartbeats.heartbeat(Some(to), self.clock.now())),

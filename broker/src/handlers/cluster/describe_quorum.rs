@@ -1,6 +1,7 @@
 //! DescribeQuorum: the state of the metadata log's quorum, which tools ask for under the name of
-//! Kafka's metadata topic.
+//! Kafka's metadata topic. A private tag adds the versions of the nodes.
 
+use ottla_controller::version::VERSIONS_TAG;
 use ottla_controller::{MetadataImage, QuorumState};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_quorum_response::{
@@ -45,7 +46,11 @@ pub fn handle(
             .with_topic_name(topic.topic_name)
             .with_partitions(partitions)
     });
-    let response = DescribeQuorumResponse::default().with_topics(topics.collect());
+    let mut response = DescribeQuorumResponse::default().with_topics(topics.collect());
+    if request.unknown_tagged_fields.contains_key(&VERSIONS_TAG) {
+        let versions = serde_json::to_vec(&*cluster.controller.versions()).unwrap_or_default();
+        response = response.with_unknown_tagged_field(VERSIONS_TAG, versions.into());
+    }
     if !described || ctx.version < NODES_FROM {
         return Reply::Now(response);
     }

@@ -4,6 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
+use crate::version::{Level, OTTLA_VERSION};
 
 const NAMES: [&str; 6] = ["a", "b.c", "b_c", "d", "e.f.g", "bad name"];
 
@@ -124,6 +125,19 @@ proptest! {
         }
         for id in &delta.topics_created {
             prop_assert!(before.topics.by_id(*id).is_none() && image.topics.by_id(*id).is_some());
+        }
+    }
+
+    /// The controller would refuse such a decision, and the command would fail during an upgrade.
+    #[test]
+    fn before_finalising_no_command_needs_a_newer_record(commands in vec(any_command(), 1..30)) {
+        let mut cluster = Cluster::with_brokers(3);
+        let name = Arc::from(OTTLA_VERSION);
+        cluster.image.apply(&MetadataRecord::Feature { name, level: Level::BASE.0, epoch: 9 });
+        for command in &commands {
+            for record in cluster.run(command).0.iter().chain(&cluster.image.snapshot()) {
+                prop_assert_eq!(record.level(), Level::BASE, "{:?}", record);
+            }
         }
     }
 

@@ -1,0 +1,74 @@
+//! The JSON that released nodes send each other. Each line of `golden.txt` has a level of
+//! `ottla.version` and a message. A new command or reply adds a line; no line is ever changed.
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeSet;
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::*;
+
+fn lines() -> impl Iterator<Item = (Level, Value)> {
+    include_str!("golden.txt").lines().map(|line| {
+        let (level, json) = line.split_once(' ').unwrap();
+        let level = Level(level.parse().unwrap());
+        (level, serde_json::from_str(json).unwrap())
+    })
+}
+
+/// Whether `new` has everything that `old` has. It may have more fields, which old nodes ignore.
+fn extends(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (Value::Object(new), Value::Object(old)) => old
+            .iter()
+            .all(|(key, old)| new.get(key).is_some_and(|new| extends(new, old))),
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| extends(new, old))
+        }
+        _ => new == old,
+    }
+}
+
+/// The variants of an enum, which serde lists when it meets an unknown one.
+fn variants<T: DeserializeOwned + std::fmt::Debug>() -> BTreeSet<String> {
+    let error = serde_json::from_str::<T>("\"?\"").unwrap_err().to_string();
+    let quoted = error.split('`').skip(3).step_by(2);
+    quoted.map(str::to_owned).collect()
+}
+
+#[test]
+fn released_messages_are_read_and_written_as_before_and_keep_their_levels() {
+    for (level, json) in lines() {
+        let word: Result<Word, _> = serde_json::from_value(json.clone());
+        let word = word.unwrap_or_else(|error| panic!("{error}: {json}"));
+        let written = serde_json::to_value(&word).unwrap();
+        assert!(extends(&written, &json), "{written}\nwas\n{json}");
+        if let Word::Command { command, .. } = word {
+            assert_eq!(command.level(), level, "{json}");
+        }
+    }
+}
+
+#[test]
+fn every_command_and_every_reply_has_a_line() {
+    let listed = |pointer: &str| {
+        let values = lines().filter_map(|(_, json)| json.pointer(pointer).cloned());
+        let name = |value: Value| match value {
+            Value::String(name) => name,
+            other => other.as_object().unwrap().keys().next().unwrap().clone(),
+        };
+        values.map(name).collect::<BTreeSet<_>>()
+    };
+    assert_eq!(listed("/Command/command"), variants::<Command>());
+    assert_eq!(listed("/Answer/reply"), variants::<CommandReply>());
+}
+
+#[test]
+fn a_node_that_announces_no_version_is_refused_once_a_level_is_finalised() {
+    let (_, json) = lines().next().unwrap();
+    let greeting: Greeting = serde_json::from_value(json["Greeting"].clone()).unwrap();
+    assert_eq!(greeting.check_level(Level::BASE), Ok(()));
+    let refusal = greeting.check_level(Level::HISTORY).unwrap_err();
+    assert!(refusal.contains("node 2 has release 46b5426"), "{refusal}");
+}
