@@ -56,6 +56,10 @@ storm *ARGS:
 flink *ARGS:
     scripts/flink {{ARGS}}
 
+# A rolling upgrade from the last release under load, and back; builds that release the first time
+upgrade-test *ARGS:
+    scripts/upgrade-test {{ARGS}}
+
 # Millions of steps of the random histories of a log (400 and 600 steps each): just model 5000
 model SEEDS="2000":
     SEEDS={{SEEDS}} cargo test --locked -p ottla-storage --test log -- random_histories

@@ -130,7 +130,8 @@ fn unreliable(survey: &Survey, id: i32) -> BTreeSet<i32> {
     nodes
 }
 
-pub(crate) fn fenced(cluster: &mut Cluster) -> Outcome<Vec<i32>> {
+/// The registered brokers that are fenced.
+pub fn fenced(cluster: &mut Cluster) -> Outcome<Vec<i32>> {
     let described = survey::describe(cluster, None)?;
     Ok(described.as_ref().map(survey::fenced).unwrap_or_default())
 }

@@ -80,6 +80,8 @@ pub struct Settings {
     pub descriptors: Option<u32>,
     /// A program and its arguments that the process is started by, such as strace.
     pub starter: Vec<String>,
+    /// Another release to run instead of the built binary.
+    pub binary: Option<PathBuf>,
 }
 
 impl Settings {
@@ -93,6 +95,7 @@ impl Settings {
             environment: Vec::new(),
             descriptors: None,
             starter: Vec::new(),
+            binary: None,
         })
     }
 
@@ -139,7 +142,7 @@ impl Settings {
             .create(true)
             .append(true)
             .open(self.log_path())?;
-        let binary = ottla_binary()?;
+        let binary = self.binary.clone().map_or_else(ottla_binary, Ok)?;
         let mut command = match self.descriptors {
             None if !self.starter.is_empty() => {
                 let mut command = Command::new(&self.starter[0]);

@@ -88,6 +88,11 @@ impl Cluster {
         &self.settings[number as usize - 1]
     }
 
+    /// Changes apply to the broker's next start.
+    pub fn settings_mut(&mut self, number: i32) -> &mut Settings {
+        &mut self.settings[number as usize - 1]
+    }
+
     /// Starts one without waiting for it.
     pub fn begin(&mut self, number: i32) -> Result<()> {
         let broker = Broker::begin(self.settings(number).clone())?;
@@ -117,10 +122,10 @@ impl Cluster {
     /// The broker that leads the metadata quorum.
     pub fn controller(&self) -> Option<i32> {
         let running = self.brokers.iter().flatten();
-        let metric = "kafka_controller_kafkacontroller_activecontrollercount 1";
+        let metric = "kafka_controller_kafkacontroller_activecontrollercount 1.0";
         let mut leads = running.filter(|broker| {
             let page = broker.http_get("/metrics");
-            page.is_ok_and(|(_, page)| page.contains(metric))
+            page.is_ok_and(|(_, page)| page.lines().any(|line| line == metric))
         });
         let leader = leads.next()?.settings().folder.clone();
         let at = self.settings.iter().position(|one| one.folder == leader)?;

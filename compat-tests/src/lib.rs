@@ -25,6 +25,7 @@ pub mod rust_client;
 pub mod s3;
 pub mod scenario;
 pub mod tools;
+pub mod upgrade;
 pub mod usage;
 pub mod wire;
 pub mod witness;

@@ -5,11 +5,17 @@
 //! `tests/data/released/COMMIT/manifest.json` says what clients saw. Of a partition: log start,
 //! end, number of records, digest. Of a compacted one: the end, and a digest of the last value of
 //! each key that has one. The digests are SHA-256 over what Python prints for a record.
+//!
+//! The samples also stay at level 0 of `ottla.version` until they are finalised.
+
+#[path = "released/cluster.rs"]
+mod cluster;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::broker::{Broker, Settings, ottla_binary};
 use ottla_compat_tests::process::run_ok;
 use ottla_compat_tests::rust_client::{self as client, Record};
+use ottla_compat_tests::upgrade::{check_file_levels, expect_status, ottla_ok};
 use ottla_compat_tests::wire;
 use rdkafka::admin::{ConfigSource, ResourceSpecifier};
 use serde::Deserialize;
@@ -19,7 +25,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// When the broker appended the records whose time it gave.
-const APPENDED_MS: RangeInclusive<i64> = 1_797_566_445_470..=1_797_566_445_485;
+fn appended_ms(commit: &str) -> RangeInclusive<i64> {
+    match commit {
+        "c884998" => 1_797_566_445_470..=1_797_566_445_485,
+        _ => 1_798_251_118_605..=1_798_251_118_628,
+    }
+}
 
 #[derive(Deserialize)]
 struct Manifest {
@@ -65,11 +76,15 @@ fn released(commit: &str) -> PathBuf {
     here.join("tests/data/released").join(commit)
 }
 
+fn unpack(commit: &str, sample: &str, folder: &Path) -> Result<()> {
+    let archive = released(commit).join(format!("{sample}.tar.xz"));
+    let mut tar = Command::new("tar");
+    run_ok(tar.arg("-xJf").arg(archive).arg("-C").arg(folder), b"").map(drop)
+}
+
 /// A broker of today on what a released one left.
 fn open(commit: &str, left_by: &str, folder: &Path) -> Result<Broker> {
-    let archive = released(commit).join(format!("{left_by}.tar.xz"));
-    let mut unpack = Command::new("tar");
-    run_ok(unpack.arg("-xJf").arg(archive).arg("-C").arg(folder), b"")?;
+    unpack(commit, left_by, folder)?;
     // Its offsets were committed on the day of the release, and are to be seen for ever.
     let settings = Settings::new(folder)?.with("offsets.retention.minutes", i32::MAX);
     Broker::start(settings)
@@ -82,8 +97,14 @@ fn check_data(broker: &Broker, commit: &str, left_by: &str) -> Result<()> {
     ensure!(!manifest.topics.is_empty() && !manifest.groups.is_empty());
     for (name, expected) in &manifest.topics {
         let (topic, partition) = name.rsplit_once('-').context("TOPIC-PARTITION")?;
-        check_partition(broker.bootstrap(), topic, partition.parse()?, expected)
-            .with_context(|| name.clone())?;
+        check_partition(
+            broker.bootstrap(),
+            commit,
+            topic,
+            partition.parse()?,
+            expected,
+        )
+        .with_context(|| name.clone())?;
     }
     for (group, offsets) in &manifest.groups {
         for (topic, partition, offset) in offsets {
@@ -105,6 +126,7 @@ fn check_data(broker: &Broker, commit: &str, left_by: &str) -> Result<()> {
 
 fn check_partition(
     bootstrap: &str,
+    commit: &str,
     topic: &str,
     partition: i32,
     expected: &Partition,
@@ -115,7 +137,7 @@ fn check_partition(
         Partition::Whole(first, last, count, digest) => {
             ensure!((start, end) == (*first, *last), "from {start} to {end}");
             ensure!(records.len() == *count, "{} records", records.len());
-            let is_appended = |record: &Record| APPENDED_MS.contains(&time(record));
+            let is_appended = |record: &Record| appended_ms(commit).contains(&time(record));
             let by_broker = topic == "appendtime";
             ensure!(!by_broker || records.iter().all(is_appended));
             let shown = records.iter().map(|record| shown(record, by_broker));
@@ -304,5 +326,25 @@ fn a_directory_that_a_released_version_left_when_it_was_killed_is_served() -> Re
     let broker = open("c884998", "killed", folder.path())?;
     check_data(&broker, "c884998", "killed")?;
     broker.stop()?;
+    Ok(())
+}
+
+#[test]
+fn a_single_broker_of_46b5426_is_served_at_level_0_until_it_is_finalised() -> Result<()> {
+    for left_by in ["clean", "killed"] {
+        let folder = tempfile::tempdir()?;
+        let broker = open("46b5426", left_by, folder.path())?;
+        check_data(&broker, "46b5426", left_by)?;
+        // The controller would refuse the deletion if it used a record of level 1.
+        ottla_ok(broker.bootstrap(), "topic delete gzip --yes")?;
+        ottla_ok(broker.bootstrap(), "produce new value")?;
+        let settings = broker.stop()?;
+        check_file_levels(&settings.data(), 0)?;
+        let broker = Broker::start(settings)?;
+        expect_status(broker.bootstrap(), 0, &["ready"])?;
+        ottla_ok(broker.bootstrap(), "cluster upgrade --finalize")?;
+        let broker = Broker::start(broker.kill()?)?;
+        expect_status(broker.bootstrap(), 1, &["ready"])?;
+    }
     Ok(())
 }

@@ -69,7 +69,9 @@ impl MetadataRecord {
                 | SecurityRecord::Token(..)
                 | SecurityRecord::Quota(..),
             ) => Level::BASE,
-            MetadataRecord::UncleanElection { .. } | MetadataRecord::Removals { .. } => Level::HISTORY,
+            MetadataRecord::UncleanElection { .. } | MetadataRecord::Removals { .. } => {
+                Level::HISTORY
+            }
         }
     }
 }

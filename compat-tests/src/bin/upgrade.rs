@@ -1,0 +1,253 @@
+//! `upgrade OLD_BINARY`: runs the last release and the built binary together. Three brokers are
+//! upgraded one by one under load while no send may fail, a mixed set of voters founds a cluster,
+//! and a single broker goes back and forth. `scripts/upgrade-test` provides the old binary.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_compat_tests::broker::{Broker, Settings};
+use ottla_compat_tests::cluster::Cluster;
+use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
+use ottla_compat_tests::rust_client::{self as client, Producer};
+use ottla_compat_tests::upgrade::{
+    check_file_levels, expect_refusal, expect_status, ottla, ottla_ok,
+};
+use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+
+const READY: &str = "ready";
+const OLD: &str = "needs the new release";
+const DOWN: &str = "not heard";
+const TRANSACTIONS: &str = "transactions";
+const WAIT_MAX: Duration = Duration::from_secs(90);
+
+fn main() -> Result<()> {
+    let old = std::env::args_os().nth(1).context("upgrade OLD_BINARY")?;
+    let old = PathBuf::from(old);
+    rolling_upgrade(&old).context("the rolling upgrade")?;
+    mixed_founders(&old).context("a cluster of mixed founders")?;
+    single_broker(&old).context("a single broker")
+}
+
+fn wait_until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Result<()> {
+    let give_up_at = Instant::now() + WAIT_MAX;
+    while !holds()? {
+        ensure!(Instant::now() < give_up_at, "waited in vain until {what}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    Ok(())
+}
+
+fn succeeds(bootstrap: &str, arguments: &str) -> Result<()> {
+    wait_until(&format!("`ottla {arguments}` succeeds"), || {
+        Ok(ottla(bootstrap, arguments)?.status.success())
+    })
+}
+
+/// Starts a stopped node with the old binary, or with the built one.
+fn start(cluster: &mut Cluster, node: i32, old: Option<&Path>) -> Result<()> {
+    cluster.settings_mut(node).binary = old.map(Path::to_path_buf);
+    cluster.begin(node)
+}
+
+/// One step of `docs/upgrade.md`. Afterwards every broker forwards commands to the quorum leader.
+fn replace(cluster: &mut Cluster, node: i32, old: Option<&Path>) -> Result<()> {
+    succeeds(&cluster.bootstrap, &format!("cluster can-stop {node}"))?;
+    cluster.take(node)?.stop()?;
+    start(cluster, node, old)?;
+    cluster.wait_until_ready()?;
+    succeeds(&cluster.bootstrap, "cluster health")?;
+    change_metadata(cluster)?;
+    let (release, leader) = (
+        old.map_or("new", |_| "old"),
+        cluster.controller().context("a quorum leader")?,
+    );
+    println!("node {node} runs the {release} release; the quorum leader is {leader}");
+    Ok(())
+}
+
+fn change_metadata(cluster: &Cluster) -> Result<()> {
+    for bootstrap in cluster.bootstrap.split(',') {
+        ottla_ok(bootstrap, "topic create scratch -p 2")?;
+        ottla_ok(bootstrap, "topic config scratch --set retention.ms=1d")?;
+        ottla_ok(bootstrap, "topic delete scratch --yes")?;
+    }
+    Ok(())
+}
+
+fn expect_locked_out(cluster: &Cluster, node: i32) -> Result<()> {
+    wait_until("the old binary logs why it is refused", || {
+        let log = cluster.settings(node).log_text();
+        Ok(log.contains("finalised ottla.version 1"))
+    })
+}
+
+fn upgrade_nodes(cluster: &mut Cluster, old: &Path) -> Result<()> {
+    let bootstrap = cluster.bootstrap.clone();
+    expect_status(&bootstrap, 0, &[OLD, OLD, OLD])?;
+    replace(cluster, 1, None)?;
+    expect_status(&bootstrap, 0, &[READY, OLD, OLD])?;
+    replace(cluster, 2, None)?;
+    expect_refusal(&bootstrap, 3)?;
+    replace(cluster, 3, None)?;
+    expect_status(&bootstrap, 0, &[READY, READY, READY])?;
+    // The quorum leader has written the most with the new release.
+    let back = cluster.controller().context("a quorum leader")?;
+    replace(cluster, back, Some(old))?;
+    expect_refusal(&bootstrap, back)?;
+    check_file_levels(&cluster.settings(back).data(), 0)?;
+    replace(cluster, back, None)?;
+    expect_status(&bootstrap, 0, &[READY, READY, READY])?;
+    ottla_ok(&bootstrap, "cluster upgrade --finalize")?;
+    expect_status(&bootstrap, 1, &[READY, READY, READY])?;
+    change_metadata(cluster)?;
+    // It is too late for the old binary now.
+    cluster.take(back)?.stop()?;
+    start(cluster, back, Some(old))?;
+    expect_locked_out(cluster, back)?;
+    cluster.take(back)?.kill()?;
+    start(cluster, back, None)?;
+    cluster.wait_until_ready()?;
+    succeeds(&bootstrap, "cluster health")
+}
+
+/// Repeats a call of the transactional API for as long as librdkafka calls its error retriable.
+fn retry(call: impl Fn() -> KafkaResult<()>) -> Result<()> {
+    wait_until("a transactional call ends", || match call() {
+        Err(KafkaError::Transaction(error)) if error.is_retriable() => Ok(false),
+        other => Ok(other.map(|()| true)?),
+    })
+}
+
+/// Commits one number per transaction until it is stopped, and returns how many.
+fn transact(bootstrap: &str, stop: &AtomicBool) -> Result<usize> {
+    let settings = [("transactional.id", "upgrade")];
+    let producer: BaseProducer = client::config(bootstrap, &settings).create()?;
+    retry(|| producer.init_transactions(client::TIMEOUT))?;
+    let mut count = 0;
+    while !stop.load(Ordering::Relaxed) {
+        producer.begin_transaction()?;
+        let value = count.to_string();
+        let record = BaseRecord::<(), _>::to(TRANSACTIONS).payload(&value);
+        producer.send(record).map_err(|(error, _)| error)?;
+        retry(|| producer.commit_transaction(client::TIMEOUT))?;
+        count += 1;
+    }
+    Ok(count)
+}
+
+/// Sends numbers at a rate that leaves debug builds time to catch up.
+fn send(producer: &Producer, next: &AtomicU64, stop: &AtomicBool) -> Result<()> {
+    while !stop.load(Ordering::Relaxed) {
+        let number = next.fetch_add(1, Ordering::Relaxed);
+        let partition = (number % PARTITIONS as u64) as i32;
+        producer.send_value(TOPIC, partition, number.to_string().as_bytes())?;
+        std::thread::sleep(Duration::from_micros(500));
+    }
+    Ok(())
+}
+
+fn rolling_upgrade(old: &Path) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::planned(folder.path(), 3)?;
+    (1..=3).try_for_each(|node| start(&mut cluster, node, Some(old)))?;
+    cluster.wait_until_ready()?;
+    let bootstrap = cluster.bootstrap.clone();
+    client::create_topic(&bootstrap, TOPIC, PARTITIONS, &[])?;
+    client::create_topic(&bootstrap, TRANSACTIONS, 1, &[])?;
+    cluster.wait_until_whole(TOPIC)?;
+    let settings = [
+        ("enable.idempotence", "true"),
+        ("message.timeout.ms", "30000"),
+    ];
+    let producer = Producer::new(&bootstrap, &settings)?;
+    let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let committed = std::thread::scope(|scope| {
+        let sender = scope.spawn(|| send(&producer, &next, &stop));
+        let transactor = scope.spawn(|| transact(&bootstrap, &stop));
+        let upgraded = upgrade_nodes(&mut cluster, old);
+        stop.store(true, Ordering::Relaxed);
+        upgraded?;
+        sender.join().expect("the sender does not panic")?;
+        transactor.join().expect("the transactor does not panic")
+    });
+    let committed = committed.with_context(|| cluster.log_tails())?;
+    producer.flush(WAIT_MAX)?;
+    let stored = numbers::read(&bootstrap)?;
+    let acknowledged = numbers::check(&producer.deliveries.all(), &stored)?;
+    let sent = next.load(Ordering::Relaxed) as usize;
+    let stored: usize = stored.iter().map(Vec::len).sum();
+    println!("{sent} sent, {acknowledged} acknowledged, {stored} stored; {committed} transactions");
+    ensure!(sent > 0 && acknowledged == sent && stored == sent && committed > 0);
+    let expected: Vec<_> = (0..committed).map(|n| n.to_string().into_bytes()).collect();
+    wait_until("every transaction is read once", || {
+        let records = client::read_to_end(&bootstrap, TRANSACTIONS, 0, &[])?;
+        let values = records.iter().filter_map(|record| record.value.as_ref());
+        Ok(values.eq(&expected))
+    })?;
+    for node in 1..=3 {
+        cluster.take(node)?.kill()?;
+    }
+    cluster.check_replicas(TOPIC, PARTITIONS)
+}
+
+/// Node 3 is only a controller, so no registration tells which release it runs.
+fn mixed_founders(old: &Path) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::planned(folder.path(), 3)?;
+    let properties = &mut cluster.settings_mut(3).properties;
+    properties.retain(|(key, _)| key != "advertised.listeners");
+    for (_, listeners) in properties.iter_mut().filter(|(key, _)| key == "listeners") {
+        *listeners = listeners.split_once(',').context("listeners")?.1.to_owned();
+    }
+    properties.push(("process.roles".to_owned(), "controller".to_owned()));
+    start(&mut cluster, 1, None)?;
+    start(&mut cluster, 2, None)?;
+    start(&mut cluster, 3, Some(old))?;
+    cluster.wait_until_ready()?;
+    let bootstrap = cluster.bootstrap.clone();
+    expect_status(&bootstrap, 0, &[READY, READY, OLD])?;
+    for (binary, state) in [(None, READY), (Some(old), OLD), (None, READY)] {
+        cluster.take(3)?.stop()?;
+        expect_status(&bootstrap, 0, &[READY, READY, DOWN])?;
+        expect_refusal(&bootstrap, 3)?;
+        start(&mut cluster, 3, binary)?;
+        expect_status(&bootstrap, 0, &[READY, READY, state])?;
+    }
+    ottla_ok(&bootstrap, "cluster upgrade --finalize")?;
+    cluster.take(3)?.stop()?;
+    start(&mut cluster, 3, Some(old))?;
+    expect_locked_out(&cluster, 3)?;
+    println!("mixed founders start at level 0, and an old controller prevents finalising");
+    Ok(())
+}
+
+fn single_broker(old: &Path) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut settings = Settings::new(folder.path())?;
+    let releases = [Some(old), None, Some(old), None];
+    for (round, binary) in releases.into_iter().enumerate() {
+        settings.binary = binary.map(Path::to_path_buf);
+        let broker = Broker::start(settings.clone())?;
+        let bootstrap = broker.bootstrap();
+        expect_status(bootstrap, 0, &[binary.map_or(READY, |_| OLD)])?;
+        ottla_ok(bootstrap, "produce kept value")?;
+        ensure!(client::read_all(bootstrap, "kept", 0)?.len() == round + 1);
+        ottla_ok(bootstrap, "topic create scratch")?;
+        ottla_ok(bootstrap, "topic delete scratch --yes")?;
+        if round + 1 == releases.len() {
+            ottla_ok(bootstrap, "cluster upgrade --finalize")?;
+        }
+        broker.stop()?;
+    }
+    settings.binary = Some(old.to_path_buf());
+    let refusal = Broker::start(settings.clone()).err();
+    let refusal = refusal.context("the old binary starts after finalising")?;
+    ensure!(refusal.to_string().contains("ottla.version"), "{refusal}");
+    settings.binary = None;
+    expect_status(Broker::start(settings)?.bootstrap(), 1, &[READY])?;
+    println!("a single broker goes back and forth until it is finalised");
+    Ok(())
+}

@@ -1,0 +1,134 @@
+//! Three nodes of release 46b5426, of which one was killed, and an archive of their cluster.
+//!
+//! `cluster.json` says what clients saw. A partition and a state are each a count and the SHA-256
+//! of what Python prints: the records one after another, or the sorted list of keys and values.
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_compat_tests::cluster::Cluster;
+use ottla_compat_tests::rust_client::{self as client, Record};
+use ottla_compat_tests::upgrade::{check_file_levels, expect_refusal, expect_status, ottla_ok};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+use super::{python_bytes, python_headers, released, sha256, time, unpack};
+
+const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+fn committed_records(bootstrap: &str, partition: i32) -> Result<Value> {
+    let records = client::read_to_end(bootstrap, "orders", partition, &[])?;
+    let shown = |record: &Record| {
+        let key = python_bytes(record.key.as_deref());
+        let value = python_bytes(record.value.as_deref());
+        let (offset, headers, time) = (record.offset, python_headers(record), time(record));
+        format!("({offset}, {key}, {value}, {headers}, (1, {time}))")
+    };
+    let shown: String = records.iter().map(shown).collect();
+    Ok(json!([records.len(), sha256(&shown)?]))
+}
+
+fn rows(bootstrap: &str, arguments: &str) -> Result<Vec<BTreeMap<String, Value>>> {
+    let lines = ottla_ok(bootstrap, &format!("{arguments} -o ndjson"))?;
+    let rows = lines.lines().map(serde_json::from_str);
+    Ok(rows.collect::<Result<_, _>>()?)
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn state(bootstrap: &str, options: &str) -> Result<Value> {
+    let rows = rows(bootstrap, &format!("state dump accounts {options}"))?;
+    let pairs = rows.iter();
+    let pairs = pairs.map(|row| format!("('{}', '{}')", text(&row["key"]), text(&row["value"])));
+    let mut pairs: Vec<String> = pairs.collect();
+    pairs.sort();
+    let digest = sha256(&format!("[{}]", pairs.join(", ")))?;
+    Ok(json!([pairs.len(), digest]))
+}
+
+fn schemas(cluster: &Cluster) -> Result<Value> {
+    let get = |path: &str| -> Result<Value> {
+        let path = format!("/schema-registry/subjects{path}");
+        Ok(serde_json::from_str(
+            &cluster.broker(1)?.http_get(&path)?.1,
+        )?)
+    };
+    let (subjects, mut schemas) = (get("")?, json!({}));
+    for subject in subjects.as_array().with_context(|| subjects.to_string())? {
+        let latest = get(&format!("/{}/versions/latest", text(subject)))?;
+        schemas[text(subject)] = json!([latest["id"], latest["schema"]]);
+    }
+    Ok(schemas)
+}
+
+/// What clients see now under one heading of the manifest.
+fn observe(cluster: &Cluster, what: &str) -> Result<Value> {
+    let bootstrap = &cluster.bootstrap;
+    if let Some(partition) = what.strip_prefix("committed records of orders-") {
+        return committed_records(bootstrap, partition.parse()?);
+    }
+    if let Some(cut) = what.strip_prefix("state at ") {
+        return state(bootstrap, &format!("--at {cut}"));
+    }
+    let listed = |command: &str, columns: &[&str]| -> Result<Value> {
+        let line = |row: &BTreeMap<String, Value>| {
+            let cells = columns.iter().map(|column| text(&row[*column]));
+            cells.collect::<Vec<_>>().join(" ")
+        };
+        Ok(rows(bootstrap, command)?.iter().map(line).collect())
+    };
+    match what {
+        "group" => {
+            let committed = client::committed(bootstrap, "billing", "orders")?;
+            Ok(committed.values().map(|(offset, _)| *offset).collect())
+        }
+        "acls" => listed("acl list", &["name", "principal", "operation"]),
+        "users" => listed("user list", &["user"]),
+        "schemas" => schemas(cluster),
+        _ => anyhow::bail!("the manifest has an unknown heading"),
+    }
+}
+
+#[test]
+fn a_cluster_of_46b5426_is_served_and_is_finalised_only_with_all_its_nodes() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::planned(folder.path(), 3)?;
+    unpack("46b5426", "cluster", folder.path())?;
+    for node in 1..=3 {
+        let settings = cluster.settings(node).clone();
+        *cluster.settings_mut(node) = settings
+            .with("authorizer.class.name", AUTHORIZER)
+            .with("super.users", "User:ANONYMOUS")
+            .with("offsets.retention.minutes", i32::MAX);
+        cluster.begin(node)?;
+    }
+    cluster.wait_until_ready()?;
+    cluster.wait_until_whole("orders")?;
+    cluster.wait_until_whole("accounts")?;
+    let bootstrap = cluster.bootstrap.clone();
+
+    let manifest = std::fs::read_to_string(released("46b5426").join("cluster.json"))?;
+    let manifest: Value = serde_json::from_str(&manifest)?;
+    let archive = folder.path().join("archive").display().to_string();
+    for (what, expected) in manifest["seen"].as_object().context("seen")? {
+        let found = observe(&cluster, what).with_context(|| what.clone())?;
+        ensure!(found == *expected, "{what}: {found} not {expected}");
+        if let Some(cut) = what.strip_prefix("state at ") {
+            let found = state(&bootstrap, &format!("--at {cut} --archive {archive}"))?;
+            ensure!(found == *expected, "archived {what}: {found}");
+        }
+    }
+    ottla_ok(&bootstrap, &format!("backup verify {archive}"))?;
+
+    // The controller would refuse the deletion if it used a record of level 1.
+    ottla_ok(&bootstrap, "topic delete orders --yes")?;
+    let stopped = cluster.take(3)?.stop()?;
+    check_file_levels(&stopped.data(), 0)?;
+    expect_status(&bootstrap, 0, &["ready", "ready", "not heard"])?;
+    expect_refusal(&bootstrap, 3)?;
+    cluster.begin(3)?;
+    cluster.wait_until_ready()?;
+    expect_status(&bootstrap, 0, &["ready"; 3])?;
+    ottla_ok(&bootstrap, "cluster upgrade --finalize")?;
+    expect_status(&bootstrap, 1, &["ready"; 3])
+}
