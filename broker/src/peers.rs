@@ -254,7 +254,8 @@ impl Network {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A peer greets on a link. An error is told to it.
+    /// A peer greets on a link. An error is told to it. Only a repeated greeting ends a refusal:
+    /// the peer sends its first one before it has judged this node.
     fn greeted(
         &self,
         link: u64,
@@ -300,7 +301,6 @@ impl Network {
                 frames: frames.clone(),
             });
         }
-        // A peer sends its first greeting before it has judged this node.
         if is_repeated {
             known.refusal = None;
         }

@@ -214,6 +214,7 @@ fn mixed_founders(old: &Path) -> Result<()> {
         expect_status(&bootstrap, 0, &[READY, READY, DOWN])?;
         expect_refusal(&bootstrap, 3)?;
         start(&mut cluster, 3, binary)?;
+        cluster.wait_until_ready()?;
         expect_status(&bootstrap, 0, &[READY, READY, state])?;
     }
     ottla_ok(&bootstrap, "cluster upgrade --finalize")?;
