@@ -83,6 +83,14 @@ fn records() -> Vec<(&'static str, MetadataRecord)> {
         ),
         ("remove_topic.1", MetadataRecord::RemoveTopic { topic_id }),
         (
+            "unclean_election.1",
+            MetadataRecord::UncleanElection {
+                topic_id,
+                partition: 5,
+                leader_epoch: LeaderEpoch(7),
+            },
+        ),
+        (
             "removals.1",
             MetadataRecord::Removals {
                 topics: vec![topic_id],
