@@ -18,7 +18,7 @@ use ottla_storage::disk::{Disk, RecordData, read_file};
 use ottla_storage::layout;
 use ottla_storage::log::AbortedTransaction;
 
-use super::{Defect, Role, World, seat_of};
+use super::{Role, World, seat_of};
 use crate::consumer::Consumer;
 use crate::link::Link;
 use crate::member;
@@ -152,10 +152,7 @@ impl World {
                 copies += usize::from(*end >= *committed);
             }
             let is_whole = !(self.is_copy_missing || self.plan.is_class_memory);
-            if is_whole
-                && copies < partition.replicas.len().min(2)
-                && self.defect != Some(Defect::OneReplicaIsEnough)
-            {
+            if is_whole && copies < partition.replicas.len().min(2) {
                 let what = format!("only one replica of {} has all to {committed}", topic.name);
                 return Err(Violation::Answer { what });
             }

@@ -5,6 +5,8 @@
 //! fields that level 0 does not know are removed from its heartbeats and commands, in both
 //! directions. `scripts/upgrade-test` runs the real binary.
 
+use std::time::Duration;
+
 use ottla_broker::broker::ControllerHandle as _;
 use ottla_broker::peers::Greeting;
 use ottla_controller::Command;
@@ -67,7 +69,9 @@ impl World {
             }
             self.crash(at, Crash::Process);
             self.seats[at].is_old = false;
-            self.found()?;
+            // The others learn first that its process has ended.
+            self.seats[at].off_until = self.clock.elapsed() + Duration::from_millis(100);
+            self.run_until("upgraded node", |world| world.seats[at].up().is_some())?;
             self.judge()?;
         }
         self.finalize();
