@@ -195,3 +195,27 @@ fn records_that_an_unclean_election_gives_up_are_kept_and_reported() -> Result<(
     ensure!(kept.windows(5).any(|bytes| bytes == b"given"));
     Ok(())
 }
+
+/// Broker 1 is the last one in sync, and is killed before a checkpoint names the partition.
+#[test]
+fn a_replica_whose_folder_is_removed_after_a_crash_is_suspect() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(folder.path(), 3)?;
+    let config = [("min.insync.replicas", "1")];
+    client::create_topic(&cluster.bootstrap, TOPIC, 1, &config)?;
+    cluster.wait_until_whole(TOPIC)?;
+    client::change(&cluster.bootstrap, TOPIC, 0, "a=1")?;
+    stop(&mut cluster, &[2, 3])?;
+    let data = cluster.take(1)?.kill()?.data();
+    std::fs::remove_dir_all(data.join("t-0"))?;
+    start(&mut cluster, &[1, 2])?;
+    ensure!(
+        data.join("ottla.suspect").exists(),
+        "{}",
+        cluster.log_tails()
+    );
+    start(&mut cluster, &[3])?;
+    cluster.wait_until_whole(TOPIC)?;
+    ensure!(records(&cluster.bootstrap)? == "a=1");
+    Ok(())
+}

@@ -91,7 +91,7 @@ impl MetadataDelta {
             MetadataRecord::RemoveTopic { topic_id } => self.note_removed(before, *topic_id),
             MetadataRecord::Partition(r) => self.note_partition(r.topic_id, r.partition),
             MetadataRecord::PartitionChange(r) => self.note_partition(r.topic_id, r.partition),
-            MetadataRecord::UncleanElection {
+            MetadataRecord::UnsafeElection {
                 topic_id,
                 partition,
                 ..

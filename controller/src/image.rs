@@ -102,13 +102,13 @@ impl MetadataImage {
             MetadataRecord::PartitionChange(r) => {
                 Arc::make_mut(&mut self.topics).change_partition(r);
             }
-            MetadataRecord::UncleanElection {
+            MetadataRecord::UnsafeElection {
                 topic_id,
                 partition,
-                leader_epoch,
+                election,
             } => {
                 let topics = Arc::make_mut(&mut self.topics);
-                topics.note_unclean_election(*topic_id, *partition, *leader_epoch);
+                topics.note_unsafe_election(*topic_id, *partition, *election);
             }
             MetadataRecord::Config {
                 resource,

@@ -119,6 +119,15 @@ pub struct PartitionChangeRecord {
     pub partition_epoch: PartitionEpoch,
 }
 
+/// An election without a replica that may have more committed records than the new leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct UnsafeElection {
+    pub leader_epoch: LeaderEpoch,
+    /// An operator or the configuration accepted a loss. Otherwise the election rests on one log
+    /// that looked intact and may be an older copy, or on no intact log at all.
+    pub is_unclean: bool,
+}
+
 /// A broker stopped being a replica of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RemovedReplica {
@@ -179,11 +188,11 @@ pub enum MetadataRecord {
     /// Creates partition `partition`, which must be the next one, or replaces it.
     Partition(PartitionRecord),
     PartitionChange(PartitionChangeRecord),
-    /// The leader of that epoch was elected although it may lack committed records.
-    UncleanElection {
+    /// A leader was elected although it may lack committed records.
+    UnsafeElection {
         topic_id: TopicId,
         partition: i32,
-        leader_epoch: LeaderEpoch,
+        election: UnsafeElection,
     },
     /// `None` removes the key.
     Config {

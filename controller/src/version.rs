@@ -69,7 +69,7 @@ impl MetadataRecord {
                 | SecurityRecord::Token(..)
                 | SecurityRecord::Quota(..),
             ) => Level::BASE,
-            MetadataRecord::UncleanElection { .. } | MetadataRecord::Removals { .. } => {
+            MetadataRecord::UnsafeElection { .. } | MetadataRecord::Removals { .. } => {
                 Level::HISTORY
             }
         }

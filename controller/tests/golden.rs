@@ -83,11 +83,14 @@ fn records() -> Vec<(&'static str, MetadataRecord)> {
         ),
         ("remove_topic.1", MetadataRecord::RemoveTopic { topic_id }),
         (
-            "unclean_election.1",
-            MetadataRecord::UncleanElection {
+            "unsafe_election.1",
+            MetadataRecord::UnsafeElection {
                 topic_id,
                 partition: 5,
-                leader_epoch: LeaderEpoch(7),
+                election: ottla_controller::record::UnsafeElection {
+                    leader_epoch: LeaderEpoch(7),
+                    is_unclean: true,
+                },
             },
         ),
         (

@@ -217,12 +217,13 @@ fn follow(replicas: &ReplicaManager, partition: &Arc<Partition>, role: &Assignme
 /// A log that begins at 0, whatever an earlier partition of the name left in the checkpoints.
 ///
 /// Of several directories each shows at once which partitions it has: when one is missing, the
-/// next start must not take its partitions for new ones.
+/// next start must not take its partitions for new ones. A replicated log has its folder at
+/// once as well, so that a start can take a missing one for a lost one.
 pub fn new_log(
     replicas: &ReplicaManager,
     place: &LogDir,
     name: &TopicPartition,
-    topic_id: TopicId,
+    (topic_id, is_replicated): (TopicId, bool),
     config: LogConfig,
 ) -> Result<Log, LogError> {
     let io = |source| LogError::Io {
@@ -232,7 +233,7 @@ pub fn new_log(
     log_starts::begin(place, name).map_err(|e| io(std::io::Error::other(e)))?;
     let dir = layout::partition_dir(name);
     let mut log = Log::create(Arc::clone(&place.disk), &dir, topic_id, config)?;
-    if replicas.log_dirs.are_several() {
+    if is_replicated || replicas.log_dirs.are_several() {
         log.create_now()?;
     }
     Ok(log)

@@ -451,9 +451,9 @@ fn diverge(
         epoch,
         end_offset,
         overruled: objection.map(|one| one.offset),
-        unclean_epoch: image
+        unsafe_election: image
             .topics
-            .last_unclean_election(partition.topic_id, partition.index),
+            .last_unsafe_election(partition.topic_id, partition.index),
     };
     let truncation = partition.truncate_to_leader(leader_epoch, divergence, now_ms)?;
     followed.objection = None;

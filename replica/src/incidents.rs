@@ -17,7 +17,7 @@ use crate::manager::ReplicaManager;
 pub enum IncidentKind {
     /// The leader lacked records that may have been committed, and this replica moved them aside.
     Quarantined,
-    /// The only replica leads although its log was missing or older than it had been.
+    /// The log of the only replica in sync was missing, or older than it had been.
     PossibleLoss,
 }
 
@@ -64,12 +64,12 @@ pub(crate) fn refresh_if_any(dir: &LogDir) {
     }
 }
 
-/// Leaves a note on a sole replica that may have lost records; [`refresh`] finds it.
+/// Leaves a note on the only replica in sync, which may have lost records; [`refresh`] finds it.
 pub(crate) fn note_possible_loss(dir: &LogDir, name: &TopicPartition, cause: &str, now_ms: i64) {
-    tracing::error!(%name, "the only replica of a partition may have lost records: {cause}");
+    tracing::error!(%name, "the only in-sync replica of a partition may have lost records: {cause}");
     let text = format!(
-        "Partition {name} may have lost records: {cause}.\nIt has no other replica, so it leads \
-         with the records that it has.\nRestore the topic from a backup if you need to, then \
+        "Partition {name} may have lost records: {cause}.\nNo other replica is known \
+         to have all of them.\nRestore the topic from a backup if you need to, then \
          remove this folder to end the report.\n"
     );
     let folder = layout::partition_dir(name);

@@ -219,8 +219,8 @@ impl Recovery {
         true
     }
 
-    /// Judges whether records that this replica had confirmed may be missing. A sole replica leads
-    /// in any case, and leaves a note if they may.
+    /// Judges whether records that this replica had confirmed may be missing. If no other replica
+    /// is known to have them, it leaves a note.
     fn judge(&self, task: &Task, role: &Assignment, report: &RecoveryReport) -> Trust {
         let files = match task.place {
             Place::In(number, _) => Some(&self.checkpoints[number]),
@@ -237,7 +237,9 @@ impl Recovery {
         let (dir, last) = (task.place.seat().dir(), &self.replicas.last_run);
         let name = || TopicPartition::new(Arc::clone(&task.topic.name), task.index);
         let loss = evidence.loss(last);
-        if let (Some(cause), 1) = (loss, role.replicas.len()) {
+        let mut complete = role.isr.iter().chain(&role.elr);
+        let is_alone = complete.all(|id| *id == role.me);
+        if let Some(cause) = loss.filter(|_| is_alone) {
             incidents::note_possible_loss(dir, &name(), cause, self.now_ms);
         }
         if !role.needs_proof() {
@@ -322,7 +324,9 @@ impl Recovery {
                         "the log of this partition is gone"
                     );
                 }
-                let log = assignments::new_log(&self.replicas, seat, &name, task.topic.id, config)?;
+                let is_replicated = task.topic.partitions[task.index as usize].replicas.len() > 1;
+                let topic = (task.topic.id, is_replicated);
+                let log = assignments::new_log(&self.replicas, seat, &name, topic, config)?;
                 return Ok((log, report));
             }
             Place::Nowhere(_, why) => {
@@ -358,10 +362,11 @@ impl Recovery {
         known.copied().unwrap_or(Offset::ZERO)
     }
 
-    /// The highest that any directory promises.
+    /// The highest offset that any directory knows the log to have reached.
     fn recovery_point(&self, name: &TopicPartition) -> Offset {
-        let points = self.checkpoints.iter();
-        let points = points.filter_map(|files| files.recovery_points.get(name).copied());
+        let files = self.checkpoints.iter();
+        let files = files.flat_map(|files| [&files.recovery_points, &files.high_watermarks]);
+        let points = files.filter_map(|offsets| offsets.get(name).copied());
         points.max().unwrap_or(Offset::ZERO)
     }
 

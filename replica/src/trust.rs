@@ -116,7 +116,9 @@ impl LogEvidence<'_> {
 
     /// Whether the next start could not find again why this log is suspect.
     pub(crate) fn needs_marker(&self, last: &LastRun) -> bool {
-        self.loss(last).is_some() || self.report.is_corrupt()
+        // Only a clean shutdown proves that a log without a folder never had records.
+        let is_missing = !self.has_folder && !self.dir.is_current;
+        is_missing || self.loss(last).is_some() || self.report.is_corrupt()
     }
 
     pub(crate) fn trust(&self, last: &LastRun) -> Trust {

@@ -104,7 +104,10 @@ fn partition_events(
             let Some((before, after)) = last.partition(*index).zip(topic.partition(*index)) else {
                 continue;
             };
-            let unclean = next.topics.last_unclean_election(*id, *index);
+            let unclean = next.topics.last_unsafe_election(*id, *index);
+            let unclean = unclean
+                .filter(|one| one.is_unclean)
+                .map(|one| one.leader_epoch);
             for event in events(before, after, unclean) {
                 let text = || format!("{}-{index} {}", topic.name, describe(event, before, after));
                 tracing::debug!(?event, "{}", text());

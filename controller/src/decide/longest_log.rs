@@ -18,12 +18,12 @@ use crate::decide::replicas::decide_each;
 use crate::decide::succession::{self, Next, Rules};
 use crate::decide::{Decision, Limits};
 use crate::image::{MetadataImage, PartitionImage};
-use crate::record::MetadataRecord;
+use crate::record::{MetadataRecord, UnsafeElection};
 use crate::version::Level;
 
 /// How long a replica outside the ELR is waited for while its broker or its log is offline.
 const OFFLINE_WAIT: Duration = Duration::from_secs(60);
-/// How long offline members of the ELR are waited for when another member found its log intact.
+/// How long offline replicas are waited for when only one member of the ELR found its log intact.
 /// Only a disk that was restored from a snapshot of the broker's last run makes that wrong.
 const INTACT_WAIT: Duration = Duration::from_secs(10);
 
@@ -94,7 +94,7 @@ pub(super) fn doubt(
 }
 
 pub(super) fn elect(image: &MetadataImage, limits: &Limits, reports: &[LogEnds]) -> Decision {
-    let mut unclean = Vec::new();
+    let mut elections = Vec::new();
     let asked = reports.iter().map(|r| ((r.topic_id, r.partition), r));
     let decision = decide_each(image, limits, asked, |p, rules, report| {
         // Within a leader epoch without a leader no log changes.
@@ -107,12 +107,11 @@ pub(super) fn elect(image: &MetadataImage, limits: &Limits, reports: &[LogEnds])
         if waits(image, p, rules, report) {
             return Err(ElectLeaderError::NobodyThere);
         }
-        if rules.unclean && may_lose_records(image, p, &report.replicas) {
-            unclean.push((report.topic_id, report.partition));
-        }
+        let election = unsafe_election(image, p, &report.replicas, rules.unclean);
+        elections.extend(election.map(|one| ((report.topic_id, report.partition), one)));
         Ok(next)
     });
-    with_unclean_elections(image, decision, &unclean)
+    with_unsafe_elections(image, decision, elections)
 }
 
 /// Only for partitions without a leader. `ends` has the reports for each partition, in order.
@@ -123,7 +122,7 @@ pub(super) fn elect_unclean(
     ends: &[Vec<ReplicaEnd>],
 ) -> Decision {
     let alive = |id: BrokerId| image.brokers.is_alive(id);
-    let mut unclean = Vec::new();
+    let mut elections = Vec::new();
     let asked = partitions.iter().enumerate().map(|(at, key)| (*key, at));
     let decision = decide_each(image, limits, asked, |p, rules, at| {
         if alive(p.leader) {
@@ -139,30 +138,44 @@ pub(super) fn elect_unclean(
         };
         let next = longest(p, rules, &running_ends(image, p, reports)).or_else(unreported);
         let next = next.ok_or(ElectLeaderError::NobodyThere)?;
-        if may_lose_records(image, p, reports) {
-            unclean.push(partitions[at]);
-        }
+        let election = unsafe_election(image, p, reports, true);
+        elections.extend(election.map(|one| (partitions[at], one)));
         Ok(next)
     });
-    with_unclean_elections(image, decision, &unclean)
+    with_unsafe_elections(image, decision, elections)
 }
 
-/// Followers keep what they cut off after such an election: it may have been committed.
-fn with_unclean_elections(
+/// The election that is about to happen, if a replica that has not reported may have committed
+/// records that the others lack. Two intact logs rule that out: only one disk is restored at a time.
+fn unsafe_election(
+    image: &MetadataImage,
+    p: &PartitionImage,
+    reports: &[ReplicaEnd],
+    may_be_unclean: bool,
+) -> Option<UnsafeElection> {
+    let is_missing = |id: &BrokerId| report_of(image, reports, *id).is_none_or(|r| r.log.is_none());
+    let intact = intact_logs(image, p, reports);
+    let lacks_complete = p.isr.iter().chain(&p.elr).any(is_missing);
+    (intact < 2 && p.replicas.iter().any(is_missing)).then(|| UnsafeElection {
+        leader_epoch: p.leader_epoch.successor(),
+        is_unclean: may_be_unclean && intact == 0 && lacks_complete,
+    })
+}
+
+/// Followers treat all that they would cut off after such an election as committed.
+fn with_unsafe_elections(
     image: &MetadataImage,
     mut decision: Decision,
-    unclean: &[(TopicId, i32)],
+    elections: Vec<((TopicId, i32), UnsafeElection)>,
 ) -> Decision {
     if Level::of(image) >= Level::HISTORY {
-        let records = unclean.iter().filter_map(|(topic_id, partition)| {
-            let p = image.topics.by_id(*topic_id)?.partition(*partition)?;
-            Some(MetadataRecord::UncleanElection {
-                topic_id: *topic_id,
-                partition: *partition,
-                leader_epoch: p.leader_epoch.successor(),
-            })
-        });
-        decision.records.extend(records);
+        for ((topic_id, partition), election) in elections {
+            decision.records.push(MetadataRecord::UnsafeElection {
+                topic_id,
+                partition,
+                election,
+            });
+        }
     }
     decision
 }
@@ -188,31 +201,26 @@ fn running_ends(
     p.replicas.iter().filter_map(end).collect()
 }
 
-/// Whether a replica that had all committed records has reported an intact log.
-fn has_intact(image: &MetadataImage, p: &PartitionImage, reports: &[ReplicaEnd]) -> bool {
+/// How many replicas that had all committed records have reported an intact log.
+fn intact_logs(image: &MetadataImage, p: &PartitionImage, reports: &[ReplicaEnd]) -> usize {
     let complete = p.isr.iter().chain(&p.elr);
-    let mut reported = complete.filter_map(|id| report_of(image, reports, *id));
-    reported.any(|report| report.is_intact && report.log.is_some())
-}
-
-/// Whether committed records may be only on replicas that have not reported.
-fn may_lose_records(image: &MetadataImage, p: &PartitionImage, reports: &[ReplicaEnd]) -> bool {
-    let is_missing = |id: &BrokerId| report_of(image, reports, *id).is_none_or(|r| r.log.is_none());
-    !has_intact(image, p, reports) && p.isr.iter().chain(&p.elr).any(is_missing)
+    let reported = complete.filter_map(|id| report_of(image, reports, *id));
+    reported
+        .filter(|one| one.is_intact && one.log.is_some())
+        .count()
 }
 
 /// Whether a replica that has not reported a log must still be waited for.
 fn waits(image: &MetadataImage, p: &PartitionImage, rules: Rules, ends: &LogEnds) -> bool {
-    let has_intact = has_intact(image, p, &ends.replicas);
+    let intact = intact_logs(image, p, &ends.replicas);
     p.replicas.iter().any(|id| {
-        let report = report_of(image, &ends.replicas, *id);
-        match report {
-            Some(ReplicaEnd { log: Some(_), .. }) => false,
+        match (report_of(image, &ends.replicas, *id), intact) {
+            (Some(ReplicaEnd { log: Some(_), .. }), _) | (_, 2..) => false,
             // The broker runs, and is still opening its logs.
-            None if image.brokers.is_alive(*id) => !(ends.is_overdue && has_intact),
+            (None, _) if image.brokers.is_alive(*id) => !ends.is_overdue || intact == 0,
             _ if rules.unclean => false,
-            _ if p.elr.contains(id) => !(has_intact && ends.waited >= INTACT_WAIT),
-            _ => !(has_intact || ends.is_overdue),
+            (_, 1) => ends.waited < INTACT_WAIT,
+            _ => p.elr.contains(id) || !ends.is_overdue,
         }
     })
 }

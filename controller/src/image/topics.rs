@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 
-use crate::record::{MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord};
+use crate::record::{
+    MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord, UnsafeElection,
+};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionImage {
@@ -58,8 +60,8 @@ pub struct TopicsImage {
     /// Names with a `.` or `_`, spelled with `_` only.
     by_collision_key: BTreeMap<Arc<str>, TopicId>,
     partitions: usize,
-    /// The leader epoch of each partition's last unclean election.
-    unclean_elections: BTreeMap<(TopicId, i32), LeaderEpoch>,
+    /// The last one of each partition.
+    unsafe_elections: BTreeMap<(TopicId, i32), UnsafeElection>,
 }
 
 impl TopicsImage {
@@ -105,14 +107,19 @@ impl TopicsImage {
             .get(self.by_collision_key.get(collision_key(name)?.as_str())?)
     }
 
-    /// The leader epoch of the partition's last unclean election that the metadata has recorded.
-    pub fn last_unclean_election(&self, id: TopicId, partition: i32) -> Option<LeaderEpoch> {
-        self.unclean_elections.get(&(id, partition)).copied()
+    /// The partition's last election that may have lost committed records.
+    pub fn last_unsafe_election(&self, id: TopicId, partition: i32) -> Option<UnsafeElection> {
+        self.unsafe_elections.get(&(id, partition)).copied()
     }
 
-    pub(super) fn note_unclean_election(&mut self, id: TopicId, index: i32, epoch: LeaderEpoch) {
+    pub(super) fn note_unsafe_election(
+        &mut self,
+        id: TopicId,
+        index: i32,
+        election: UnsafeElection,
+    ) {
         if self.by_id(id).is_some_and(|t| t.partition(index).is_some()) {
-            self.unclean_elections.insert((id, index), epoch);
+            self.unsafe_elections.insert((id, index), election);
         }
     }
 
@@ -139,7 +146,7 @@ impl TopicsImage {
             self.by_collision_key.remove(key.as_str());
         }
         self.partitions -= topic.partitions.len();
-        self.unclean_elections.retain(|(topic, _), _| *topic != id);
+        self.unsafe_elections.retain(|(topic, _), _| *topic != id);
         Some(topic.name.clone())
     }
 
@@ -224,11 +231,11 @@ impl TopicsImage {
                 }));
             }
         }
-        for (&(topic_id, partition), &leader_epoch) in &self.unclean_elections {
-            records.push(MetadataRecord::UncleanElection {
+        for (&(topic_id, partition), &election) in &self.unsafe_elections {
+            records.push(MetadataRecord::UnsafeElection {
                 topic_id,
                 partition,
-                leader_epoch,
+                election,
             });
         }
     }

@@ -17,6 +17,7 @@ use uuid::Uuid;
 use super::{
     BrokerEndpoint, BrokerEpoch, BrokerRegistrationRecord, ConfigResource, FeatureRange,
     MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord, RemovedReplica,
+    UnsafeElection,
 };
 
 const BATCH_FORMAT: u8 = 1;
@@ -42,7 +43,7 @@ const SCRAM: u8 = 15;
 const TOKEN: u8 = 16;
 const QUOTA: u8 = 17;
 const REMOVALS: u8 = 18;
-const UNCLEAN_ELECTION: u8 = 19;
+const UNSAFE_ELECTION: u8 = 19;
 
 const RESOURCE_TOPIC: u8 = 2;
 const RESOURCE_BROKER: u8 = 4;
@@ -131,11 +132,11 @@ fn encode_record(out: &mut Vec<u8>, record: &MetadataRecord) {
         }
         MetadataRecord::Partition(r) => encode_partition(out, r),
         MetadataRecord::PartitionChange(r) => encode_partition_change(out, r),
-        MetadataRecord::UncleanElection {
+        MetadataRecord::UnsafeElection {
             topic_id,
             partition,
-            leader_epoch,
-        } => encode_unclean_election(out, *topic_id, *partition, *leader_epoch),
+            election,
+        } => encode_unsafe_election(out, *topic_id, *partition, *election),
         MetadataRecord::Config {
             resource,
             name,
@@ -212,7 +213,7 @@ fn decode_record(bytes: &[u8]) -> Result<MetadataRecord, RecordError> {
         },
         PARTITION => MetadataRecord::Partition(decode_partition(r, is_in_motion)?),
         PARTITION_CHANGE => MetadataRecord::PartitionChange(decode_change(r, is_in_motion)?),
-        UNCLEAN_ELECTION => decode_unclean_election(r)?,
+        UNSAFE_ELECTION => decode_unsafe_election(r)?,
         CONFIG => MetadataRecord::Config {
             resource: decode_resource(r)?,
             name: r.str()?,
@@ -228,18 +229,27 @@ fn decode_record(bytes: &[u8]) -> Result<MetadataRecord, RecordError> {
     Ok(record)
 }
 
-fn encode_unclean_election(out: &mut Vec<u8>, id: TopicId, partition: i32, epoch: LeaderEpoch) {
-    out.push(UNCLEAN_ELECTION);
+fn encode_unsafe_election(
+    out: &mut Vec<u8>,
+    id: TopicId,
+    partition: i32,
+    election: UnsafeElection,
+) {
+    out.push(UNSAFE_ELECTION);
     out.extend_from_slice(id.0.as_bytes());
     out.extend_from_slice(&partition.to_be_bytes());
-    out.extend_from_slice(&epoch.0.to_be_bytes());
+    out.extend_from_slice(&election.leader_epoch.0.to_be_bytes());
+    out.push(u8::from(election.is_unclean));
 }
 
-fn decode_unclean_election(r: &mut Reader<'_>) -> Result<MetadataRecord, RecordError> {
-    Ok(MetadataRecord::UncleanElection {
+fn decode_unsafe_election(r: &mut Reader<'_>) -> Result<MetadataRecord, RecordError> {
+    Ok(MetadataRecord::UnsafeElection {
         topic_id: r.topic_id()?,
         partition: r.partition()?,
-        leader_epoch: LeaderEpoch(r.i32()?),
+        election: UnsafeElection {
+            leader_epoch: LeaderEpoch(r.i32()?),
+            is_unclean: r.bool("is_unclean")?,
+        },
     })
 }
 

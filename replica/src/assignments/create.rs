@@ -31,6 +31,7 @@ struct Share {
 #[derive(Clone)]
 struct Told {
     id: ottla_protocol::types::TopicId,
+    is_replicated: bool,
     config: ottla_storage::log::LogConfig,
 }
 
@@ -45,6 +46,7 @@ pub(super) fn logs(
     let name = |index: &i32| TopicPartition::new(Arc::clone(&topic.name), *index);
     let parts = Told {
         id: topic.id,
+        is_replicated: topic.partitions.iter().any(|one| one.replicas.len() > 1),
         config: log_config(replicas, config),
     };
     let mut made = Vec::new();
@@ -136,9 +138,13 @@ impl Share {
             }
             place.errands.step();
         }
-        let Told { id, config } = self.topic;
+        let Told {
+            id,
+            is_replicated,
+            config,
+        } = self.topic;
         let log = |name| {
-            let log = new_log(replicas, place, name, id, config.clone());
+            let log = new_log(replicas, place, name, (id, is_replicated), config.clone());
             place.errands.step();
             log
         };

@@ -4,6 +4,7 @@
 //! leader that has acknowledged nothing since the logs diverged resigns, so that the longer log is
 //! elected. Otherwise, and after an unclean election, the follower moves them to the quarantine.
 
+use ottla_controller::record::UnsafeElection;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::{Partition, PartitionError};
@@ -17,8 +18,8 @@ pub struct Divergence {
     pub end_offset: Offset,
     /// The leader has answered an objection at this offset, and stays.
     pub overruled: Option<Offset>,
-    /// The partition's last unclean election.
-    pub unclean_epoch: Option<LeaderEpoch>,
+    /// The partition's last election that may have lost committed records.
+    pub unsafe_election: Option<UnsafeElection>,
 }
 
 /// What a follower has done about a [`Divergence`].
@@ -52,14 +53,18 @@ impl Partition {
                 end = end.min(own);
             }
             let end = end.max(log.log_start_offset());
-            // A crash may have cost the high watermark, so all counts that such an election lost.
-            let is_unclean = end < log.log_end_offset()
-                && divergence.unclean_epoch > log.leader_epochs().epoch_of(end);
-            let is_committed = end < high_watermark;
+            // The high watermark lags, and a crash sets it back. So all that such an election has
+            // lost counts as committed.
+            let first_epoch = log.leader_epochs().epoch_of(end);
+            let lost_by = divergence.unsafe_election.filter(|election| {
+                end < log.log_end_offset() && Some(election.leader_epoch) > first_epoch
+            });
+            let is_unclean = lost_by.is_some_and(|election| election.is_unclean);
+            let is_committed = end < high_watermark || lost_by.is_some();
             if is_committed && !is_unclean && divergence.overruled != Some(end) {
                 return Ok(Truncation::Refused(end));
             }
-            let kept = (is_committed || is_unclean).then(|| log.quarantine_from(end, now_ms));
+            let kept = is_committed.then(|| log.quarantine_from(end, now_ms));
             let kept = kept.transpose()?;
             log.truncate_to(end)?;
             let end = log.log_end_offset();

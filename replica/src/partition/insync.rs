@@ -73,8 +73,10 @@ impl Assignment {
     /// The trust in this replica when `next` follows this assignment.
     fn trust_in(&self, next: &Assignment) -> Trust {
         let was_compared = self.isr.is_empty() && !next.isr.is_empty();
+        // An election can also put it into the ISR; only another leader has seen its log.
+        let is_followed = ![self.me, BrokerId::NONE].contains(&next.leader);
         let has_caught_up =
-            !self.isr.contains(&self.me) && next.isr.contains(&self.me) && next.leader != self.me;
+            is_followed && !self.isr.contains(&self.me) && next.isr.contains(&self.me);
         match was_compared || has_caught_up || !next.needs_proof() {
             true => Trust::Proven,
             false => self.trust,

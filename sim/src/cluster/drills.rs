@@ -94,7 +94,7 @@ impl World {
         self.judge()
     }
 
-    fn run_for(&mut self, time: Duration) -> Result<(), Violation> {
+    pub(super) fn run_for(&mut self, time: Duration) -> Result<(), Violation> {
         let until = self.clock.elapsed() + time;
         self.run_until("end of a pause", |world| world.clock.elapsed() >= until)
     }

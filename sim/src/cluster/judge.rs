@@ -11,7 +11,7 @@ use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicPartition};
-use ottla_replica::incidents::IncidentKind;
+use ottla_replica::incidents::{Incident, IncidentKind};
 use ottla_replica::partition::{Isolation, Partition, PartitionError, ReadFrom};
 use ottla_replica::trust::Trust;
 use ottla_storage::disk::{Disk, RecordData, read_file};
@@ -110,7 +110,17 @@ impl World {
         }
         let brokers = self.seats.iter().filter_map(|seat| seat.broker());
         let mut incidents = brokers.flat_map(|one| one.replicas.incidents());
-        if let Some(incident) = incidents.find(|one| one.kind == IncidentKind::Quarantined) {
+        // After an election without it, a replica keeps also what was not committed.
+        let is_explained = |one: &Incident| {
+            let image = self.newest_image();
+            let topics = image.as_ref().map(|image| &image.topics);
+            topics.is_some_and(|topics| {
+                let id = topics.by_name(&one.topic).map(|topic| topic.id);
+                id.is_some_and(|id| topics.last_unsafe_election(id, one.partition).is_some())
+            })
+        };
+        let is_wrong = |one: &Incident| one.kind == IncidentKind::Quarantined && !is_explained(one);
+        if let Some(incident) = incidents.find(is_wrong) {
             let what = format!("committed records left a log: {incident:?}");
             return Err(Violation::Answer { what });
         }

@@ -127,8 +127,9 @@ impl World {
 
     /// Two or three replicas on any brokers, also on those that are down.
     fn reassign(&mut self) {
-        let (Some(image), Some(name)) = (self.newest_image(), self.topics.choose(&mut self.rng))
-        else {
+        // A blackout spares the leader of a topic of class `memory`, which must stay a replica.
+        let topics = &self.topics[usize::from(self.plan.is_class_memory)..];
+        let (Some(image), Some(name)) = (self.newest_image(), topics.choose(&mut self.rng)) else {
             return;
         };
         let Some(topic) = image.topics.by_name(name) else {

@@ -74,7 +74,11 @@ impl World {
             self.run_until("upgraded node", |world| world.seats[at].up().is_some())?;
             self.judge()?;
         }
-        self.finalize();
+        // The controller refuses until it has heard all nodes.
+        for _ in 0..5 {
+            self.finalize();
+            self.run_for(Duration::from_millis(200))?;
+        }
         self.run_until("finalised level", World::is_finalized)?;
         self.summary.upgrades += 1;
         Ok(())

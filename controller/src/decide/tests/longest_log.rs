@@ -150,6 +150,8 @@ fn a_log_that_may_be_an_older_copy_leads_only_after_a_comparison() {
     assert_eq!(eligible(&story.cluster, story.id), [3, 2]);
     assert_eq!(story.report(3, 0..10, 0), -1);
     assert_eq!(story.report(2, 0..20, 0), 2, "broker 1 is not waited for");
+    let topics = &story.cluster.image.topics;
+    assert_eq!(topics.last_unsafe_election(story.id, 0), None);
 }
 
 #[test]
@@ -161,7 +163,8 @@ fn an_intact_log_waits_ten_seconds_for_the_rest_of_the_elr() {
     story.now += Duration::from_secs(10);
     assert_eq!(story.report(3, 0..10, 0), 3);
     let topics = &story.cluster.image.topics;
-    assert_eq!(topics.last_unclean_election(story.id, 0), None);
+    let recorded = topics.last_unsafe_election(story.id, 0);
+    assert_eq!(recorded.map(|one| one.is_unclean), Some(false));
 }
 
 #[test]
@@ -206,7 +209,10 @@ fn an_unclean_election_picks_the_longest_running_log_and_is_recorded() {
                 .run(&Command::ElectUnclean { partitions, ends });
         }
         let (leader, _, epoch) = state(&story.cluster, id);
-        let recorded = story.cluster.image.topics.last_unclean_election(id, 0);
+        let recorded = story.cluster.image.topics.last_unsafe_election(id, 0);
+        let recorded = recorded
+            .filter(|one| one.is_unclean)
+            .map(|one| one.leader_epoch);
         assert_eq!((leader, recorded), (2, Some(LeaderEpoch(epoch))));
     }
 }

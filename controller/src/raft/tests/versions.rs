@@ -164,10 +164,13 @@ fn nothing_above_the_finalised_level_is_proposed_forwarded_or_put_into_a_snapsho
     alone.register(1).unwrap();
     alone.create("a").unwrap();
     let mut image = (*alone.controller.image()).clone();
-    let newer = [MetadataRecord::UncleanElection {
+    let newer = [MetadataRecord::UnsafeElection {
         topic_id: image.topics.by_name("a").unwrap().id,
         partition: 0,
-        leader_epoch: LeaderEpoch(0),
+        election: crate::record::UnsafeElection {
+            leader_epoch: LeaderEpoch(0),
+            is_unclean: true,
+        },
     }];
     let needed = Level::HISTORY;
     let proposed = alone.controller.propose(&newer, 0);

@@ -69,7 +69,7 @@ fn divergence((epoch, end_offset): (LeaderEpoch, Offset)) -> Divergence {
         epoch,
         end_offset,
         overruled: None,
-        unclean_epoch: None,
+        unsafe_election: None,
     }
 }
 
@@ -420,17 +420,22 @@ fn committed_records_go_to_the_quarantine_when_the_leader_has_acknowledged_other
 }
 
 #[test]
-fn after_an_unclean_election_also_records_not_known_to_be_committed_are_kept() {
+fn after_an_unsafe_election_also_records_not_known_to_be_committed_are_kept() {
     let disk = Arc::new(MemoryDisk::new());
     let (leader, follower) = (replica(1), replica_on(Arc::clone(&disk), 2));
     append(&leader, b"one");
     follow(&leader, &follower);
     assert_eq!(marks(&follower), (0, 1));
     follower.assign(role(2, 1, 2), Instant::now());
-    let unclean = Divergence {
-        unclean_epoch: Some(LeaderEpoch(2)),
+    let after = |is_unclean: bool| Divergence {
+        unsafe_election: Some(ottla_controller::record::UnsafeElection {
+            leader_epoch: LeaderEpoch(2),
+            is_unclean,
+        }),
         ..divergence((LeaderEpoch(1), Offset::ZERO))
     };
-    let truncation = follower.truncate_to_leader(LeaderEpoch(2), unclean, 1);
+    let refused = follower.truncate_to_leader(LeaderEpoch(2), after(false), 1);
+    assert_eq!(refused.unwrap(), Truncation::Refused(Offset::ZERO));
+    let truncation = follower.truncate_to_leader(LeaderEpoch(2), after(true), 1);
     assert_eq!(quarantined(&disk, truncation), [0]);
 }

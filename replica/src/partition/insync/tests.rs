@@ -257,3 +257,19 @@ fn fetches_that_waited_for_a_frozen_leader_do_not_confirm_it() {
         assert_eq!(world.insync.is_followed_within(span, world.now), confirms);
     }
 }
+
+#[test]
+fn an_election_that_the_replica_never_saw_does_not_prove_its_log() {
+    let role = |leader: i32, isr: &[i32], elr: &[i32]| Assignment {
+        leader: BrokerId(leader),
+        replicas: vec![BrokerId(1), BrokerId(2)],
+        isr: isr.iter().copied().map(BrokerId).collect(),
+        elr: elr.iter().copied().map(BrokerId).collect(),
+        trust: Trust::Unproven,
+        ..Assignment::alone(BrokerId(1), LeaderEpoch(1))
+    };
+    let eligible = role(2, &[2], &[1]);
+    assert_eq!(eligible.trust_in(&role(-1, &[1], &[2])), Trust::Unproven);
+    assert_eq!(eligible.trust_in(&role(1, &[1], &[2])), Trust::Unproven);
+    assert_eq!(eligible.trust_in(&role(2, &[2, 1], &[])), Trust::Proven);
+}
