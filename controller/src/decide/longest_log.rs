@@ -146,7 +146,7 @@ pub(super) fn elect_unclean(
 }
 
 /// The election that is about to happen, if a replica that has not reported may have committed
-/// records that the others lack. Two intact logs rule that out: only one disk is restored at a time.
+/// records that the others lack. Two intact logs rule that out: one disk is restored at a time.
 fn unsafe_election(
     image: &MetadataImage,
     p: &PartitionImage,
