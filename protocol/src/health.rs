@@ -83,8 +83,8 @@ kinds! {
          unclean`, which may lose records";
     PARTITIONS_COMPARING_LOGS "partitions_comparing_logs" Unavailable
         "partitions without a leader until their replicas have compared their logs"
-        "start the brokers that they wait for, or run `kafka-leader-election --election-type \
-         unclean`, which may lose records";
+        "start the brokers that they wait for at once: not all are waited for without limit; or \
+         run `kafka-leader-election --election-type unclean`, which may lose records";
     UNDER_MIN_ISR "under_min_isr" Degraded
         "partitions with too few replicas in sync: acks=all is refused"
         "start or repair the brokers that are not in sync, and stop no other";
@@ -120,8 +120,7 @@ kinds! {
         "produce the records again if they are needed, then move or remove the named folder on that \
          broker";
     POSSIBLE_DATA_LOSS "possible_data_loss" Degraded
-        "the only replica leads with a log that was missing or older than before: records may be \
-         lost"
+        "the log of the only replica in sync was missing or older than before: records may be lost"
         "read the note in the named folder on that broker, restore the records if they are needed, \
          then move or remove the folder";
     STRAY_FOLDERS "stray_folders" Remark

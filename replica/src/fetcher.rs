@@ -29,6 +29,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::Heritage;
 
 use crate::following::Key;
+use crate::isr_changes::SILENT_FETCHES;
 use crate::manager::ReplicaManager;
 use crate::partition::{
     Divergence, FollowFrom, LeaderMarks, Partition, PartitionError, Truncation,
@@ -317,7 +318,8 @@ impl Fetcher {
                     Err(Refused::Lost) => lost.push(key),
                     Err(refused) => {
                         tracing::debug!(?partition, %refused, "a partition is not followed yet");
-                        followed.paused_until = Some(times.0 + BACKOFF);
+                        followed.paused_until =
+                            Some(times.0 + backoff(replicas, &partition, &refused));
                     }
                 }
             }
@@ -361,6 +363,17 @@ impl Fetcher {
         }
         self.moved.insert(key);
     }
+}
+
+/// A replica whose disk is full stays silent until its leader has taken it out of the ISR. If it
+/// kept asking, producers would wait for it until `replica.lag.time.max.ms` is over.
+fn backoff(replicas: &ReplicaManager, partition: &Partition, refused: &Refused) -> Duration {
+    let is_unwritten = matches!(refused, Refused::Here(PartitionError::Append(_)));
+    if !is_unwritten || partition.log_dir().space.room().takes_records() {
+        return BACKOFF;
+    }
+    let wait_ms = replicas.live_config().replication.fetch_wait_max_ms;
+    Duration::from_millis(wait_ms) * (SILENT_FETCHES + 2)
 }
 
 fn limit(bytes: u64) -> i32 {

@@ -18,7 +18,7 @@ use crate::trust::Trust;
 
 /// A follower asks again at least this often while nothing happens, and so many times as long it
 /// may be silent.
-const SILENT_FETCHES: u32 = 4;
+pub(crate) const SILENT_FETCHES: u32 = 4;
 
 /// See the module documentation.
 #[derive(Default)]

@@ -127,7 +127,7 @@ fn of_partitions(broker: &Broker, image: &MetadataImage) -> Vec<Problem> {
                 let name = format!("{}-{index}", topic.name);
                 found.push((kind, waiting_for(name, &awaited)));
             };
-            if let Some((kind, awaited)) = classify(partition, &mut min_isr) {
+            if let Some((kind, awaited)) = classify(image, partition, &mut min_isr) {
                 add(kind, awaited);
             }
             if partition.is_reassigning() {
@@ -141,13 +141,21 @@ fn of_partitions(broker: &Broker, image: &MetadataImage) -> Vec<Problem> {
 }
 
 /// Returns what is wrong with a partition, and the brokers that it waits for.
-fn classify(p: &PartitionImage, min_isr: impl FnOnce() -> usize) -> Option<(Kind, Vec<BrokerId>)> {
+fn classify(
+    image: &MetadataImage,
+    p: &PartitionImage,
+    min_isr: impl FnOnce() -> usize,
+) -> Option<(Kind, Vec<BrokerId>)> {
+    if p.compares_logs() {
+        // A replica outside the ELR may have the longest log, and running ones report at once.
+        let mut down = p.replicas.clone();
+        down.retain(|id| !image.brokers.is_alive(*id));
+        let awaited = if down.is_empty() { p.elr.clone() } else { down };
+        return Some((health::PARTITIONS_COMPARING_LOGS, awaited));
+    }
     if p.leader == BrokerId::NONE {
-        let kind = match p.compares_logs() {
-            true => health::PARTITIONS_COMPARING_LOGS,
-            false => health::PARTITIONS_OFFLINE,
-        };
-        return Some((kind, p.isr.iter().chain(&p.elr).copied().collect()));
+        let awaited = p.isr.iter().chain(&p.elr).copied().collect();
+        return Some((health::PARTITIONS_OFFLINE, awaited));
     }
     if p.isr.len() >= p.replicas.len() {
         return None;
