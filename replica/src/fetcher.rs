@@ -442,8 +442,12 @@ fn take(
         }
         followed.copied_at = Some((told.leader_epoch, asked_at));
     }
-    let done = partition.replicate(told.leader_epoch, batches, leader, times)?;
+    let mut done = partition.replicate(told.leader_epoch, batches, leader, times)?;
+    let error = done.error.take();
     partition.arrange_replicated(done, &replicas.flush);
+    if let Some(error) = error {
+        return Err(error.into());
+    }
     // Classes that do not wait for the disk do not make followers wait either.
     Ok(end.filter(|_| partition.waits_for_disk()))
 }

@@ -66,6 +66,8 @@ pub struct Replicated {
     pub flush: FlushDue,
     pub write_backs: Vec<PartitionWriteBack>,
     pub rolled: bool,
+    /// Why only some of the batches were appended. Those still need their flush.
+    pub error: Option<PartitionError>,
 }
 
 impl Partition {
@@ -114,7 +116,12 @@ impl Partition {
                 inner.log_mut()?.inherit(heritage);
                 inner.seat.marks_moved.raise();
             }
-            appended?;
+            if let Err(error) = appended {
+                if inner.log()?.log_end_offset() == end {
+                    return Err(error);
+                }
+                done.error = Some(error);
+            }
             self.learn(inner, &leader, effects)?;
             Ok((done, inner.log()?.timeline().is_crowded()))
         })?;

@@ -439,3 +439,30 @@ fn after_an_unsafe_election_also_records_not_known_to_be_committed_are_kept() {
     let truncation = follower.truncate_to_leader(LeaderEpoch(2), after(true), 1);
     assert_eq!(quarantined(&disk, truncation), [0]);
 }
+
+#[test]
+fn batches_before_one_that_cannot_be_appended_get_their_flush() {
+    let follower = replica(2);
+    let config = Config::from_pairs([("node.id", "1")]).unwrap();
+    let topic = Arc::new(TopicConfig::clone(&config.topic_defaults));
+    let configured = crate::partition::Configured {
+        policy: flush_policy(&topic, &config),
+        log: LogConfig::default(),
+        topic,
+    };
+    follower.set_config(configured, Instant::now());
+    let mut of_older_epoch = record(1, 1);
+    of_older_epoch.stamp(Offset(1), LeaderEpoch(0));
+    let marks = LeaderMarks {
+        high_watermark: Offset::ZERO,
+        log_start_offset: Offset::ZERO,
+        heritage: None,
+    };
+    let (batches, times) = (vec![record(0, 1), of_older_epoch], (Instant::now(), 1));
+    let done = follower.replicate(LeaderEpoch(1), batches, marks, times);
+    let done = done.unwrap();
+    assert!(
+        done.error.is_some() && done.flush == FlushDue::Now,
+        "{done:?}"
+    );
+}
