@@ -403,7 +403,8 @@ impl Coordinators {
         let weak = Arc::downgrade(broker);
         let work = Box::new(move || {
             shard.ticking.store(false, Ordering::Release);
-            if let Some(broker) = weak.upgrade() {
+            // The shard may have been closed while this job was queued.
+            if let Some(broker) = weak.upgrade().filter(|_| shard.is_open()) {
                 let now = now.max(broker.clock.now());
                 let tick = |machine: &mut GroupCoordinator, turn: &mut Turn<'_>| machine.tick(turn);
                 broker.coordinators.turn(&broker, &shard, now, tick);
@@ -534,7 +535,9 @@ mod tests;
 fn take_slots(inner: &mut Inner, answers: Vec<(Token, Answer)>) -> Vec<(Arc<Slot>, Answer)> {
     let slots = answers.into_iter().filter_map(|(token, answer)| {
         let slot = inner.waiting.remove(&token);
-        debug_assert!(slot.is_some(), "an answer to nobody: {answer:?}");
+        // A coordinator that was closed has already told its waiting requests to look elsewhere.
+        let is_expected = slot.is_some() || !inner.open;
+        debug_assert!(is_expected, "an answer to nobody: {answer:?}");
         Some((slot?, answer))
     });
     slots.collect()
