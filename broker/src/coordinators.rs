@@ -264,7 +264,7 @@ impl Coordinators {
         };
         let configs = |group: &str| topics::group_config(&image, &config, group);
         let mut new_id = || Builder::from_random_bytes(broker.rng.lock().random()).into_uuid();
-        let mut journal = LogJournal::new(broker, &shard.partition, now);
+        let mut journal = LogJournal::new(broker, shard, now);
         let limits = &config.group_limits;
         let now_ms = self.now_ms(now);
         let mut turn = Turn::new(now_ms, limits, &mut journal, &mut new_id)

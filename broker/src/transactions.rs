@@ -177,7 +177,7 @@ impl Transactions {
         now: Instant,
         command: impl FnOnce(&mut TransactionCoordinator, &mut Scene<'_>) -> T,
     ) -> T {
-        let mut journal = LogJournal::new(broker, &shard.partition, now);
+        let mut journal = LogJournal::new(broker, shard, now);
         let result = self.in_scene(broker, &mut journal, now, |scene| {
             command(&mut inner.machine, scene)
         });

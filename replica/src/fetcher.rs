@@ -529,6 +529,7 @@ fn batch(bytes: BytesMut) -> Result<RecordBatch, Refused> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use ottla_protocol::batch::BatchBuilder;
+    use ottla_protocol::messages::fetch_response::FetchableTopicResponse;
     use ottla_protocol::messages::list_offsets_response::{
         ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
     };
@@ -540,12 +541,11 @@ mod tests {
     use crate::assignments::assignment;
     use crate::testing::TestReplicas;
 
-    #[test]
-    fn a_replica_that_began_anew_keeps_what_it_has_synced_since() {
-        let test = TestReplicas::with_config(&[]);
+    /// Partition t-0, followed in `epoch` by a fetcher that has sent its first request.
+    fn following(test: &TestReplicas, epoch: LeaderEpoch) -> (Arc<Partition>, Fetcher) {
         test.create_topic("t", 1);
         let (replicas, partition) = (&test.replicas, test.partition("t", 0));
-        let (leader, epoch, now) = (BrokerId(9), LeaderEpoch(5), replicas.clock.now());
+        let (leader, now) = (BrokerId(9), replicas.clock.now());
         let mut role = assignment(
             replicas,
             &test.image().topics.by_name("t").unwrap().partitions[0],
@@ -557,6 +557,39 @@ mod tests {
         replicas.following.set(&partition, Some(leader));
         let mut fetcher = Fetcher::new(leader);
         fetcher.request(replicas, now).unwrap();
+        (partition, fetcher)
+    }
+
+    fn one_record(offset: Offset, epoch: LeaderEpoch) -> RecordBatch {
+        let mut batch = BatchBuilder::new();
+        batch.append(1, None, None, &[]);
+        let mut batch = batch.build().unwrap();
+        batch.stamp(offset, epoch);
+        batch
+    }
+
+    #[test]
+    fn a_fetcher_does_not_wait_for_the_flush_of_records_that_were_truncated() {
+        let (test, epoch) = (TestReplicas::with_config(&[]), LeaderEpoch(5));
+        let (partition, mut fetcher) = following(&test, epoch);
+        let records = Bytes::copy_from_slice(one_record(Offset(0), epoch).bytes());
+        let topic = FetchableTopicResponse::default()
+            .with_topic_id(partition.topic_id.0)
+            .with_partitions(vec![PartitionData::default().with_records(Some(records))]);
+        let response = FetchResponse::default().with_responses(vec![topic]);
+        fetcher.received(&test.replicas, response, (test.replicas.clock.now(), 1));
+        assert_eq!(fetcher.unkept().len(), 1);
+        // The fetcher of the next leader does this.
+        partition.restart_at(epoch, Offset(0)).unwrap();
+        test.settle();
+        assert!(fetcher.unkept().is_empty());
+    }
+
+    #[test]
+    fn a_replica_that_began_anew_keeps_what_it_has_synced_since() {
+        let (test, epoch) = (TestReplicas::with_config(&[]), LeaderEpoch(5));
+        let (partition, mut fetcher) = following(&test, epoch);
+        let (replicas, now) = (&test.replicas, test.replicas.clock.now());
         let start = ListOffsetsPartitionResponse::default().with_offset(400);
         let topic = ListOffsetsTopicResponse::default().with_partitions(vec![start]);
         fetcher.it_begins(
@@ -564,10 +597,7 @@ mod tests {
             ListOffsetsResponse::default().with_topics(vec![topic]),
         );
         fetcher.request(replicas, now).unwrap();
-        let mut batch = BatchBuilder::new();
-        batch.append(1, None, None, &[]);
-        let mut batch = batch.build().unwrap();
-        batch.stamp(Offset(400), epoch);
+        let batch = one_record(Offset(400), epoch);
         let marks = LeaderMarks {
             high_watermark: Offset(400),
             log_start_offset: Offset(400),

@@ -8,32 +8,31 @@ use ottla_coordinator::transactions::{Producer, TransactionJournal, TransactionR
 use ottla_coordinator::{Journal, JournalError};
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_replica::flusher::Job;
 use ottla_replica::partition::state::FlushDue;
 use ottla_replica::partition::{Appended, Partition, PartitionError};
 use ottla_storage::log::AppendError;
 
+use super::shards::Shard;
 use crate::broker::Broker;
 use crate::errors::ToErrorCode;
 
 pub(crate) struct LogJournal<'a> {
     broker: &'a Broker,
     partition: &'a Arc<Partition>,
+    leader_epoch: LeaderEpoch,
     now: Instant,
     end: Option<Offset>,
     is_hurried: bool,
 }
 
 impl<'a> LogJournal<'a> {
-    pub(crate) fn new(
-        broker: &'a Broker,
-        partition: &'a Arc<Partition>,
-        now: Instant,
-    ) -> LogJournal<'a> {
+    pub(crate) fn new<C>(broker: &'a Broker, shard: &'a Shard<C>, now: Instant) -> LogJournal<'a> {
         LogJournal {
             broker,
-            partition,
+            partition: &shard.partition,
+            leader_epoch: shard.leader_epoch,
             now,
             end: None,
             is_hurried: true,
@@ -57,7 +56,8 @@ impl<'a> LogJournal<'a> {
             ErrorCode::UNKNOWN_SERVER_ERROR
         })?;
         let now_ms = self.broker.clock.wall_ms();
-        match self.partition.append_own(batch, (self.now, now_ms)) {
+        let (epoch, times) = (self.leader_epoch, (self.now, now_ms));
+        match self.partition.append_own_in(epoch, batch, times) {
             Ok(mut appended) => {
                 if !self.is_hurried && appended.flush == FlushDue::Now {
                     appended.flush = self.partition.put_off_flush(self.now);

@@ -24,6 +24,7 @@ use uuid::Uuid;
 use super::{Coordinators, OFFSETS_TOPIC};
 use crate::reply::Reply;
 
+mod closed;
 mod consumer;
 mod panics;
 use crate::handlers::testing::TestBroker;

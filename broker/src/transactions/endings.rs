@@ -184,7 +184,7 @@ impl Transactions {
         round: &mut Round<'_>,
     ) -> bool {
         let producer = telling.ending.producer;
-        let mut journal = LogJournal::new(round.broker, &shard.partition, round.now).unhurried();
+        let mut journal = LogJournal::new(round.broker, shard, round.now).unhurried();
         let ended = self.in_scene(round.broker, &mut journal, round.now, |scene| {
             inner.machine.ended(scene, id, producer)
         });

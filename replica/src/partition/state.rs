@@ -254,6 +254,12 @@ impl PartitionState {
         self.flushed.offset
     }
 
+    /// Whether all that the log has below `end` is on the disk. The log may have been truncated
+    /// since somebody began to wait for `end`.
+    pub fn is_flushed(&self, end: Offset) -> bool {
+        self.flushed.offset >= end.min(self.log_end.offset)
+    }
+
     pub fn durability(&self) -> Durability {
         self.policy.durability
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use arc_swap::Guard;
 use ottla_config::{Config, Durability, TopicConfig};
 use ottla_protocol::batch::{BatchHeader, RecordBatch};
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::log::{
     AppendAt, AppendError, FlushWork, Log, LogError, Origin, ReadError, RecordWork, WriteBack,
 };
@@ -140,6 +140,21 @@ impl Partition {
         times: (Instant, i64),
     ) -> Result<Appended, PartitionError> {
         self.append_from(Origin::Coordinator, batch, times, None, |_| Ok(()))
+    }
+
+    /// The same for a coordinator that was loaded in `epoch`. In a later epoch another coordinator
+    /// may have written, so what this one knows is out of date.
+    pub fn append_own_in(
+        &self,
+        epoch: LeaderEpoch,
+        batch: RecordBatch,
+        times: (Instant, i64),
+    ) -> Result<Appended, PartitionError> {
+        let check = |inner: &Inner| match inner.state.leader_epoch() == epoch {
+            true => Ok(()),
+            false => Err(PartitionError::NotLeader),
+        };
+        self.append_from(Origin::Coordinator, batch, times, None, check)
     }
 
     /// Tells `wait` when a promise has come true, or never will; false when there is nothing to
@@ -422,7 +437,7 @@ impl Partition {
     /// when there is nothing to wait for.
     pub fn watch_flush(&self, end_offset: Offset, wait: &Arc<ProduceWait>) -> bool {
         let watched = self.with_soon(|inner, _| {
-            let pending = inner.log().is_ok() && inner.state.flushed_to() < end_offset;
+            let pending = inner.log().is_ok() && !inner.state.is_flushed(end_offset);
             if pending {
                 insert(&mut inner.slowed, end_offset, Arc::clone(wait));
             }
@@ -435,7 +450,7 @@ impl Partition {
     pub fn is_flushed(&self, end_offset: Offset) -> Result<bool, PartitionError> {
         self.with_soon(|inner, _| {
             inner.log()?;
-            Ok(inner.state.flushed_to() >= end_offset)
+            Ok(inner.state.is_flushed(end_offset))
         })
     }
 

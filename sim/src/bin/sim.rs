@@ -2,6 +2,7 @@
 //! summary. `sim cluster SEED [COUNT] [DEFECT]` does so with several brokers, and with a rule that
 //! is broken on purpose; `sim state` the same with questions for the state of topics.
 
+use std::panic::catch_unwind;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -36,7 +37,8 @@ fn main() -> ExitCode {
     let began = Instant::now();
     let (mut failed, mut all) = (0, Counts::new());
     for seed in first..first.saturating_add(count) {
-        match run(seed, defect.flatten().copied()) {
+        let ran = catch_unwind(|| run(seed, defect.flatten().copied()));
+        match ran.unwrap_or_else(|_| Err("it panicked".to_owned())) {
             Ok((counts, summary)) => {
                 for (what, count) in counts {
                     *all.entry(what).or_default() += count;
