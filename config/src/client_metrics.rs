@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use regex::{Regex, RegexBuilder};
+use regex::Regex;
 
 use crate::key::{GrammarError, split_list};
 use crate::keys::client_metrics_key;
@@ -77,10 +77,7 @@ fn pattern(pair: &str) -> Result<(Selector, Regex), GrammarError> {
             ));
         }
     };
-    let whole = format!("^(?:{})$", pattern.trim());
-    let built = RegexBuilder::new(&whole)
-        .size_limit(PATTERN_BYTES_MAX)
-        .build();
+    let built = crate::java_pattern::whole(pattern.trim(), PATTERN_BYTES_MAX);
     let expected = GrammarError("a regular expression behind the =, as in client_id=billing-.*");
     Ok((selector, built.map_err(|_| expected)?))
 }

@@ -6,7 +6,14 @@
 //! A key is defined once, in `keys/`: its name, type, default, range, scope, sentence of
 //! documentation and the field it sets. A `Config` is immutable; a dynamic change makes a new one.
 //! Deliberately absent: reading files and environment (only `load.rs` does), and time.
-#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::disallowed_methods,
+        clippy::disallowed_types
+    )
+)]
 
 pub mod alter;
 pub mod archive;
@@ -19,6 +26,7 @@ pub mod disk_marks;
 pub mod document;
 pub mod group;
 mod http_login;
+pub mod java_pattern;
 mod key;
 mod keys;
 mod listeners;

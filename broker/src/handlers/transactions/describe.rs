@@ -62,9 +62,12 @@ pub fn list(
     Reply::Now(response.with_transaction_states(listed))
 }
 
+/// The default of the crate `regex`.
+const PATTERN_BYTES_MAX: usize = 10 << 20;
+
 /// As Java's `matches` does.
 fn whole(pattern: &str) -> Result<Regex, regex::Error> {
-    Regex::new(&format!("^(?:{pattern})$"))
+    ottla_config::java_pattern::whole(pattern, PATTERN_BYTES_MAX)
 }
 
 pub fn describe(
