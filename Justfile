@@ -9,7 +9,7 @@ export CARGO_TARGET_DIR := env("CARGO_TARGET_DIR", OTTLA_CACHE / "target")
 default:
     @just --list
 
-# Build in release and start a broker: just run --memory
+# Build and start a broker: just run --memory
 run *ARGS:
     scripts/run {{ARGS}}
 
@@ -17,9 +17,9 @@ run *ARGS:
 start-cluster *ARGS:
     scripts/run --brokers 3 {{ARGS}}
 
-# Everything that CI checks
-test:
-    scripts/test
+# Everything that CI checks; just test --long for the nightly checks
+test *ARGS:
+    scripts/test {{ARGS}}
 
 # Format, lints and licences only
 lint:
@@ -31,13 +31,13 @@ fmt:
 
 # The house rules (broker/tests/tidy.rs); UPDATE=1 just tidy rewrites the list of long functions
 tidy:
-    cargo test --locked -p ottla-broker --test tidy
+    cargo test --locked -p ottla-broker --test it tidy::
 
 # Rewrite the pages under docs/ that are generated from tables and results
 docs:
-    UPDATE=1 cargo test --locked -p ottla-broker --test docs
+    UPDATE=1 cargo test --locked -p ottla-broker --test it docs::
     UPDATE=1 cargo test --locked -p ottla-http the_page
-    UPDATE=1 cargo test --locked -p ottla --test reference
+    UPDATE=1 cargo test --locked -p ottla --test it reference::
     UPDATE=1 scripts/compat
 
 # One seed of the simulator, or many: just sim 42, just sim cluster 0 100
@@ -56,13 +56,13 @@ storm *ARGS:
 flink *ARGS:
     scripts/flink {{ARGS}}
 
-# A rolling upgrade from the last release under load, and back; builds that release the first time
+# Upgrades from each release under load, and back; builds the releases the first time
 upgrade-test *ARGS:
     scripts/upgrade-test {{ARGS}}
 
 # Millions of steps of the random histories of a log (400 and 600 steps each): just model 5000
 model SEEDS="2000":
-    SEEDS={{SEEDS}} cargo test --locked -p ottla-storage --test log -- random_histories
+    SEEDS={{SEEDS}} cargo test --locked -p ottla-storage --test it -- random_histories
 
 # Readers of a log under ThreadSanitizer; builds everything once more the first time
 tsan *ARGS:
@@ -76,6 +76,6 @@ compat *ARGS:
 bench *ARGS:
     scripts/bench {{ARGS}}
 
-# Fuzz what reads bytes from a socket: just fuzz messages 60
+# Fuzz our parsers, so many seconds each: just fuzz 60 messages
 fuzz *ARGS:
-    protocol/fuzz/run {{ARGS}}
+    scripts/fuzz {{ARGS}}

@@ -1,7 +1,5 @@
 //! The format of an archive: what is written is read back, and nothing else passes for it.
 
-#![allow(clippy::unwrap_used)]
-
 use bytes::Bytes;
 use ottla_archive::catalog::{Catalog, Cause, Part, arrange};
 use ottla_archive::format::{

@@ -1,8 +1,6 @@
 //! States from an archive against a model, by seed: transactions whose markers reach two topics at
 //! different times, retention and compaction before and after backups, and objects that get lost.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;

@@ -77,9 +77,12 @@ pub fn conditions(places: &Places) -> Result<String> {
         ReadWriteFlags::NOWAIT,
     );
     let reads = if read.is_ok() { "with" } else { "without" };
-    let (level, architecture) = (env!("OPT_LEVEL"), std::env::consts::ARCH);
+    // Cargo names the folder of a binary after its profile.
+    let profile = places.ottla.parent().and_then(|folder| folder.file_name());
+    let profile = profile.unwrap_or_default().to_string_lossy();
+    let architecture = std::env::consts::ARCH;
     Ok(format!(
-        "{}, opt-level {level}, {architecture}{vectors}, {reads} RWF_NOWAIT",
+        "{}, profile {profile}, {architecture}{vectors}, {reads} RWF_NOWAIT",
         compiler.trim()
     ))
 }

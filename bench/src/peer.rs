@@ -3,10 +3,10 @@
 use crate::process::Meter;
 use crate::wire::Client;
 use anyhow::{Context as _, Result, bail, ensure};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+pub use ottla_testkit::ports::free_port;
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -79,21 +79,6 @@ pub struct Peer {
     places: Places,
     /// Settings of the broker besides what it needs.
     settings: Vec<String>,
-}
-
-/// A port that is free and that the kernel gives to nobody by itself. A port of its own choosing
-/// (`bind` to 0) may go to some client's connection before the broker, which starts for seconds if
-/// it is Apache Kafka, has bound it.
-pub fn free_port() -> Result<u16> {
-    let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")?;
-    let lowest = range.split_whitespace().next().context("a range")?;
-    // A machine that gives away nearly all of them leaves nothing better than chance.
-    let end = Some(lowest.parse::<u16>()?).filter(|lowest| *lowest > 11_000);
-    let mut rng = StdRng::from_os_rng();
-    (0..1_000)
-        .map(|_| rng.random_range(10_000..end.unwrap_or(u16::MAX)))
-        .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
-        .context("no free port")
 }
 
 impl Peer {

@@ -3,7 +3,8 @@
 
 use ottla_bench::instructions::{self, COLUMNS};
 use ottla_bench::peer::Places;
-use std::io::Write as _;
+use ottla_testkit::needs::not_checked;
+use ottla_testkit::require;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
@@ -11,7 +12,7 @@ use std::{env, fs};
 const TOLERANCE: [f64; 3] = [0.05; 3];
 /// A sync may end before its request has begun to wait for it, which saves the waiting.
 const TOLERANCE_SYNCED: [f64; 3] = [0.1, 0.25, 0.25];
-const UPDATE: &str = "UPDATE=1 cargo test --workspace --test reference --test instructions";
+const UPDATE: &str = "UPDATE=1 scripts/test -- instructions::";
 
 fn places() -> Places {
     let beside = || Path::new(env!("CARGO_BIN_EXE_ottla-bench")).with_file_name("ottla");
@@ -45,6 +46,7 @@ fn differences(recorded: &str, counted: &[(&str, [f64; 3])]) -> Vec<String> {
 
 #[test]
 fn requests_of_the_hot_paths_execute_what_is_recorded() {
+    require!(VALGRIND);
     let file = Path::new("tests/instructions.tsv");
     let conditions = instructions::conditions(&places()).unwrap();
     let counted = instructions::count(&places()).unwrap();
@@ -59,9 +61,9 @@ fn requests_of_the_hot_paths_execute_what_is_recorded() {
     let recorded = fs::read_to_string(file).unwrap();
     let (then, _) = recorded.split_once('\t').expect("a table");
     if then != conditions {
-        // Not `eprintln!`, which is swallowed when a test passes.
-        let why = format!("recorded with {then}; this is {conditions}");
-        writeln!(std::io::stderr(), "\nINSTRUCTIONS NOT CHECKED: {why}").expect("standard error");
+        not_checked(&format!(
+            "instructions were recorded with {then}; this is {conditions}"
+        ));
         return;
     }
     let found = differences(&recorded, &counted).join("\n");

@@ -3,7 +3,14 @@
 //! The core (`broker.rs`, `connection.rs`, `partition.rs`, the handlers) is synchronous and takes
 //! time as an argument; only `net/`, `start.rs` and the clock touch the outside world. The
 //! simulator runs the same core in one thread.
-#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::disallowed_methods,
+        clippy::disallowed_types
+    )
+)]
 
 pub mod api;
 pub mod audit;

@@ -33,8 +33,8 @@ use uuid::Uuid;
 use crate::broker::ControllerHandle as _;
 use crate::controller_driver::{Mailbox, News, Passed, Peers};
 pub use entry::Entry;
-pub use word::{Greeting, Standing};
-use word::{Unknown, Word, raft_frame};
+use word::raft_frame;
+pub use word::{Frame, FrameError, Greeting, Standing, Unknown, Word, next_frame};
 
 type PassedOn = Box<dyn FnOnce(Passed) + Send>;
 

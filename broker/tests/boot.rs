@@ -1,11 +1,10 @@
 //! A whole broker in this process, over real sockets and a real directory: start, produce, fetch,
 //! crash, start again; and every way in which a start must be refused.
-#![allow(clippy::unwrap_used)]
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_broker::net::BindError;
 use ottla_broker::start::{Running, StartError, Storage};
@@ -17,10 +16,7 @@ use ottla_protocol::messages::{
 use ottla_storage::disk::LockError;
 use ottla_storage::layout::LayoutError;
 
-#[path = "support/client.rs"]
-mod client;
-
-use client::{Client, topic_name};
+use crate::client::{self, Client, topic_name};
 
 fn config(dir: &Path, listener: &str) -> Config {
     config_of(dir, &[("node.id", "1"), ("listeners", listener)])
@@ -118,7 +114,8 @@ fn a_fetch_waits_for_records_and_is_woken_by_them() {
             .with_partitions(vec![partition]);
         let request = FetchRequest::default()
             .with_replica_id(BrokerId(-1))
-            .with_max_wait_ms(15_000)
+            // The client gives up long before this, so only the append can end the wait.
+            .with_max_wait_ms(3_600_000)
             .with_min_bytes(1)
             .with_session_epoch(-1)
             .with_topics(vec![topic]);
@@ -130,14 +127,8 @@ fn a_fetch_waits_for_records_and_is_woken_by_them() {
             .len()
     });
     std::thread::sleep(Duration::from_millis(200));
-    let began = Instant::now();
     client.produce("t", 0, &values(0, 1));
     assert!(reader.join().unwrap() > 0);
-    assert!(
-        began.elapsed() < Duration::from_secs(5),
-        "{:?}",
-        began.elapsed()
-    );
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! The reference pages equal the tables they are generated from. `UPDATE=1 cargo test -p
-//! ottla-broker --test docs` rewrites them.
-#![allow(clippy::disallowed_methods)]
+//! ottla-broker --test it docs::` rewrites them.
 
 use std::fs;
 use std::path::Path;
@@ -46,10 +45,7 @@ fn the_page_of_the_protocol_equals_its_table() {
 
 #[test]
 fn the_fuzz_targets_are_the_apis_that_are_served() {
-    check(
-        "../../protocol/fuzz/apis.txt",
-        &api::document::fuzz_targets(),
-    );
+    check("../../fuzz/apis.txt", &api::document::fuzz_targets());
 }
 
 /// The rules of clients are written by hand: what is checked is that their tests are there.

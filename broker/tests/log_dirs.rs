@@ -1,6 +1,5 @@
 //! A whole broker over several log directories: where partitions go, that they stay there, and what
 //! a start does with directories that are missing, empty, mixed up or somebody else's.
-#![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,12 +16,9 @@ use ottla_protocol::messages::{
 };
 use ottla_storage::layout::LayoutError;
 
-#[path = "support/client.rs"]
-mod client;
-#[path = "log_dirs/cordon.rs"]
 mod cordon;
 
-use client::Client;
+use crate::client::{self, Client};
 
 const STORAGE_ERROR: i16 = 56;
 const NOT_LEADER: i16 = 6;

@@ -6,13 +6,9 @@
 use std::fmt::Write as _;
 use std::fs;
 
-#[path = "tidy/functions.rs"]
 mod functions;
-#[path = "tidy/layers.rs"]
 mod layers;
-#[path = "tidy/links.rs"]
 mod links;
-#[path = "tidy/source.rs"]
 mod source;
 
 use source::{SourceFile, files, root, test_files};
@@ -199,6 +195,28 @@ fn every_module_file_is_declared_by_its_parent() {
         &dead,
         "No module declares these files: declare or delete them",
     );
+}
+
+/// Cargo does not look for test files in a crate that has one integration binary.
+#[test]
+fn every_test_file_is_a_module_or_a_test_target() {
+    let mut unused = Vec::new();
+    for file in files(&[".rs"]) {
+        let [member, "tests", name] = file.path.split('/').collect::<Vec<_>>()[..] else {
+            continue;
+        };
+        let read = |path: &str| fs::read_to_string(root().join(member).join(path));
+        let Ok(main) = read("tests/main.rs") else {
+            continue;
+        };
+        let stem = name.trim_end_matches(".rs");
+        let is_module = main.lines().any(|line| line == format!("mod {stem};"));
+        let is_target = read("Cargo.toml").is_ok_and(|it| it.contains(&format!("= \"{stem}\"")));
+        if stem != "main" && !is_module && !is_target {
+            unused.push(file.path);
+        }
+    }
+    expect_none(&unused, "These tests never run: declare them in main.rs");
 }
 
 #[test]

@@ -1,15 +1,13 @@
 //! States from an archive with the real binary: what a broker answered before compaction and
 //! retention ran is answered again, by the command line alone and through every door of the broker.
 
-#![allow(clippy::unwrap_used)]
-
+use ottla_testkit::require;
 use std::path::Path;
 use std::process::Command;
 
-#[path = "running/mod.rs"]
-mod running;
+use ottla_testkit::dev::Broker;
 
-use running::{Broker, OTTLA};
+use crate::OTTLA;
 
 /// `compacted` writes until the cleaner has moved the window.
 const VERBS: &str = r#"set -Eeo pipefail; shopt -s inherit_errexit
@@ -60,6 +58,7 @@ fn run(is_continuous: bool, script: &str) {
 
 #[test]
 fn an_archive_alone_answers_as_the_broker_did_also_for_a_topic_that_was_made_anew() {
+    require!(CURL, JQ, KCAT);
     let script = r#"ottla topic create t -p 3
         put t a=1 b=1 c=1; put t a=2 c= --transactional-id x; first=$(now)
         put t a=3 d=3; ottla backup create archive; second=$(now)
@@ -90,6 +89,7 @@ fn an_archive_alone_answers_as_the_broker_did_also_for_a_topic_that_was_made_ane
 
 #[test]
 fn what_the_archive_lacks_is_refused_with_cuts_that_it_has() {
+    require!(CURL, JQ, KCAT);
     let script = r#"ottla topic create c -p 1 $COMPACT; ottla topic create t -p 1
         put c a=1 b=1; put t a=1; early=$(now)
         compacted c 0:0; ottla topic config c --set cleanup.policy=delete
@@ -109,6 +109,7 @@ fn what_the_archive_lacks_is_refused_with_cuts_that_it_has() {
 
 #[test]
 fn a_broker_reads_a_cut_before_its_window_from_its_archive_for_every_door() {
+    require!(CURL, JQ, KCAT);
     let script = r#"ottla topic create t -p 2 $COMPACT -c ottla.state.window.ms=1h
         put t a=1 b=1 c=1 d=1; put t a=2 c= --transactional-id x; good=$(now)
         then=$(answers t --at $good) view=$(ottla state view t --at $good)

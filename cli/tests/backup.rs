@@ -1,16 +1,14 @@
 //! `ottla backup create`, `list` and `verify` on a directory, in a shell, against real brokers.
 
-#![allow(clippy::unwrap_used)]
-
+use ottla_testkit::require;
 use std::path::Path;
 use std::process::Command;
 
 use tempfile::{TempDir, tempdir};
 
-#[path = "running/mod.rs"]
-mod running;
+use ottla_testkit::dev::Broker;
 
-use running::{Broker, OTTLA};
+use crate::OTTLA;
 
 /// `says CODE TEXT COMMAND...`; `is TEXT` at the end of a pipe; `back` restores `t` and compares.
 /// `verify` gets an address that is no broker.
@@ -57,6 +55,7 @@ fn run(folder: &TempDir, script: &str) {
 
 #[test]
 fn a_backup_that_was_killed_is_none_and_the_next_ones_copy_only_the_rest() {
+    require!(JQ);
     let script = r#"ottla topic create t -p 1
         ottla bench produce t --size 10KiB --records 3600
         ottla backup create a --rate 8MiB &
@@ -74,6 +73,7 @@ fn a_backup_that_was_killed_is_none_and_the_next_ones_copy_only_the_rest() {
 
 #[test]
 fn damage_is_named_and_mended_as_far_as_the_cluster_has_the_records() {
+    require!(JQ);
     let script = r#"ottla topic create t -p 1
         for n in {0..5}; do put k$n=v; create; done
         o=(a/topics/*/0/*)
@@ -96,6 +96,7 @@ fn damage_is_named_and_mended_as_far_as_the_cluster_has_the_records() {
 
 #[test]
 fn objects_of_two_writers_overlap_and_a_topic_made_anew_is_another() {
+    require!(JQ);
     let script = r#"ottla topic create t -p 1; put a=1; create; put b=2; ottla backup create b
         cp -r b/topics a; put c=3; create; verify
         back r; ottla consume r -e | is '1 2 3'
@@ -107,6 +108,7 @@ fn objects_of_two_writers_overlap_and_a_topic_made_anew_is_another() {
 
 #[test]
 fn a_key_whose_tombstone_came_and_went_between_two_backups_stays_deleted() {
+    require!(JQ);
     let script = r#"ottla topic create t -p 1 -c cleanup.policy=compact -c delete.retention.ms=0 \
             -c segment.ms=1 -c min.cleanable.dirty.ratio=0
         put gone=1 kept=1; first=$(create -o ndjson | jq -r .time); put gone=
@@ -164,6 +166,7 @@ fn a_wrong_place_is_refused_with_its_cause_and_left_as_it_is() {
 
 #[test]
 fn a_store_whose_certificate_is_not_trusted_is_refused_with_the_way_to_trust_it() {
+    require!(OPENSSL);
     let script = r#"for name in store other; do
             openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$name \
                 -addext basicConstraints=CA:FALSE -keyout $name.key -out $name.pem
@@ -179,6 +182,7 @@ fn a_store_whose_certificate_is_not_trusted_is_refused_with_the_way_to_trust_it(
 
 #[test]
 fn a_copy_that_retention_or_compaction_overtakes_ends_with_a_later_moment() {
+    require!(CURL, JQ);
     let begin = r#"ottla topic create t -p 1 -c cleanup.policy=compact,delete -c segment.ms=1 \
             -c min.cleanable.dirty.ratio=0
         put a=$(printf %08000d 0); put b=old; put c=1
@@ -200,6 +204,7 @@ fn a_copy_that_retention_or_compaction_overtakes_ends_with_a_later_moment() {
 /// The sample is never made anew. Digests and records are what its cluster answered.
 #[test]
 fn an_archive_of_format_1_is_verified_and_restored() {
+    require!(JQ);
     let script = r#"cp -r "$SAMPLES/format-1" a; says 0 'sound: 2 backups, 7 objects' verify
         ottla backup restore a
         state orders | is 32d2e2889c6897e34697b75f9d3261d54119ba0c9df97adf9d022963ccea1eb5

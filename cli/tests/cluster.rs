@@ -1,15 +1,10 @@
 //! `ottla cluster` against a real broker.
 
-#![allow(clippy::unwrap_used)]
-
 use std::path::Path;
 
 use serde_json::Value;
 
-#[path = "running/mod.rs"]
-mod running;
-
-use running::Broker;
+use ottla_testkit::dev::Broker;
 
 fn json(broker: &Broker, arguments: &[&str]) -> Vec<Value> {
     let output = broker.ottla(&[arguments, &["-o", "json"]].concat());
@@ -31,7 +26,7 @@ fn log_directories_are_shown_with_what_is_in_them() {
     let broker = Broker::start(folder.path());
     let made = broker.ottla(&["topic", "create", "orders", "-p", "2"]);
     assert!(made.status.success(), "{made:?}");
-    let mut producer = std::process::Command::new(running::OTTLA)
+    let mut producer = std::process::Command::new(crate::OTTLA)
         .args(["produce", "orders", "-p", "1"])
         .env("OTTLA_BOOTSTRAP", &broker.address)
         .stdin(std::process::Stdio::piped())

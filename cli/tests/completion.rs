@@ -1,11 +1,6 @@
 //! What `ottla completion bash` prints, loaded into a real bash.
 
-#![allow(clippy::unwrap_used)]
-
 use std::process::Command;
-
-#[path = "tree/mod.rs"]
-mod tree;
 
 /// What bash offers for the last of `words`.
 fn offered(words: &[&str]) -> Vec<String> {
@@ -45,7 +40,7 @@ fn bash_completes_commands_options_and_values() {
 #[test]
 fn bash_completes_every_command() {
     let mut below = std::collections::BTreeMap::new();
-    for command in tree::commands("") {
+    for command in crate::tree::commands("") {
         let (noun, name) = command.split_once(' ').unwrap_or(("", &command));
         let words = Vec::from_iter(
             ["ottla"]

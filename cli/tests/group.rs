@@ -1,8 +1,6 @@
 //! `ottla group` and `ottla topic trim` against a real broker, with a member that speaks the
 //! protocol from here.
 
-#![allow(clippy::unwrap_used)]
-
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Output;
@@ -20,10 +18,7 @@ use ottla_protocol::messages::{
 };
 use serde_json::Value;
 
-#[path = "running/mod.rs"]
-mod running;
-
-use running::Broker;
+use ottla_testkit::dev::Broker;
 
 const SUBSCRIPTION: &[u8] = b"\0\x01\0\0\0\x01\0\x06orders\0\0\0\0";
 /// Partition 0 of orders.
@@ -160,20 +155,12 @@ fn with_group(data: &std::path::Path) -> (Broker, Client) {
     (broker, client)
 }
 
-/// The answer of the HTTP listener.
-fn get(broker: &Broker, path: &str) -> String {
-    let mut stream = TcpStream::connect(&broker.http).unwrap();
-    write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
-}
-
 #[test]
 fn metrics_and_http_tell_the_same_lag_as_the_command() {
     let data = tempfile::tempdir().unwrap();
     let (broker, _member) = with_group(data.path());
-    let metrics = get(&broker, "/metrics");
+    let get = |path| ottla_testkit::http::get(&broker.http, path).unwrap();
+    let (_, metrics) = get("/metrics");
     for line in [
         r#"commitlog_consumer_lag{group="billing",topic="orders",partition="0"} 3.0"#,
         r#"kafka_consumergroup_lag_sum{consumergroup="billing",topic="orders"} 3.0"#,
@@ -189,10 +176,9 @@ fn metrics_and_http_tell_the_same_lag_as_the_command() {
             "{line} is missing in {metrics}"
         );
     }
-    let answer = get(&broker, "/admin/consumer-groups/billing");
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    assert!(head.starts_with("HTTP/1.0 200"), "{head}");
-    let group: Value = serde_json::from_str(body).unwrap();
+    let (status, body) = get("/admin/consumer-groups/billing");
+    assert_eq!(status, 200, "{body}");
+    let group: Value = serde_json::from_str(&body).unwrap();
     assert_eq!(
         (&group["state"], &group["lag"]),
         (&"Stable".into(), &3.into())
@@ -201,7 +187,7 @@ fn metrics_and_http_tell_the_same_lag_as_the_command() {
     assert_eq!(group["members"][0]["assignment"][0]["topic"], "orders");
     let seconds = group["offsets"][0]["lag_seconds"].as_f64().unwrap();
     assert!(seconds > 0.0 && seconds < 60.0, "{seconds}");
-    assert!(get(&broker, "/admin/consumer-groups/no").starts_with("HTTP/1.0 404"));
+    assert_eq!(get("/admin/consumer-groups/no").0, 404);
 }
 
 fn committed(broker: &Broker) -> Vec<(i64, i64)> {
@@ -402,7 +388,7 @@ fn a_consumer_joins_members_that_share_the_partitions_by_another_name() {
     done(&broker, &["produce", "orders", "-p", "0", "a", "b"]);
     let assignor = "RoundRobinAssigner";
     let (mut leader, member, generation) = Client::join(&broker, "billing", assignor);
-    let consumer = std::process::Command::new(running::OTTLA)
+    let consumer = std::process::Command::new(crate::OTTLA)
         .args(["consume", "orders", "--group", "billing", "-n", "2"])
         .env("OTTLA_BOOTSTRAP", &broker.address)
         .stdout(std::process::Stdio::piped())

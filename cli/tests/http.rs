@@ -1,17 +1,13 @@
 //! HTTP of a new `ottla dev` as people meet it: the examples of its pages in a shell, its
 //! description under schemathesis, and the console in Chromium.
 
-#![allow(clippy::unwrap_used)]
-
+use ottla_testkit::require;
 use std::path::Path;
 use std::process::Command;
 
 use regex::Regex;
 
-#[path = "running/mod.rs"]
-mod running;
-
-use running::Broker;
+use ottla_testkit::dev::Broker;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -37,6 +33,7 @@ fn with_broker(work: impl FnOnce(&dyn Fn(&str) -> String)) {
 
 #[test]
 fn every_example_prints_what_its_page_shows() {
+    require!(CURL, JQ);
     for page in [
         "docs/http.md",
         "docs/reference/http.md",
@@ -66,6 +63,7 @@ fn every_example_prints_what_its_page_shows() {
 
 #[test]
 fn a_file_is_produced_the_same_however_it_was_saved_and_an_address_needs_no_quotes() {
+    require!(CURL);
     with_broker(|run| {
         let lines = r#"{"value": "Grüße"}\r\n\r\n"#;
         for saved in [
@@ -85,6 +83,7 @@ fn a_file_is_produced_the_same_however_it_was_saved_and_an_address_needs_no_quot
 /// More with `OTTLA_HTTP_EXAMPLES=200`.
 #[test]
 fn schemathesis_finds_no_answer_that_the_description_does_not_allow() {
+    require!(CURL, SCHEMATHESIS);
     with_broker(|run| {
         run(r#"curl -sf localhost:8080/produce/events -d '{"value": {"base64": "/w=="}}'"#);
         run("curl -sf 'localhost:8080/consume/events?group=billing&consumer=consumer1'");
@@ -106,6 +105,7 @@ fn schemathesis_finds_no_answer_that_the_description_does_not_allow() {
 
 #[test]
 fn the_console_does_what_people_want_of_it_in_chromium() {
+    require!(BROWSER);
     with_broker(|run| {
         let said = run(r#""$ROOT/scripts/console" try http://localhost:8080"#);
         assert!(

@@ -1,19 +1,16 @@
 //! HTTP and the console of a secured broker: the users, ACLs and quotas of the Kafka listeners.
 
-#![allow(clippy::unwrap_used)]
-
+use ottla_testkit::require;
 use std::process::Command;
 
-#[path = "running/mod.rs"]
-mod running;
-
-use running::{OTTLA, free_port};
+use crate::{OTTLA, free_port};
 
 /// Each `is` names the status that a user must get; `has` and `lacks` look at the last body.
 const SCRIPT: &str = include_str!("http_login.sh");
 
 #[test]
 fn every_route_has_the_rights_of_its_user() {
+    require!(BROWSER, CURL, JQ, OPENSSL);
     let folder = tempfile::tempdir().unwrap();
     let output = Command::new("timeout")
         .args(["180", "bash", "-c", SCRIPT])

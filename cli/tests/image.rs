@@ -4,11 +4,8 @@
 //! Runs the scripts of `docker/` as they are, outside a container. What only an engine can show
 //! (that the layers build, that volumes have the right owner) is not checked here.
 
-#![allow(clippy::unwrap_used)]
-
 #[allow(dead_code, reason = "brokers are started by the image's scripts here")]
-mod running;
-
+use ottla_testkit::require;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -17,7 +14,8 @@ use std::process::{Child, Command, Output, Stdio};
 
 use ottla_config::load::{Loaded, Sources, key_of_variable};
 use ottla_config::{Config, broker_key};
-use running::{OTTLA, free_port};
+
+use crate::{OTTLA, free_port};
 use serde_norway::Value;
 
 const BASH_CONFIG: &str = "etc/confluent/docker/bash-config";
@@ -486,6 +484,7 @@ fn pod_variables(container: &Value, pods: &[Pod], number: usize, volume: &Path) 
 
 #[test]
 fn the_pods_of_the_stateful_set_become_a_cluster_with_their_numbers_as_ids() {
+    require!(CURL);
     let set = yaml("packaging/kubernetes.yaml").pop().unwrap();
     let container = &set["spec"]["template"]["spec"]["containers"][0];
     let [_bash, _option, script]: [String; 3] = typed(&container["command"]);

@@ -1,8 +1,6 @@
 //! `ottla consume` where a partition has no leader, or gets another one. A broker that is alone
 //! leads all of its partitions, so there is one of a few answers here.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -1,20 +1,18 @@
 //! `ottla produce` and `ottla consume` with the files and pipes that people have, against a real
 //! broker.
 
-#![allow(clippy::unwrap_used)]
-
+use ottla_testkit::wait::until;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Lines, Write as _};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-#[path = "running/mod.rs"]
-mod running;
+use ottla_testkit::dev::Broker;
 
-use running::{Broker, OTTLA, free_port};
+use crate::{OTTLA, free_port};
 
 fn spawn(broker: &Broker, arguments: &[&str], stdin: Stdio) -> Child {
     Command::new(OTTLA)
@@ -48,14 +46,6 @@ fn interrupt(process: &Child) {
     let id = process.id().to_string();
     let told = Command::new("kill").args(["-INT", &id]).status().unwrap();
     assert!(told.success());
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !holds() {
-        assert!(Instant::now() < deadline, "{what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
 }
 
 /// The members of group `g` that own partitions.
@@ -253,7 +243,7 @@ fn a_broker_that_restarts_under_a_producer_has_every_record_once() {
     let mut input = producer.stdin.take().unwrap();
     let count = || consumed(&broker, "t").lines().count();
     writeln!(input, "a:1\nb:2\nc:3").unwrap();
-    until("the first lines arrive", || count() == 3);
+    until(|| count() == 3);
     broker.process.kill().unwrap();
     broker.process.wait().unwrap();
     writeln!(input, "a:4\nb:5\nc:6").unwrap();
@@ -280,9 +270,7 @@ fn what_had_arrived_and_is_gone_is_told() {
     let mut producer = spawn(&broker, &["produce", "t"], Stdio::piped());
     let mut input = producer.stdin.take().unwrap();
     writeln!(input, "a\nb").unwrap();
-    until("both arrive", || {
-        consumed(&broker, "t").lines().count() == 2
-    });
+    until(|| consumed(&broker, "t").lines().count() == 2);
     ok(&broker.ottla(&["topic", "delete", "t", "-y"]));
     ok(&broker.ottla(&create));
     writeln!(input, "c").unwrap();
@@ -409,7 +397,7 @@ fn members_of_a_group_share_the_partitions_and_leave_nothing_behind() {
     ok(&broker.ottla(&["topic", "create", "t", "-p", "2"]));
     let consume = ["consume", "t", "--group", "g", "-f", "%p %v\n"];
     let mut members = [0, 1].map(|_| spawn(&broker, &consume, Stdio::null()));
-    until("each owns a partition", || owners(&broker).len() == 2);
+    until(|| owners(&broker).len() == 2);
     for partition in ["0", "1"] {
         ok(&produce(&broker, &["t", "-p", partition], b"v\n"));
     }
@@ -457,16 +445,16 @@ fn members_come_and_go_and_every_record_is_printed_once() {
         (member, std::thread::spawn(|| lines.collect::<Vec<_>>()))
     };
     let (mut first, of_first) = member();
-    until("the first one reads", || owners(&broker).len() == 1);
+    until(|| owners(&broker).len() == 1);
     let (mut second, of_second) = member();
-    until("both read", || owners(&broker).len() == 2);
+    until(|| owners(&broker).len() == 2);
     interrupt(&first);
     assert!(first.wait().unwrap().success());
-    until("the second one reads alone", || owners(&broker).len() == 1);
+    until(|| owners(&broker).len() == 1);
     enough.store(true, Ordering::Relaxed);
     let written = writer.join().unwrap();
     assert!(producer.wait().unwrap().success());
-    until("all is read", || {
+    until(|| {
         let lag = ok(&broker.ottla(&["group", "lag", "g"]));
         lag.contains("TOTAL LAG 0")
     });

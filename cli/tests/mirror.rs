@@ -1,12 +1,9 @@
 //! Mirrors in real brokers, filled as links and restores fill them.
 
-#![allow(clippy::unwrap_used)]
-
-mod running;
-
+use ottla_testkit::wait::until_some;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_cluster_client::cluster::offsets::{At, Leaders};
@@ -17,21 +14,12 @@ use ottla_cluster_client::mirror::{Limits, MIRROR_OF, Stretch, may_pass};
 use ottla_protocol::messages as api;
 use ottla_protocol::{BatchBuilder, LeaderEpoch, Offset, ProducerId};
 use ottla_storage::log::{Heritage, Marker, Span};
-use running::{Broker, OTTLA, free_port};
+use ottla_testkit::dev::Broker;
+
+use crate::{OTTLA, free_port};
 
 /// 2020-01-01
 const THEN_MS: i64 = 1_577_836_800_000;
-
-fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(began.elapsed() < Duration::from_secs(90), "it never came");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
 
 /// Two records whose keys and values are their offsets. Odd producers are transactional.
 fn batch(offset: i64, id: i64, epoch: i16) -> Bytes {
@@ -118,7 +106,7 @@ impl Topic {
         };
         Topic {
             bootstrap: bootstrap.to_owned(),
-            cluster: until(|| Cluster::connect(options.clone()).ok()),
+            cluster: until_some(|| Cluster::connect(options.clone()).ok()),
             at: (name.to_owned(), 0),
         }
     }
@@ -126,7 +114,7 @@ impl Topic {
     fn mirror(bootstrap: &str, name: &str, more: &str) -> Topic {
         let mut topic = Topic::of(bootstrap, name);
         let create = format!("topic create {name} --partitions 1 -c {MIRROR_OF}=restore:x {more}");
-        until(|| topic.ottla(&format!("{create} --if-not-exists")).ok());
+        until_some(|| topic.ottla(&format!("{create} --if-not-exists")).ok());
         assert_eq!(topic.end(), 0);
         topic
     }
@@ -142,7 +130,7 @@ impl Topic {
 
     fn leaders(&mut self) -> Leaders {
         let topics = [self.at.0.clone()].into();
-        until(|| {
+        until_some(|| {
             self.cluster
                 .leaders(&topics)
                 .ok()
@@ -155,7 +143,7 @@ impl Topic {
     }
 
     fn end(&mut self) -> i64 {
-        until(|| {
+        until_some(|| {
             let (leaders, asked) = (self.leaders(), [self.at.clone()].into());
             self.cluster
                 .mirror_ends(&leaders, &asked)
@@ -173,7 +161,7 @@ impl Topic {
     }
 
     fn write(&mut self, stretch: Stretch) {
-        until(|| {
+        until_some(|| {
             let from = self.end();
             let written = self.try_write(Stretch {
                 from,
@@ -424,7 +412,7 @@ fn a_mirror_answers_for_inherited_times_and_keeps_all_while_it_is_restored() {
     }
     linked.set(MIRROR_OF, Some("link:x"));
     linked.write(topic.fetch(0).unwrap());
-    until(|| linked.fetch(0).unwrap().is_lost.then_some(()));
+    until_some(|| linked.fetch(0).unwrap().is_lost.then_some(()));
     let keys_at = |topic: &Topic, second| {
         let dump = topic.ottla(&format!(
             "state dump t -o ndjson --at 2020-01-01T00:00:0{second}Z"
@@ -498,7 +486,7 @@ fn three_replicas_agree_on_gaps_starts_and_producers_while_leaders_are_killed() 
     let all_agree = |topic: &mut Topic| {
         let end = topic.end();
         let [a, b, c] = [0, 1, 2].map(|id| {
-            until(|| {
+            until_some(|| {
                 topic
                     .fetch_from(id, 101)
                     .ok()
@@ -524,18 +512,18 @@ fn three_replicas_agree_on_gaps_starts_and_producers_while_leaders_are_killed() 
     ];
     topic.write(stretch(201, 300, &batches));
     topic.cluster.release("t").unwrap();
-    assert_eq!(until(|| topic.produce(2).ok()), 301);
+    assert_eq!(until_some(|| topic.produce(2).ok()), 301);
 
     // This one meets the foreign producers only after the release.
     nodes[first] = Some(node(data.path(), first, &ports));
     all_agree(&mut topic);
-    until(|| {
+    until_some(|| {
         let told = topic.cluster.existing_topics(&["t".to_owned()]).ok()?;
         (told[0].partitions[0].isr_nodes.len() == 3).then_some(())
     });
     nodes[topic.leader() as usize] = None;
     assert_eq!(
-        [2, 4].map(|id| until(|| topic.produce(id).ok())),
+        [2, 4].map(|id| until_some(|| topic.produce(id).ok())),
         [301, 303]
     );
     assert_eq!(topic.committed(), "101 201 202 203 0 1 0 1");

@@ -1,17 +1,14 @@
 //! Files of topics, the doctor, copies, bundles, profiles and links, where they leave the main path
 //! that `docs/command-line.md` shows.
 
-#![allow(clippy::unwrap_used)]
-
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-#[path = "running/mod.rs"]
-mod running;
+use ottla_testkit::dev::Broker;
 
-use running::{Broker, OTTLA, free_port};
+use crate::{OTTLA, free_port};
 
 /// A broker, and a folder in which commands run.
 struct Desk {

@@ -1,9 +1,6 @@
 //! What `scripts/package` builds is installed and started, with the binary of this test inside.
 
-#![allow(clippy::unwrap_used)]
-
-mod running;
-
+use ottla_testkit::require;
 use std::ffi::OsStr;
 use std::fs;
 use std::os::linux::net::SocketAddrExt as _;
@@ -12,7 +9,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use running::{Broker, OTTLA};
+use ottla_testkit::dev::Broker;
+
+use crate::OTTLA;
 
 fn root() -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -34,6 +33,8 @@ fn done(command: &mut Command) -> String {
 /// The tarball and the Debian package, built in `folder`.
 fn packages(folder: &Path) -> (PathBuf, PathBuf) {
     let mut script = Command::new(root().join("scripts/package"));
+    // The best compression of a debug build takes a minute.
+    script.envs([("GZIP", "-1"), ("DPKG_DEB_COMPRESSOR_LEVEL", "1")]);
     let built = done(script.args(["--binary", OTTLA]).arg(folder));
     let mut paths = built.lines().map(PathBuf::from);
     (paths.next().unwrap(), paths.next().unwrap())
@@ -41,6 +42,7 @@ fn packages(folder: &Path) -> (PathBuf, PathBuf) {
 
 #[test]
 fn packages_install_start_and_leave_the_records_when_they_go() {
+    require!(DPKG);
     let folder = tempfile::tempdir().unwrap();
     let (tarball, debian) = packages(folder.path());
     the_tarball_runs_where_it_is_unpacked(&tarball, folder.path());
@@ -81,11 +83,7 @@ fn the_debian_package_serves_as_its_user(package: &Path, folder: &Path) {
     let copy = folder.join("machine");
     fs::create_dir(&copy).unwrap();
     let own = ["--mount", "--net", "--pid", "--fork", "--kill-child"];
-    let may = Command::new("unshare").args(own).arg("true").output();
-    if !may.is_ok_and(|output| output.status.success()) {
-        eprintln!("NOT RUN: to install a Debian package takes root and namespaces");
-        return;
-    }
+    require!(NAMESPACES);
     let script = root().join("cli/tests/package/install.sh");
     let mut unshare = Command::new("unshare");
     done(unshare.args(own).arg(script).arg(package).arg(&copy));

@@ -1,10 +1,5 @@
 //! Quotas on a running broker. They are so small that no machine is slow enough to stay below them.
 
-#![allow(clippy::unwrap_used)]
-
-#[path = "running/mod.rs"]
-mod running;
-
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -18,7 +13,7 @@ use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::{
     self, CreateTopicsRequest, FetchRequest, MetadataRequest, Request, Response,
 };
-use running::Broker;
+use ottla_testkit::dev::Broker;
 use tempfile::TempDir;
 
 fn ottla(broker: &Broker, line: &str) {

@@ -1,17 +1,12 @@
 //! `docs/reference/cli.md` is what the binary says about itself; `UPDATE=1` rewrites it.
 
-#![allow(clippy::unwrap_used)]
-
 use std::fmt::Write as _;
 use std::path::Path;
 
 use regex::Regex;
 use serde_json::Value;
 
-#[path = "tree/mod.rs"]
-mod tree;
-
-use tree::{commands, printed};
+use crate::tree::{commands, printed};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
 const HEAD: &str = "# Command line

@@ -1,8 +1,7 @@
 //! The schema registry of the real binary, over HTTP: its codes, its rights, a topic that came from
 //! elsewhere, and a cluster that loses the leader of that topic.
 
-#![allow(clippy::unwrap_used)]
-
+use ottla_testkit::wait::until_some;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::process::Command;
@@ -14,10 +13,9 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
 use ureq::http::{Request, Response};
 
-#[path = "running/mod.rs"]
-mod running;
+use ottla_testkit::dev::Broker;
 
-use running::{Broker, OTTLA, free_port};
+use crate::{OTTLA, free_port};
 
 const MEDIA: &str = "application/vnd.schemaregistry.v1+json";
 
@@ -39,17 +37,6 @@ fn send(method: &str, url: &str, headers: &[(&str, &str)], body: &str) -> Option
 fn done(method: &str, url: &str, body: &str) -> Option<Value> {
     let answer = send(method, url, &[], body).filter(|answer| answer.status() == 200)?;
     Some(serde_json::from_str(answer.body()).unwrap())
-}
-
-#[track_caller]
-fn until<T>(mut found: impl FnMut() -> Option<T>) -> T {
-    for _ in 0..3_000 {
-        match found() {
-            Some(it) => return it,
-            None => std::thread::sleep(Duration::from_millis(20)),
-        }
-    }
-    panic!("it did not happen within a minute");
 }
 
 /// An Avro record whose fields all have defaults.
@@ -103,7 +90,7 @@ impl Server {
     }
 
     fn ready(self) -> Server {
-        until(|| done("GET", &format!("http://{}/ready", self.broker.http), ""));
+        until_some(|| done("GET", &format!("http://{}/ready", self.broker.http), ""));
         self
     }
 
@@ -200,7 +187,7 @@ fn subjects_have_the_rights_of_their_topics_and_users_their_quotas() {
             .iter()
             .all(|word| line.contains(word))
     };
-    until(|| {
+    until_some(|| {
         let audit = std::fs::read_to_string(server.folder.path().join("audit.log")).ok()?;
         audit.lines().any(is_refusal).then_some(())
     });
@@ -301,7 +288,7 @@ fn three_nodes_give_one_id_to_one_schema_and_lose_none_with_their_leader() {
                 urls.iter().cycle().skip(writer),
             );
             let path = format!("/subjects/s{}/versions", writer % 2);
-            let answer = until(|| done("POST", &format!("{}{path}", urls.next()?), &body));
+            let answer = until_some(|| done("POST", &format!("{}{path}", urls.next()?), &body));
             told.lock()
                 .unwrap()
                 .push((field, answer["id"].as_i64().unwrap()));
@@ -312,9 +299,9 @@ fn three_nodes_give_one_id_to_one_schema_and_lose_none_with_their_leader() {
             scope.spawn(move || write(writer));
         }
         // Holding the list keeps the writers from finishing before the leader is known.
-        let some = until(|| Some(told.lock().unwrap()).filter(|told| told.len() >= ROUNDS));
+        let some = until_some(|| Some(told.lock().unwrap()).filter(|told| told.len() >= ROUNDS));
         let topic = format!("http://{}/admin/topics/_schemas", nodes[0].broker.http);
-        let leader = until(|| done("GET", &topic, "")?["partitions"][0]["leader"].as_u64());
+        let leader = until_some(|| done("GET", &topic, "")?["partitions"][0]["leader"].as_u64());
         let leader = usize::try_from(leader).unwrap();
         drop(some);
         std::thread::sleep(Duration::from_millis(10));
@@ -328,7 +315,7 @@ fn three_nodes_give_one_id_to_one_schema_and_lose_none_with_their_leader() {
     let ids = BTreeSet::from_iter(told.iter().map(|(_, id)| id));
     assert_eq!([told.len(), ids.len()], [7 * ROUNDS; 2], "{told:?}");
     for node in nodes.map(Server::ready).iter() {
-        until(|| done("GET", &format!("{}/subjects", node.url), ""));
+        until_some(|| done("GET", &format!("{}/subjects", node.url), ""));
         for (field, id) in &told {
             let schema = done("GET", &format!("{}/schemas/ids/{id}/schema", node.url), "");
             assert_eq!(schema.unwrap()["fields"][0]["name"], **field);

@@ -1,7 +1,6 @@
 //! `ottla backup restore` between real brokers.
 
-#![allow(clippy::unwrap_used)]
-
+use ottla_testkit::wait::until;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -37,10 +36,9 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::Value;
 
-#[path = "running/mod.rs"]
-mod running;
+use ottla_testkit::dev::Broker;
 
-use running::{Broker, OTTLA, free_port};
+use crate::{OTTLA, free_port};
 
 const PARTITIONS: [(&str, i32); 4] = [("a", 0), ("a", 1), ("b", 0), ("b", 1)];
 const AUTHORIZER: &str = "super.users=User:ANONYMOUS
@@ -157,15 +155,6 @@ fn damage(object: &Path) {
 
 fn now_ms() -> i64 {
     UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
-}
-
-#[track_caller]
-fn until(mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "it did not come to be");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 struct Writer(Cluster, Transactions);

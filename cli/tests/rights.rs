@@ -1,7 +1,5 @@
 //! ACLs at work: every API beside Apache Kafka, what only Ottla has, and the audit log.
 
-#![allow(clippy::unwrap_used)]
-
 /// Sets fields of a message; `field[..]` adds an entry to a list.
 macro_rules! set {
     ($to:ident:) => {};
@@ -10,7 +8,7 @@ macro_rules! set {
         set!($to: $($($rest)*)?);
     }};
     ($to:ident: $field:ident [$($inner:tt)*] $(, $($rest:tt)*)?) => {{
-        let entry = $crate::List::grow(&mut $to.$field);
+        let entry = $crate::rights::List::grow(&mut $to.$field);
         set!(entry: $($inner)*);
         set!($to: $($($rest)*)?);
     }};
@@ -24,15 +22,12 @@ macro_rules! request {
     }};
 }
 
-#[path = "rights/like_kafka.rs"]
 mod like_kafka;
-#[path = "rights/own.rs"]
 mod own;
-#[path = "running/mod.rs"]
-mod running;
 
+use ottla_testkit::wait::until;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use ottla_client::blocking::{Access, Client};
@@ -42,7 +37,9 @@ use ottla_protocol::types::ProducerId;
 use ottla_security::Secret;
 use ottla_security::acl::{Operation, PatternType, Permission, ResourceType};
 use ottla_security::sasl::{Login, Mechanism};
-use running::{Broker, OTTLA, free_port};
+use ottla_testkit::dev::Broker;
+
+use crate::{OTTLA, free_port};
 use uuid::Uuid;
 
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -66,15 +63,6 @@ impl<T: Default> List<T> for Option<Vec<T>> {
 
 fn text<T: From<StrBytes>>(text: &str) -> T {
     StrBytes::from_string(text.to_owned()).into()
-}
-
-#[track_caller]
-fn until(mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "it did not come to be");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 /// Of one record; with a producer it is part of a transaction.

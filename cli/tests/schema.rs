@@ -1,18 +1,16 @@
 //! Schemas as people use them from a shell, against a new `ottla dev`. Logins and HTTPS are in
 //! `http_login.sh`.
 
-#![allow(clippy::unwrap_used)]
-
+use ottla_testkit::require;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};
 
-#[path = "running/mod.rs"]
-mod running;
+use ottla_testkit::dev::Broker;
 
-use running::{Broker, OTTLA, free_port};
+use crate::{OTTLA, free_port};
 
 /// `is` names the exit code of a command; `has` and `prints` look at what it wrote.
 const PRELUDE: &str = r#"set -eEo pipefail
@@ -49,6 +47,7 @@ fn run(script: &str) {
 
 #[test]
 fn a_file_is_one_version_however_it_was_saved_and_each_refusal_has_its_exit_code() {
+    require!(CURL, JQ);
     run(r#"
     is 0 schema check 'a/b c' item.avsc; has 'no version yet'
     is 0 schema create 'a/b c' item.avsc; has CREATED
@@ -90,6 +89,7 @@ fn a_file_is_one_version_however_it_was_saved_and_each_refusal_has_its_exit_code
 
 #[test]
 fn every_format_is_written_and_read_with_its_references_and_with_ids_in_headers() {
+    require!(CURL, JQ);
     run(r#"
     echo 'syntax = "proto3"; message Money { int32 cents = 1; }' | is 0 schema create money.proto -
     echo 'syntax = "proto3"; import "money.proto"; message A { string a = 1; }
@@ -124,6 +124,7 @@ fn every_format_is_written_and_read_with_its_references_and_with_ids_in_headers(
 
 #[test]
 fn people_see_json_and_scripts_the_bytes_unless_they_ask() {
+    require!(CURL, JQ);
     run(r#"
     is 0 schema create t-value item.avsc
     echo '"string"' | is 0 schema create t-key -
@@ -183,6 +184,7 @@ fn answering(status: u16, body: &'static str) -> (String, Receiver<()>) {
 
 #[test]
 fn unknown_ids_and_a_registry_that_is_away_cost_no_request_for_each_record() {
+    require!(CURL, JQ);
     let (empty, asked_empty) = answering(404, r#"{"error_code": 40403}"#);
     let (away, asked_away) = answering(502, "");
     run(&format!(

@@ -1,8 +1,6 @@
 //! `ottla server`, run as a user runs it: on a file as an editor of Windows saves it, until it is
 //! told to stop, and against everything that keeps it from starting.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
-
 use std::io::{BufRead as _, BufReader, Lines};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};

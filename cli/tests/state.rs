@@ -1,8 +1,7 @@
 //! `ottla state` and the routes below `/state` as people use them: in a shell, beside kcat, curl,
 //! jq and sqlite3, against real brokers.
 
-#![allow(clippy::unwrap_used)]
-
+use ottla_testkit::require;
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::path::Path;
@@ -11,10 +10,9 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-#[path = "running/mod.rs"]
-mod running;
+use ottla_testkit::dev::Broker;
 
-use running::{Broker, OTTLA, free_port};
+use crate::{OTTLA, free_port};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// `open_transaction` produces what is written to descriptor 7, and commits when that is closed.
@@ -88,6 +86,7 @@ impl Shell {
 
 #[test]
 fn keys_that_two_clients_place_differently_have_one_value_and_are_put_back_for_every_reader() {
+    require!(CURL, JQ, KCAT);
     for index in [false, true] {
         let sh = Shell::new();
         sh.run(&format!("create t -p 3 -c ottla.state.index={index}"));
@@ -198,6 +197,7 @@ fn a_copy_keeps_its_records_and_follows_a_transaction_that_was_open_at_the_cut_o
 
 #[test]
 fn any_bytes_come_through_every_form() {
+    require!(CURL, JQ, PYTHON3, SQLITE);
     let sh = Shell::new();
     sh.run(
         r#"create t -p 1; curl -sf $HTTP/produce/t -d '
@@ -309,6 +309,7 @@ fn a_file_has_one_digest_however_it_was_saved_and_what_is_wrong_with_it_is_named
 
 #[test]
 fn a_cut_that_cannot_be_had_is_refused_with_one_that_can() {
+    require!(CURL, JQ);
     let sh = Shell::new();
     sh.run("create t -p 1 -c cleanup.policy=compact -c segment.ms=1; put t a=1; now >first");
     sh.prints(
@@ -347,6 +348,7 @@ fn a_cut_that_cannot_be_had_is_refused_with_one_that_can() {
 
 #[test]
 fn pages_belong_to_one_cut_and_a_stream_that_fails_does_not_look_whole() {
+    require!(CURL, JQ);
     let sh = Shell::new();
     sh.run(
         r#"create t -p 3; put t k{1..20}=0 other=0; curl -sf $HTTP/state/t?prefix=k >whole
@@ -372,6 +374,7 @@ fn pages_belong_to_one_cut_and_a_stream_that_fails_does_not_look_whole() {
 
 #[test]
 fn the_data_of_the_first_release_has_states_by_the_timestamps_of_its_records() {
+    require!(CURL, JQ, XZ);
     let folder = tempfile::tempdir().unwrap();
     let archive = format!("{ROOT}/compat-tests/tests/data/released/c884998/killed.tar.xz");
     let mut unpack = Command::new("tar");
@@ -438,6 +441,7 @@ fn three_brokers() -> (Shell, Vec<Pid>) {
 
 #[test]
 fn times_and_snapshots_outlive_a_leader_and_a_damaged_snapshot_is_found_and_passed_over() {
+    require!(CURL, JQ, KCAT);
     let (mut sh, pids) = three_brokers();
     sh.run(
         r"create t -p 3 -r 3; put t k{1..60}=first; ottla state snapshot t

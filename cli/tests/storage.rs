@@ -1,13 +1,11 @@
 //! `ottla storage`, run as a user runs it, on the directory that a real broker left behind.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
-
-mod running;
-
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use running::{Broker, OTTLA};
+use ottla_testkit::dev::Broker;
+
+use crate::OTTLA;
 use serde_json::Value;
 
 fn ottla(arguments: &[&str]) -> Output {

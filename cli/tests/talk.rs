@@ -1,15 +1,12 @@
 //! What a command says and answers when it cannot do what was asked: the exit codes of
 //! docs/reference/cli.md, and tips that can be typed as they stand.
 
-#![allow(clippy::unwrap_used)]
-
 use std::path::Path;
 use std::process::{Command, Output};
 
-#[path = "running/mod.rs"]
-mod running;
+use ottla_testkit::dev::Broker;
 
-use running::{Broker, OTTLA, free_port};
+use crate::{OTTLA, free_port};
 
 /// Told with `-b`, which a tip must repeat.
 fn ottla(address: &str, arguments: &[&str]) -> Output {

@@ -1,15 +1,12 @@
 //! `ottla topic` against a real broker.
 
-#![allow(clippy::unwrap_used)]
-
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-#[path = "running/mod.rs"]
-mod running;
+use ottla_testkit::dev::Broker;
 
-use running::{Broker, OTTLA, free_port};
+use crate::{OTTLA, free_port};
 
 fn ok(broker: &Broker, arguments: &[&str]) -> String {
     let output = broker.ottla(arguments);

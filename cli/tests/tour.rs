@@ -5,19 +5,15 @@
 //! them must come out, where `...` is any text. Another block is a file whose name its first line
 //! says; `py` is the environment of Python that `scripts/clients` makes.
 
-#![allow(clippy::unwrap_used)]
-
+use ottla_testkit::needs::{CURL, JQ, KCAT, Need, PYTHON_CLIENTS, SQLITE, have};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use regex::Regex;
 
-#[path = "running/mod.rs"]
-mod running;
-#[path = "tree/mod.rs"]
-mod tree;
+use ottla_testkit::dev::Broker;
 
-use running::{Broker, OTTLA, free_port};
+use crate::{OTTLA, free_port};
 
 const README: &str = include_str!("../../README.md");
 const EXAMPLES: &str = include_str!("../../docs/command-line.md");
@@ -81,11 +77,7 @@ fn commands(text: &str) -> Vec<Step> {
 
 /// Where `scripts/clients` keeps Python with the clients.
 fn python() -> PathBuf {
-    let cache = std::env::var_os("OTTLA_CACHE").map(PathBuf::from);
-    let cache = cache.unwrap_or_else(|| {
-        Path::new(&std::env::var_os("HOME").expect("a home folder")).join(".cache/ottla")
-    });
-    cache.join("clients/python")
+    ottla_testkit::process::cache().join("clients/python")
 }
 
 #[test]
@@ -130,7 +122,7 @@ fn every_command_of_the_page_on_restores_prints_what_it_shows() {
 
 #[test]
 fn every_command_has_an_example() {
-    let mut commands = tree::commands("");
+    let mut commands = crate::tree::commands("");
     assert!(commands.len() > 50, "{commands:?}");
     for step in [EXAMPLES, LINKS, BACKUP, RESTORE, STATE, SCHEMAS, SECURITY]
         .into_iter()
@@ -151,7 +143,27 @@ fn every_command_has_an_example() {
     );
 }
 
+/// The other programs that the commands call.
+fn needs(steps: &[Step]) -> Vec<Need> {
+    let calls = |word: &str| {
+        let in_step = |step: &Step| matches!(step, Step::Shell(line, _) if line.contains(word));
+        steps.iter().any(in_step)
+    };
+    let all = [
+        ("curl ", CURL),
+        ("jq ", JQ),
+        ("kcat ", KCAT),
+        ("py/bin/", PYTHON_CLIENTS),
+        ("sqlite3 ", SQLITE),
+    ];
+    let called = all.into_iter().filter(|(word, _)| calls(word));
+    called.map(|(_, need)| need).collect()
+}
+
 fn execute(steps: &[Step]) {
+    if !have(&needs(steps)) {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str| directory.path().join(name);
     let broker = Broker::start_with(&file("data"), free_port());

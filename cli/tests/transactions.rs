@@ -1,16 +1,13 @@
 //! Transactions on the command line: all of an input or nothing, a command between two topics, and
 //! an end for what a producer has left open.
 
-#![allow(clippy::unwrap_used)]
-
+use ottla_testkit::wait::until;
 use std::io::Write as _;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
 
-#[path = "running/mod.rs"]
-mod running;
+use ottla_testkit::dev::Broker;
 
-use running::{Broker, OTTLA};
+use crate::OTTLA;
 
 fn start(broker: &Broker, arguments: &[&str]) -> Child {
     Command::new(OTTLA)
@@ -92,13 +89,7 @@ fn what_a_producer_has_open_is_shown_and_aborted() {
     let mut input = open.stdin.take().unwrap();
     input.write_all(b"one\n").unwrap();
     let list = ["transaction", "list", "--state", "ongoing", "-o", "csv"];
-    let began = Instant::now();
-    while !String::from_utf8_lossy(&ottla(&broker, &list, "").stdout).contains("slow") {
-        assert!(
-            began.elapsed() < Duration::from_secs(20),
-            "it is never open"
-        );
-    }
+    until(|| String::from_utf8_lossy(&ottla(&broker, &list, "").stdout).contains("slow"));
     let output = ottla(&broker, &["transaction", "describe", "slow"], "");
     let shown = String::from_utf8(output.stdout).unwrap();
     assert!(

@@ -5,6 +5,15 @@
 //! passes the wire guard as a request would: what is on the other end is not known. Deliberately
 //! absent: metadata, leaders and retries, which belong to whoever has several connections.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::disallowed_methods,
+        clippy::disallowed_types
+    )
+)]
+
 pub mod blocking;
 mod connection;
 mod login;

@@ -6,10 +6,11 @@ mod rust;
 mod scripts;
 mod transactions;
 
-pub(crate) use scripts::{node_missing, python_missing};
-
 use crate::scenario::Scenario::{self, *};
 use anyhow::Result;
+use ottla_testkit::needs::{
+    GO_CLIENTS, JAVA, JAVA_2_8, KCAT, NODE_20, NODE_CLIENTS, Need, PYTHON_CLIENTS,
+};
 
 /// What a scenario is run against.
 pub struct Target<'a> {
@@ -32,8 +33,7 @@ pub struct Client {
     /// How it is run, for the page.
     pub how: &'static str,
     pub scenarios: &'static [Scenario],
-    /// Why it cannot be run here, if it cannot.
-    pub missing: fn() -> Option<String>,
+    pub needs: &'static [Need],
     pub run: fn(Scenario, &Target<'_>) -> Result<()>,
 }
 
@@ -55,7 +55,7 @@ pub const CLIENTS: &[Client] = &[
         title: "kcat 1.7.1 (librdkafka 2.0.2)",
         how: "Debian's package, the oldest librdkafka that is still common",
         scenarios: WITHOUT_ADMIN,
-        missing: kcat::missing,
+        needs: &[KCAT],
         run: kcat::run_scenario,
     },
     Client {
@@ -63,7 +63,7 @@ pub const CLIENTS: &[Client] = &[
         title: "rdkafka for Rust 0.39 (librdkafka 2.12)",
         how: "the crate, inside the test process",
         scenarios: &Scenario::ALL,
-        missing: || None,
+        needs: &[],
         run: rust::run,
     },
     Client {
@@ -71,7 +71,7 @@ pub const CLIENTS: &[Client] = &[
         title: "confluent-kafka for Python 2.16.1 (librdkafka 2.16)",
         how: "from PyPI; `compat-tests/clients/confluent.py`",
         scenarios: &Scenario::ALL,
-        missing: || python_missing("confluent_kafka"),
+        needs: &[PYTHON_CLIENTS],
         run: |scenario, target| scripts::run_python("confluent.py", scenario, target),
     },
     Client {
@@ -79,7 +79,7 @@ pub const CLIENTS: &[Client] = &[
         title: "kafka-python 3.0.12",
         how: "from PyPI; `compat-tests/clients/kafka_python.py`",
         scenarios: &Scenario::ALL,
-        missing: || python_missing("kafka"),
+        needs: &[PYTHON_CLIENTS],
         run: |scenario, target| scripts::run_python("kafka_python.py", scenario, target),
     },
     Client {
@@ -88,7 +88,7 @@ pub const CLIENTS: &[Client] = &[
         how: "`kafka-topics`, `kafka-configs`, `kafka-get-offsets`, console producer and consumer \
               from Kafka's own jars; transactions with `compat-tests/clients/GroupMember.java`",
         scenarios: &Scenario::ALL,
-        missing: java::missing,
+        needs: &[JAVA],
         run: java::run_scenario,
     },
     Client {
@@ -97,7 +97,7 @@ pub const CLIENTS: &[Client] = &[
         how: "from npm; `compat-tests/clients/kafkajs.mjs`. It consumes in groups only, so what it \
               produced is read back by the Rust client, except in transactions",
         scenarios: &Scenario::ALL,
-        missing: || node_missing("kafkajs"),
+        needs: &[NODE_CLIENTS],
         run: scripts::run_node,
     },
     Client {
@@ -105,7 +105,7 @@ pub const CLIENTS: &[Client] = &[
         title: "Apache Kafka's Java clients 2.8.2, transactions only",
         how: "the program of the group member, compiled against and run with the clients of 2021",
         scenarios: &[Transactions],
-        missing: || transactions::member_missing("java-2.8"),
+        needs: &[JAVA_2_8],
         run: |_, target| transactions::run_member("java-2.8", target),
     },
     Client {
@@ -113,7 +113,7 @@ pub const CLIENTS: &[Client] = &[
         title: "aiokafka 0.14.0, transactions only",
         how: "the program of the group member",
         scenarios: &[Transactions],
-        missing: || transactions::member_missing("aiokafka"),
+        needs: &[PYTHON_CLIENTS],
         run: |_, target| transactions::run_member("aiokafka", target),
     },
     Client {
@@ -121,7 +121,7 @@ pub const CLIENTS: &[Client] = &[
         title: "@platformatic/kafka 1.35.0, transactions only",
         how: "the program of the group member",
         scenarios: &[Transactions],
-        missing: || transactions::member_missing("platformatic"),
+        needs: &[NODE_CLIENTS, NODE_20],
         run: |_, target| transactions::run_member("platformatic", target),
     },
     Client {
@@ -129,7 +129,7 @@ pub const CLIENTS: &[Client] = &[
         title: "franz-go 1.22.3, transactions only",
         how: "the program of the group member, with its `GroupTransactSession`",
         scenarios: &[Transactions],
-        missing: || transactions::member_missing("franz-go"),
+        needs: &[GO_CLIENTS],
         run: |_, target| transactions::run_member("franz-go", target),
     },
     Client {
@@ -137,7 +137,7 @@ pub const CLIENTS: &[Client] = &[
         title: "sarama 1.61.1, transactions only",
         how: "the program of the group member",
         scenarios: &[Transactions],
-        missing: || transactions::member_missing("sarama"),
+        needs: &[GO_CLIENTS],
         run: |_, target| transactions::run_member("sarama", target),
     },
 ];

@@ -1,8 +1,9 @@
 //! Brokers that are a cluster: each a process with ports and a folder of its own.
 
-use crate::broker::{Broker, Settings, free_port};
 use crate::rust_client as client;
 use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::ports::free_port;
 use rdkafka::consumer::Consumer as _;
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -14,10 +14,10 @@ pub mod scenarios;
 pub use load::Load;
 pub use log::{Entry, Event, Kind, Log};
 
-use crate::process;
 use crate::rust_client as client;
 use anyhow::{Context as _, Result, bail};
 use clients::GroupClient;
+use ottla_testkit::process;
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::ops::RangeInclusive;

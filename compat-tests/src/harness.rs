@@ -1,13 +1,13 @@
 //! What the two test binaries with a matrix have in common: a test per cell, made at run time.
 //!
-//! A client that is not installed is a loud NOT CHECKED, and a failure where CI is set, unless
-//! `OTTLA_COMPAT_ALLOW_MISSING` lists it (comma-separated). At the end the page is compared, or
-//! rewritten under `UPDATE=1`.
+//! cargo-nextest runs each cell in a process of its own, with its own broker. Under `cargo test`
+//! the cells share one. At the end the page is compared, or rewritten under `UPDATE=1`.
 
-use crate::broker::{Broker, OTHER_BROKER};
 use crate::matrix::{Results, page, page_path};
 use anyhow::Result;
 use libtest_mimic::{Arguments, Conclusion, Failed, Trial};
+use ottla_testkit::broker::{Broker, OTHER_BROKER};
+use ottla_testkit::needs::{Need, have_for};
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
@@ -18,32 +18,26 @@ pub type Run = Box<dyn FnOnce(&str) -> Result<()> + Send>;
 pub struct Cell {
     pub client: &'static str,
     pub scenario: &'static str,
+    pub needs: &'static [Need],
     pub run: Run,
 }
 
-/// The cells of the clients that are installed, and a line (`name: reason`) per client that is not.
-#[derive(Default)]
-pub struct Plan {
-    pub cells: Vec<Cell>,
-    pub missing: Vec<String>,
-}
-
-/// Runs a plan against the broker that `start` gives.
-pub fn run(arguments: &Arguments, plan: Plan, start: impl FnOnce() -> Result<Broker>) -> ExitCode {
+/// Runs the cells against the broker that `start` gives.
+pub fn run(
+    arguments: &Arguments,
+    cells: Vec<Cell>,
+    start: impl FnOnce() -> Result<Broker>,
+) -> ExitCode {
     let results = Arc::new(Mutex::new(Results::default()));
     if arguments.list {
-        let trials = trials(plan.cells, "", &results);
+        let trials = trials(cells, "", &results);
         return libtest_mimic::run(arguments, trials).exit_code();
     }
     let broker = match start() {
         Ok(broker) => broker,
         Err(error) => return no_broker(&error),
     };
-    let mut trials = trials(plan.cells, broker.bootstrap(), &results);
-    for line in &plan.missing {
-        eprintln!("NOT CHECKED: {line}");
-    }
-    trials.extend(plan.missing.into_iter().filter_map(missing_trial));
+    let trials = trials(cells, broker.bootstrap(), &results);
     let conclusion = libtest_mimic::run(arguments, trials);
     let page_holds = std::env::var_os(OTHER_BROKER).is_some() || check_page(&results, &conclusion);
     if conclusion.has_failed() {
@@ -66,7 +60,11 @@ fn no_broker(error: &anyhow::Error) -> ExitCode {
 fn trials(cells: Vec<Cell>, bootstrap: &str, results: &Arc<Mutex<Results>>) -> Vec<Trial> {
     let trials = cells.into_iter().map(|cell| {
         let (bootstrap, results) = (bootstrap.to_owned(), Arc::clone(results));
-        Trial::test(format!("{}::{}", cell.client, cell.scenario), move || {
+        let name = format!("{}::{}", cell.client, cell.scenario);
+        Trial::test(name.clone(), move || {
+            if !have_for(&name, cell.needs) {
+                return Ok(());
+            }
             (cell.run)(&bootstrap).map_err(|error| Failed::from(format!("{error:#}")))?;
             let mut results = results.lock().expect("held for a moment only");
             results.add(cell.client, cell.scenario);
@@ -74,26 +72,6 @@ fn trials(cells: Vec<Cell>, bootstrap: &str, results: &Arc<Mutex<Results>>) -> V
         })
     });
     trials.collect()
-}
-
-/// Where CI is set, a missing tool fails unless it is allowed to be missing.
-fn is_required(name: &str) -> bool {
-    let allowed = std::env::var("OTTLA_COMPAT_ALLOW_MISSING").unwrap_or_default();
-    let ci = std::env::var_os("CI").is_some_and(|ci| ci != "false" && !ci.is_empty());
-    ci && !allowed.split(',').any(|allowed| allowed == name)
-}
-
-/// Says loudly that a test lacks the tool `name`, or fails where that is required.
-pub fn not_checked(name: &str, why: &str) -> anyhow::Result<()> {
-    anyhow::ensure!(!is_required(name), "{why}");
-    eprintln!("NOT CHECKED: {why}");
-    Ok(())
-}
-
-fn missing_trial(line: String) -> Option<Trial> {
-    let name = line.split(':').next().unwrap_or_default().to_owned();
-    is_required(&name)
-        .then(|| Trial::test(format!("{name}::is_installed"), move || Err(line.into())))
 }
 
 /// Writes or compares docs/reference/clients.md; a run that failed or checked nothing says nothing.

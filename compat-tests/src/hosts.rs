@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::broker::Settings;
+use ottla_testkit::broker::Settings;
 
 const HUB: &str = "ottla-hub";
 const BRIDGE: &str = "ottla-br";

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine as _};
 use serde_json::{Value, json};
 
-use crate::process::run_ok;
+use ottla_testkit::process::run_ok;
 
 pub struct Issuer(tempfile::TempDir);
 

@@ -6,8 +6,8 @@
 use crate::clients::CLIENTS;
 use crate::groups::clients::GROUP_CLIENTS;
 use crate::groups::scenarios::GroupScenario;
-use crate::process::root;
 use crate::scenario::Scenario;
+use ottla_testkit::process::root;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 

@@ -2,10 +2,11 @@
 //! system is shut down without writing its journal. What was not synced is gone afterwards, as
 //! after a power cut or a crash of the kernel. And a disk that hangs: the same, frozen.
 //!
-//! Needs root, and a kernel that mounts images; where it may not, tests say so and do nothing. The
+//! Needs root, and a kernel that mounts images; see [`MOUNTS`]. The
 //! image is unmounted when its value is dropped.
 
 use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::needs::Need;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -60,37 +61,17 @@ int main(int count, char **words) {
 }
 "#;
 
-/// Whether this process may mount images and cut their power; says so loudly when it may not.
-pub fn is_possible(test: &str) -> bool {
-    static WHY_NOT: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
-    let why_not = WHY_NOT.get_or_init(|| {
-        let tried = || -> Result<()> {
-            let folder = tempfile::tempdir()?;
-            let mut disk = Disk::new(folder.path())?;
-            disk.cut(None)?;
-            disk.restore()
-        };
-        tried().err().map(|error| format!("{error:#}"))
-    });
-    match why_not {
-        None => true,
-        Some(why) => {
-            eprintln!("NOT RUN: {test} needs a file system that it may mount: {why}");
-            false
-        }
-    }
-}
+/// What a test with a [`Disk`] needs.
+pub const MOUNTS: Need = Need {
+    if_missing: "this user may not mount file system images (run as root)",
+    is_met: || try_a_power_cut().is_ok(),
+};
 
-/// Whether the calls of a broker can be made to fail; says so loudly when they cannot.
-pub fn can_inject(test: &str) -> bool {
-    let traced = Command::new("strace")
-        .args(["-o", "/dev/null", "true"])
-        .output();
-    let possible = traced.is_ok_and(|traced| traced.status.success());
-    if !possible {
-        eprintln!("NOT RUN: {test} needs strace, and to be allowed to trace");
-    }
-    possible
+fn try_a_power_cut() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut disk = Disk::new(folder.path())?;
+    disk.cut(None)?;
+    disk.restore()
 }
 
 fn run(command: &mut Command) -> Result<()> {

@@ -482,7 +482,7 @@ pub fn alter_topic(bootstrap: &str, topic: &str, settings: &[(&str, &str)]) -> R
     let settings = settings
         .iter()
         .flat_map(|(key, value)| ["--set".to_owned(), format!("{key}={value}")]);
-    let output = std::process::Command::new(crate::broker::ottla_binary()?)
+    let output = std::process::Command::new(ottla_testkit::broker::ottla_binary()?)
         .args(["topic", "config", topic, "-b", bootstrap])
         .args(settings)
         .output()?;

@@ -2,10 +2,9 @@
 
 pub mod proxy;
 
-use crate::broker::free_port;
-use crate::harness::not_checked;
-use crate::process::{TIME_LIMIT, cache, root, run};
 use anyhow::{Result, ensure};
+use ottla_testkit::ports::free_port;
+use ottla_testkit::process::{TIME_LIMIT, cache, run};
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -23,17 +22,9 @@ pub struct S3 {
 }
 
 impl S3 {
-    /// `None`, said loudly, when it cannot be installed; in CI that is a failure. It serves after
-    /// [`S3::wait_until_ready`].
-    pub fn begin(test: &str) -> Result<Option<S3>> {
+    /// It serves after [`S3::wait_until_ready`].
+    pub fn begin() -> Result<S3> {
         let weed = cache().join("seaweedfs/bin/weed");
-        if !Command::new(root().join("scripts/s3-server"))
-            .status()?
-            .success()
-        {
-            not_checked("s3", &format!("{test}: no S3 server: scripts/s3-server"))?;
-            return Ok(None);
-        }
         let (folder, port) = (tempfile::tempdir()?, free_port()?);
         let users = serde_json::json!({ "identities": [{
             "name": ACCESS_KEY,
@@ -61,12 +52,12 @@ impl S3 {
         let log = File::create(folder.path().join("log"))?;
         command.current_dir(folder.path()).stdin(Stdio::null());
         let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
-        Ok(Some(S3 {
+        Ok(S3 {
             port,
             child,
             folder,
             sockets,
-        }))
+        })
     }
 
     /// Until the bucket is there and has taken an object.

@@ -5,8 +5,7 @@ use anyhow::{Context as _, Result, bail};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-use crate::harness::not_checked;
-use crate::process::{cache, is_installed};
+use ottla_testkit::process::cache;
 
 /// The JVM, and the broker that its tools talk to.
 pub struct Tools {
@@ -17,16 +16,6 @@ pub struct Tools {
 }
 
 impl Tools {
-    /// Whether `test` can run. Says loudly when it cannot; in CI that is a failure.
-    pub fn are_installed(test: &str) -> Result<bool> {
-        let compiled = cache().join("clients/java/ToolScript.class").is_file();
-        if compiled && is_installed("java") {
-            return Ok(true);
-        }
-        not_checked("java", &format!("{test}: no Java tools: scripts/clients"))?;
-        Ok(false)
-    }
-
     pub fn start(bootstrap: &str) -> Result<Tools> {
         let folder = cache().join("clients/java");
         let mut command = Command::new("java");

@@ -1,8 +1,8 @@
 //! `ottla cluster upgrade` as tests use it, and the levels of the files in a data directory.
 
-use crate::broker::ottla_binary;
-use crate::process::{self, Output, root};
 use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::broker::ottla_binary;
+use ottla_testkit::process::{self, Output, root};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;

@@ -51,7 +51,7 @@ pub fn descriptors(pid: u32) -> Result<usize> {
 }
 
 /// User and system time, in the kernel's ticks of 10 ms.
-pub fn cpu(pid: u32) -> Result<Duration> {
+fn cpu(pid: u32) -> Result<Duration> {
     let stat = read(pid, "stat")?;
     // The name of the program may contain anything, but ends at the last parenthesis.
     let (_, fields) = stat.rsplit_once(") ").context("no name in stat")?;
@@ -62,6 +62,19 @@ pub fn cpu(pid: u32) -> Result<Duration> {
         .map(str::parse::<u64>)
         .sum::<Result<u64, _>>()?;
     Ok(Duration::from_millis(ticks * 10))
+}
+
+/// How often the threads of a process have gone to sleep, and whether all of them sleep now.
+pub fn sleeps(pid: u32) -> Result<(u64, bool)> {
+    let (mut count, mut all_sleep) = (0, true);
+    for thread in ottla_testkit::process::threads_of(pid)? {
+        // A thread may have ended since it was listed.
+        let status = read(thread, "status").unwrap_or_default();
+        let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
+        count += field("voluntary_ctxt_switches:").map_or(Ok(0), |it| it.trim().parse())?;
+        all_sleep &= !field("State:").is_some_and(|state| state.trim().starts_with('R'));
+    }
+    Ok((count, all_sleep))
 }
 
 fn read(pid: u32, file: &str) -> Result<String> {

@@ -1,10 +1,10 @@
 //! Who notices when a broker is attacked: a well-behaved neighbour on a connection of its own, and
 //! a newcomer afterwards.
 
-use crate::broker::Broker;
 use crate::rust_client as client;
 use crate::wire::{self, Raw};
 use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::broker::Broker;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ pub struct Latencies {
 
 impl Latencies {
     /// Of a hundred answers, so many came within the time that is returned.
-    pub fn percentile(&self, percent: usize) -> Duration {
+    fn percentile(&self, percent: usize) -> Duration {
         let last = self.sorted.len().saturating_sub(1);
         let at = last.min(self.sorted.len() * percent / 100);
         self.sorted.get(at).copied().unwrap_or_default()

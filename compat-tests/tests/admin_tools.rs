@@ -1,8 +1,9 @@
 //! `kafka-configs` and `kafka-features` on this broker, and on Apache Kafka 4.4 beside it.
 
 use anyhow::{Result, ensure};
-use ottla_compat_tests::broker::Broker;
 use ottla_compat_tests::tools::Tools;
+use ottla_testkit::broker::Broker;
+use ottla_testkit::require;
 
 const OF_ONE: &str = "--entity-type brokers --entity-name 1";
 const OF_ALL: &str = "--entity-type brokers --entity-default";
@@ -61,10 +62,8 @@ fn carry_out(bootstrap: &str) -> Result<Vec<(String, Vec<String>)>> {
 
 #[test]
 fn features_are_upgraded_and_unknown_keys_of_brokers_kept_as_by_apache_kafka() -> Result<()> {
-    if !Tools::are_installed("kafka-configs and kafka-features")? {
-        return Ok(());
-    }
-    let kafka = Broker::start_apache_kafka(&[])?;
+    require!(JAVA);
+    let kafka = Broker::shared_apache_kafka()?;
     let kafkas = carry_out(kafka.bootstrap())?;
     drop(kafka);
     let ours = Broker::start_ours(|settings| settings)?;
@@ -80,11 +79,9 @@ fn features_are_upgraded_and_unknown_keys_of_brokers_kept_as_by_apache_kafka() -
 
 #[test]
 fn keys_that_a_broker_does_not_know_are_still_there_when_it_starts_again() -> Result<()> {
-    if !Tools::are_installed("kafka-configs")? {
-        return Ok(());
-    }
+    require!(JAVA);
     let folder = tempfile::tempdir()?;
-    let broker = Broker::start(ottla_compat_tests::broker::Settings::new(folder.path())?)?;
+    let broker = Broker::start(ottla_testkit::broker::Settings::new(folder.path())?)?;
     let alter = format!("{OF_ONE} --alter --add-config a.plugins.key=secret");
     let mut tools = Tools::start(broker.bootstrap())?;
     said(&mut tools, "configs", &alter)?;

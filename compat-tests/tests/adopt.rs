@@ -10,11 +10,11 @@
 //! Needs Java and Kafka's jars (`scripts/kafka-jars`); says loudly when they are missing.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use ottla_compat_tests::broker::{Broker, Settings, ottla_binary};
-use ottla_compat_tests::harness::not_checked;
-use ottla_compat_tests::process::{Output, cache, is_installed, run, run_ok};
 use ottla_compat_tests::rust_client::{self as client, Producer, Record};
 use ottla_compat_tests::wire::{Raw, header};
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::process::{Output, run, run_ok};
+use ottla_testkit::require;
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::{Offset, TopicPartitionList};
@@ -34,17 +34,6 @@ const PARTITIONS: [(&str, i32); 5] = [
     ("tx", 0),
     ("codecs", 0),
 ];
-
-fn is_missing() -> Result<bool> {
-    if is_installed("java") && cache().join("kafka/cp").is_dir() {
-        return Ok(false);
-    }
-    not_checked(
-        "java",
-        "directories of Apache Kafka: no Java or no jars: scripts/kafka-jars",
-    )?;
-    Ok(true)
-}
 
 /// What a client can see of a broker's partitions.
 #[derive(Debug, PartialEq)]
@@ -500,25 +489,19 @@ fn compare(before: &Seen, after: &Seen) -> Result<()> {
 
 #[test]
 fn a_directory_that_kafka_left_cleanly_is_adopted_with_everything_in_it() -> Result<()> {
-    if is_missing()? {
-        return Ok(());
-    }
+    require!(JAVA);
     hand_over(false, &[])
 }
 
 #[test]
 fn a_directory_of_a_kafka_that_was_killed_is_adopted_with_everything_in_it() -> Result<()> {
-    if is_missing()? {
-        return Ok(());
-    }
+    require!(JAVA);
     hand_over(true, &[])
 }
 
 #[test]
 fn a_node_of_two_log_directories_is_adopted_with_both() -> Result<()> {
-    if is_missing()? {
-        return Ok(());
-    }
+    require!(JAVA);
     hand_over(false, &["second"])
 }
 
@@ -526,6 +509,7 @@ fn a_node_of_two_log_directories_is_adopted_with_both() -> Result<()> {
 /// partition of `orders`, committed offsets, and settings of topics, a group and the broker.
 #[test]
 fn a_directory_of_apache_kafka_4_3_is_adopted_with_everything_in_it() -> Result<()> {
+    require!(XZ);
     let folder = tempfile::tempdir()?;
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/kafka-4.3.tar.xz");
     let mut unpack = Command::new("tar");
@@ -553,18 +537,14 @@ fn a_directory_of_apache_kafka_4_3_is_adopted_with_everything_in_it() -> Result<
 
 #[test]
 fn partitions_that_we_wrote_are_served_by_kafka() -> Result<()> {
-    if is_missing()? {
-        return Ok(());
-    }
+    require!(JAVA);
     serve_by_kafka(false)
 }
 
 #[test]
 fn partitions_of_a_broker_of_ours_that_was_killed_are_recovered_and_served_by_kafka() -> Result<()>
 {
-    if is_missing()? {
-        return Ok(());
-    }
+    require!(JAVA);
     serve_by_kafka(true)
 }
 
@@ -654,16 +634,7 @@ fn serve_by_kafka(killed: bool) -> Result<()> {
 }
 
 fn post(broker: &Broker, path: &str) -> Result<(u16, String)> {
-    use std::io::{Read as _, Write as _};
-    let mut stream = std::net::TcpStream::connect(("127.0.0.1", broker.settings().http_port))?;
-    write!(
-        stream,
-        "POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
-    )?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let status = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
-    Ok((status.context("no status")?, answer))
+    ottla_testkit::http::request(&broker.http_address(), "POST", path, "")
 }
 
 fn terminate(pid: u32) -> Result<()> {

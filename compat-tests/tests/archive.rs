@@ -2,16 +2,18 @@
 //! are not shared or vanish: logs keep what the archive lacks, and what is lost is named.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings, ottla_binary};
 use ottla_compat_tests::cluster::Cluster;
-use ottla_compat_tests::process::{Output, run, run_ok};
 use ottla_compat_tests::rust_client::{self as client, Producer, Record};
 use ottla_compat_tests::s3::proxy::{Mishap, Proxy};
 use ottla_compat_tests::s3::{ACCESS_KEY, BUCKET, S3, SECRET};
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::process::{Output, run, run_ok};
+use ottla_testkit::require;
+use ottla_testkit::wait::until_true;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(90);
 const SHORT_RETENTION: &[(&str, &str)] = &[("retention.ms", "1"), ("segment.ms", "200")];
@@ -59,17 +61,8 @@ fn ottla(arguments: &str) -> Result<String> {
     Ok(output.all())
 }
 
-fn until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
-    let began = Instant::now();
-    while !is_so()? {
-        ensure!(began.elapsed() < PATIENCE, "it never came true: {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    Ok(())
-}
-
 fn says(broker: &Settings, words: &str) -> Result<()> {
-    until(words, || Ok(broker.log_text().contains(words))).with_context(|| broker.log_tail())
+    until_true(words, || Ok(broker.log_text().contains(words))).with_context(|| broker.log_tail())
 }
 
 /// The sum over its labels.
@@ -88,12 +81,12 @@ fn metric(broker: &Settings, name: &str) -> Result<f64> {
 /// Time for retention and compaction to look several times, counted by the broker itself.
 fn keeps_failing(broker: &Settings) -> Result<()> {
     let before = metric(broker, FAILURES)?;
-    until("failures", || Ok(metric(broker, FAILURES)? >= before + 5.0))
+    until_true("failures", || Ok(metric(broker, FAILURES)? >= before + 5.0))
 }
 
 fn begins_at(bootstrap: &str, topic: &str, offset: i64) -> Result<()> {
     let what = format!("{topic} begins at {offset}");
-    until(&what, || {
+    until_true(&what, || {
         Ok(client::watermarks(bootstrap, topic, 0)?.0 == offset)
     })
 }
@@ -120,9 +113,8 @@ fn three(folder: &Path, place: impl Fn(Settings) -> Settings) -> Result<Cluster>
 
 #[test]
 fn a_faulty_bucket_and_a_killed_broker_lose_nothing_acknowledged() -> Result<()> {
-    let Some(s3) = S3::begin("the archive in a bucket")? else {
-        return Ok(());
-    };
+    require!(S3_SERVER, CURL);
+    let s3 = S3::begin()?;
     let (folder, proxy) = (tempfile::tempdir()?, Proxy::start(s3.port)?);
     proxy.plan().always = Some(Mishap::Status(503));
     let mut cluster = three(folder.path(), |settings| {
@@ -145,7 +137,7 @@ fn a_faulty_bucket_and_a_killed_broker_lose_nothing_acknowledged() -> Result<()>
         struck.and(sent)
     })?;
     for broker in (1..=3).map(|number| cluster.settings(number)) {
-        until("all is archived, and the logs have given it up", || {
+        until_true("all is archived, and the logs have given it up", || {
             Ok(metric(broker, LAG)? == 0.0 && metric(broker, "ottla_compaction_rounds")? > 0.0)
         })
         .with_context(|| cluster.log_tails())?;
@@ -200,11 +192,11 @@ fn strike(cluster: &mut Cluster, proxy: &Proxy) -> Result<()> {
     spoil(["GET", "/manifests/"], &[CutAnswer]);
     plan.always = None;
     drop(plan);
-    until("most has gone wrong", || Ok(proxy.plan().once.len() < 2))?;
+    until_true("most has gone wrong", || Ok(proxy.plan().once.len() < 2))?;
     // It writes the manifests, besides its share of the copies.
     cluster.take(1)?.kill()?;
     proxy.plan().once.push_back((manifests, LoseAnswer));
-    until("another writes them", || Ok(proxy.plan().once.is_empty()))?;
+    until_true("another writes them", || Ok(proxy.plan().once.is_empty()))?;
     // It comes back with no way to learn what is archived.
     proxy.plan().always = Some(Status(507));
     cluster.begin(1)?;
@@ -266,14 +258,14 @@ fn a_store_that_hangs_delays_no_start_producer_or_stop() -> Result<()> {
         client::change(b, topic, 0, "a=1 b=2")?;
     }
     begins_at(b, "free", 2)?;
-    until("age", || {
+    until_true("age", || {
         Ok(metric(broker.settings(), "ottla_archive_backup_age")? > 1.0)
     })?;
     ensure!(client::watermarks(b, "freeze", 0)? == (0, 2));
     ensure!(metric(broker.settings(), LAG)? == 2.0);
     // What is below the log start, as also on a follower, goes without an alarm.
     ottla(&format!("topic trim freeze --before end --yes -b {b}"))?;
-    until("its segment has gone", || {
+    until_true("its segment has gone", || {
         Ok(broker
             .settings()
             .log_text()
@@ -315,7 +307,7 @@ fn a_lost_mount_is_no_archive_and_a_full_disk_leaves_a_named_hole() -> Result<()
     let hole = "offsets 2 to 3 were removed before they were archived";
     says(&settings, hole)?;
     let verify = || try_ottla(&format!("backup verify {}", mount.display()));
-    until("verify names the hole", || {
+    until_true("verify names the hole", || {
         Ok(verify()?.all().contains(hole))
     })?;
 
@@ -323,7 +315,7 @@ fn a_lost_mount_is_no_archive_and_a_full_disk_leaves_a_named_hole() -> Result<()
     keeps_failing(&settings)?;
     ensure!(!mount.exists());
     configure("--reset ottla.archive.id")?;
-    until("a new archive", || Ok(verify()?.status.success()))
+    until_true("a new archive", || Ok(verify()?.status.success()))
 }
 
 #[test]
@@ -333,7 +325,7 @@ fn much_is_copied_before_a_backup_is_due() -> Result<()> {
         archiving(settings, folder.path().display()).with("ottla.archive.interval.ms", 200)
     })?;
     let b = broker.bootstrap();
-    until("a backup", || Ok(folder.path().join("manifests").exists()))?;
+    until_true("a backup", || Ok(folder.path().join("manifests").exists()))?;
     ottla(&format!(
         "cluster config -b {b} --set ottla.archive.interval.ms=1h"
     ))?;
@@ -345,7 +337,7 @@ fn much_is_copied_before_a_backup_is_due() -> Result<()> {
         &vec![client::value_record(&[7; 1 << 19]); 70],
         &[],
     )?;
-    until("a copy", || Ok(metric(broker.settings(), COPIED)? > 32e6))?;
+    until_true("a copy", || Ok(metric(broker.settings(), COPIED)? > 32e6))?;
     ensure!(metric(broker.settings(), LAG)? > 0.0);
     Ok(())
 }
@@ -382,7 +374,7 @@ fn followers_copy_and_what_is_unshared_or_offline_stops_no_other_topic() -> Resu
     cluster.take(3)?.kill()?;
     client::change(b, "followed", 0, "a=2")?;
     begins_at(b, "followed", 2)?;
-    until("the offline partition is named", || {
+    until_true("the offline partition is named", || {
         let listed = ottla(&format!("backup list {}", shared.display()))?;
         Ok(listed
             .lines()

@@ -3,9 +3,9 @@
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::batch::{self, Batch, Rec};
-use ottla_compat_tests::broker::Broker;
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{Bytes, Raw};
+use ottla_testkit::broker::Broker;
 use std::io::Write as _;
 
 /// What a batch may have at most, less its header and a little.

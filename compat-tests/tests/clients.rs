@@ -4,32 +4,21 @@
 //! happens to clients that are not installed, and to the page, is in `compat-tests/src/harness.rs`.
 
 use libtest_mimic::Arguments;
-use ottla_compat_tests::broker::Broker;
 use ottla_compat_tests::clients::{CLIENTS, Client, Target};
-use ottla_compat_tests::harness::{self, Cell, Plan};
+use ottla_compat_tests::harness::{self, Cell};
 use ottla_compat_tests::scenario::Scenario;
+use ottla_testkit::broker::Broker;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    harness::run(&Arguments::from_args(), plan(), || {
+    harness::run(&Arguments::from_args(), cells(), || {
         Broker::from_environment(|settings| settings)
     })
 }
 
-fn plan() -> Plan {
-    let mut plan = Plan::default();
-    for client in CLIENTS {
-        match (client.missing)() {
-            Some(reason) => plan.missing.push(format!("{}: {reason}", client.name)),
-            None => plan.cells.extend(
-                client
-                    .scenarios
-                    .iter()
-                    .map(|scenario| cell(client, *scenario)),
-            ),
-        }
-    }
-    plan
+fn cells() -> Vec<Cell> {
+    let row = |client: &'static Client| client.scenarios.iter().map(move |it| cell(client, *it));
+    CLIENTS.iter().flat_map(row).collect()
 }
 
 fn cell(client: &'static Client, scenario: Scenario) -> Cell {
@@ -44,6 +33,7 @@ fn cell(client: &'static Client, scenario: Scenario) -> Cell {
     Cell {
         client: client.name,
         scenario: scenario.name(),
+        needs: client.needs,
         run: Box::new(run),
     }
 }

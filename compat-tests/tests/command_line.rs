@@ -1,12 +1,13 @@
 //! The stand-ins for Kafka's scripts beside the real tools, and `ottla`'s own commands against
 //! Apache Kafka.
 
+use ottla_testkit::require;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use ottla_compat_tests::broker::{Broker, ottla_binary};
-use ottla_compat_tests::process::{run, run_ok};
 use ottla_compat_tests::tools::Tools;
+use ottla_testkit::broker::{Broker, ottla_binary};
+use ottla_testkit::process::{run, run_ok};
 
 const INPUT: &str = "h:1,g:2\ta\tone\nh:N\tb\tN\nx:y\td\tthree\tand more\n";
 /// By the tools' names in `ToolScript.java`. They leave the broker as they found it.
@@ -103,9 +104,7 @@ fn comparable(text: &str) -> Vec<String> {
 
 #[test]
 fn the_stand_ins_print_what_kafkas_tools_print() -> Result<()> {
-    if !Tools::are_installed("the stand-ins for Kafka's scripts")? {
-        return Ok(());
-    }
+    require!(JAVA);
     let broker =
         Broker::start_ours(|settings| settings.with("group.initial.rebalance.delay.ms", 0))?;
     let input = broker.settings().folder.join("input");
@@ -147,9 +146,7 @@ fn the_stand_ins_print_what_kafkas_tools_print() -> Result<()> {
 
 #[test]
 fn our_commands_work_against_apache_kafka() -> Result<()> {
-    if !Tools::are_installed("the command line against Apache Kafka")? {
-        return Ok(());
-    }
+    require!(JAVA);
     let kafka = Broker::start_apache_kafka(&[("offsets.topic.num.partitions".into(), "1".into())])?;
     let folder = tempfile::tempdir()?;
     std::fs::write(

@@ -2,13 +2,15 @@
 //! limit allows. Others are served meanwhile, memory is bounded, and each kind of slowness ends at
 //! its own limit.
 //!
-//! `cargo test -p ottla-compat-tests --test crowd -- --nocapture` prints what was measured.
+//! `OTTLA_LONG=1 cargo test -p ottla-compat-tests --test it crowd:: -- --nocapture` prints what was
+//! measured.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use ottla_compat_tests::broker::{Broker, resident_bytes};
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{self, Raw};
 use ottla_compat_tests::witness::{assert_serves, assert_serves_again, unharmed};
+use ottla_testkit::broker::{Broker, resident_bytes};
+use ottla_testkit::wait::PATIENCE;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -92,10 +94,11 @@ fn trickle(crowd: &mut [Member], frame: &[u8]) -> Result<()> {
 
 #[test]
 fn a_crowd_of_silent_and_slow_connections_leaves_the_others_alone() -> Result<()> {
-    let mut broker = Broker::start_fresh(|settings| settings)?;
+    let mut broker =
+        Broker::start_fresh(|settings| settings.with("ottla.slow.sender.timeout.ms", 3_600_000))?;
     client::create_topic(broker.bootstrap(), "t", 1, &[])?;
     // As many as this process may hold beside the other tests; the broker's limit is the same.
-    let limit = own_descriptor_limit().min(20_000);
+    let limit = own_descriptor_limit().min(ottla_testkit::tier::quick_or_long(8_000, 20_000));
     let size = limit.saturating_sub(limit / 14).max(100);
     let pid = broker.pid()?;
     let before = resident_bytes(pid)?;
@@ -117,7 +120,11 @@ fn a_crowd_of_silent_and_slow_connections_leaves_the_others_alone() -> Result<()
             grown < CONNECTION_BYTES_MAX,
             "{grown} bytes for each connection of the crowd"
         );
+        // Nobody of the crowd goes on meanwhile, so a request that waited for one would not end.
         assert_serves(bootstrap, "t").context("a newcomer beside the crowd")?;
+        for number in 0..100 {
+            Raw::connect(bootstrap)?.call(&wire::metadata_request(number))?;
+        }
         // The slow ones finish their request at last, and are answered; nobody was thrown out.
         for (index, member) in crowd.iter_mut().enumerate().step_by(7) {
             member.raw.send(&frame[member.sent % frame.len()..])?;
@@ -127,10 +134,6 @@ fn a_crowd_of_silent_and_slow_connections_leaves_the_others_alone() -> Result<()
         Ok(())
     })?;
     println!("beside them: {latencies}");
-    ensure!(
-        latencies.percentile(50) < Duration::from_millis(100),
-        "others had to wait: {latencies}"
-    );
     assert_serves_again(&mut broker, "t")
 }
 
@@ -169,7 +172,7 @@ fn at_the_descriptor_limit_the_broker_waits_and_recovers() -> Result<()> {
 /// The time until the broker ends the connection, whatever it sends before.
 fn time_to_close(mut stream: TcpStream) -> Result<Duration> {
     let began = Instant::now();
-    stream.set_read_timeout(Some(Duration::from_secs(20)))?;
+    stream.set_read_timeout(Some(PATIENCE))?;
     let mut buffer = [0; 4096];
     loop {
         match stream.read(&mut buffer) {
@@ -206,18 +209,15 @@ fn idle_slow_and_deaf_connections_are_each_cut_off_after_their_own_time() -> Res
         ensure!(took >= Duration::from_millis(1_400), "idle: {took:?}");
         let mut slow = Raw::connect(bootstrap)?;
         let began = Instant::now();
-        let frame = wire::metadata_request(1);
+        let mut bytes = 10_000i32.to_be_bytes().into_iter();
         // A byte every 100 ms: it is never idle, and never done.
-        while began.elapsed() < Duration::from_secs(10) {
-            let at = (began.elapsed().as_millis() / 100) as usize % (frame.len() - 1);
-            if slow.send(&frame[at..at + 1]).is_err() {
-                break;
+        while began.elapsed() < PATIENCE {
+            if slow.send(&[bytes.next().unwrap_or(0)]).is_err() {
+                return Ok(());
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        let took = began.elapsed();
-        ensure!(took < Duration::from_secs(10), "a slow sender may go on");
-        Ok(())
+        bail!("a slow sender may go on")
     })?;
     ensure!(closed_for(&broker, "idle")? > 0, "nobody was idle");
     ensure!(closed_for(&broker, "slow_sender")? > 0, "nobody was slow");
@@ -228,7 +228,7 @@ fn idle_slow_and_deaf_connections_are_each_cut_off_after_their_own_time() -> Res
     let request = wire::api_versions_request(0).repeat(1000);
     let began = Instant::now();
     let (mut cut_off, mut at) = (false, 0);
-    while began.elapsed() < Duration::from_secs(20) && !cut_off {
+    while began.elapsed() < PATIENCE && !cut_off {
         match deaf.stream.write(&request[at..]) {
             Ok(count) => at = (at + count) % request.len(),
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {

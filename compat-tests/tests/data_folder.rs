@@ -3,9 +3,12 @@
 //! lost.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use ottla_compat_tests::broker::{Broker, Settings};
-use ottla_compat_tests::process::{run, wait};
+use ottla_compat_tests::power;
 use ottla_compat_tests::rust_client::{self as client, Producer, value_record};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::needs::not_checked;
+use ottla_testkit::process::{run, wait};
+use ottla_testkit::wait::eventually;
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::{Offset, TopicPartitionList};
 use std::fs::Permissions;
@@ -135,8 +138,7 @@ fn mount<'a>(at: &'a Path, options: &str) -> Result<Option<Mount<'a>>> {
         .arg(at);
     let mounted = run(&mut command, b"").is_ok_and(|output| output.status.success());
     if !mounted {
-        println!("NOT CHECKED: this user cannot mount a file system");
-        eprintln!("NOT CHECKED: this user cannot mount a file system");
+        not_checked(power::MOUNTS.if_missing);
     }
     Ok(mounted.then_some(Mount(at)))
 }
@@ -158,8 +160,7 @@ fn mount_ext4<'a>(folder: &Path, at: &'a Path, mib: u32) -> Result<Option<Mount<
     };
     let mounted = run_all().unwrap_or(false);
     if !mounted {
-        println!("NOT CHECKED: this user cannot mount an ext4 file system");
-        eprintln!("NOT CHECKED: this user cannot mount an ext4 file system");
+        not_checked(power::MOUNTS.if_missing);
     }
     Ok(mounted.then_some(Mount(at)))
 }
@@ -198,15 +199,11 @@ fn disk_state(broker: &Broker) -> Result<String> {
 }
 
 fn wait_for_state(broker: &Broker, wanted: &[&str]) -> Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(5);
-    loop {
+    eventually(|| {
         let state = disk_state(broker)?;
-        if wanted.contains(&&*state) {
-            return Ok(());
-        }
-        ensure!(Instant::now() < deadline, "{state} instead of {wanted:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        ensure!(wanted.contains(&&*state), "{state} instead of {wanted:?}");
+        Ok(())
+    })
 }
 
 #[test]
@@ -474,15 +471,16 @@ fn a_read_only_folder_is_a_clear_error() -> Result<()> {
 #[test]
 fn a_folder_without_permission_to_write_is_a_clear_error() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let settings = Settings::new(folder.path())?;
+    let mut settings = Settings::new(folder.path())?;
     let data = settings.data();
     std::fs::create_dir_all(&data)?;
     let allow = |mode| std::fs::set_permissions(&data, Permissions::from_mode(mode));
     allow(0o555)?;
-    // Permissions do not bind root.
+    // Permissions bind root only if it gives up the capability that overrides them.
     if std::fs::write(data.join("probe"), b"").is_ok() {
-        println!("NOT CHECKED: this user may write everywhere; the read-only mount is checked");
-        return Ok(());
+        std::fs::remove_file(data.join("probe"))?;
+        let starter = ["setpriv", "--bounding-set=-dac_override", "--inh-caps=-all"];
+        settings.starter = starter.map(str::to_owned).to_vec();
     }
     let said = expect_refusal(&settings);
     allow(0o755)?;

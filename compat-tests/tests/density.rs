@@ -1,14 +1,15 @@
 //! Ten thousand partitions on one broker cost what `docs/benchmarks.md` says: memory, descriptors,
-//! maps, threads and idle CPU stay small when they are there, when each was written to, and after a
+//! maps, threads and wake-ups stay small when they are there, when each was written to, and after a
 //! start.
 //!
-//! `cargo test -p ottla-compat-tests --test density -- --nocapture` prints what was measured. Times
-//! are printed and not asserted: the machine may be busy.
+//! `cargo test -p ottla-compat-tests --test it density:: -- --nocapture` prints what was measured.
+//! Times are printed and not asserted; `scripts/bench density` measures the idle CPU time.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings};
 use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_compat_tests::usage::{self, Usage};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::wait::{eventually, until_true};
 use rdkafka::admin::{NewTopic, TopicReplication};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::message::Message as _;
@@ -25,12 +26,11 @@ const DESCRIPTORS_MAX: usize = 1_024;
 const MAPS_MAX: usize = 2_000;
 /// A broker has some two dozen threads, whatever it holds.
 const THREADS_MAX: usize = 64;
-/// Of a core. A broker of the release profile takes less than a tenth of this on a quiet machine.
-const IDLE_CORE_MAX: f64 = 0.05;
+/// An idle broker is watched for this long. A slow machine can only lower the count of wake-ups.
+const IDLE: Duration = Duration::from_secs(1);
+const IDLE_WAKE_UPS_MAX: u64 = 100;
 /// Connections, listeners, the metadata log.
 const DESCRIPTORS_BESIDE_FILES: usize = 512;
-/// The broker closes idle files within four seconds; machines may be slow.
-const SETTLED_WITHIN: Duration = Duration::from_secs(15);
 
 fn topic(index: usize) -> String {
     format!("dense-{index:02}")
@@ -162,26 +162,18 @@ fn folder() -> Result<tempfile::TempDir> {
     Ok(in_memory.or_else(|_| tempfile::tempdir())?)
 }
 
-/// How much of a core the process takes when nobody asks it for anything.
-fn idle_cpu(pid: u32) -> Result<f64> {
-    let (before, began) = (usage::cpu(pid)?, Instant::now());
-    std::thread::sleep(Duration::from_secs(4));
-    let used = usage::cpu(pid)?.saturating_sub(before);
-    Ok(used.as_secs_f64() / began.elapsed().as_secs_f64())
-}
-
+/// Once what was just done is written, no thread spins and few wake up.
 fn assert_idle(what: &str, pid: u32) -> Result<()> {
-    // What was just done may still be written: the quietest of three looks counts.
-    let mut quietest = f64::MAX;
-    for _ in 0..3 {
-        quietest = quietest.min(idle_cpu(pid)?);
-        if quietest < IDLE_CORE_MAX {
-            break;
-        }
-    }
-    println!("{what}: {:.1} % of a core", quietest * 100.0);
-    ensure!(quietest < IDLE_CORE_MAX, "{what}: {quietest} of a core");
-    Ok(())
+    eventually(|| {
+        let (before, slept) = usage::sleeps(pid)?;
+        std::thread::sleep(IDLE);
+        let (after, sleeps) = usage::sleeps(pid)?;
+        ensure!(slept && sleeps, "{what}: a thread is running");
+        let wake_ups = after.saturating_sub(before);
+        println!("{what}: {wake_ups} wake-ups in {IDLE:?}");
+        ensure!(wake_ups < IDLE_WAKE_UPS_MAX, "{what}: {wake_ups} wake-ups");
+        Ok(())
+    })
 }
 
 /// Descriptors that are written through stay open for a few seconds, as far as the budget of files
@@ -198,16 +190,9 @@ fn descriptors_in_use_max() -> Result<usize> {
 
 /// Files that were written to are closed when nobody used them for a while.
 fn wait_for_few_descriptors(pid: u32) -> Result<()> {
-    let deadline = Instant::now() + SETTLED_WITHIN;
-    while usage::descriptors(pid)? >= DESCRIPTORS_MAX {
-        ensure!(
-            Instant::now() < deadline,
-            "{} descriptors {SETTLED_WITHIN:?} after the last request",
-            usage::descriptors(pid)?
-        );
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    Ok(())
+    until_true("few descriptors are open", || {
+        Ok(usage::descriptors(pid)? < DESCRIPTORS_MAX)
+    })
 }
 
 #[test]

@@ -3,11 +3,11 @@
 //! clients understand, and when the crowd has left everything works, also after a start.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings};
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::usage;
 use ottla_compat_tests::wire::{self, Raw};
 use ottla_compat_tests::witness::assert_serves_again;
+use ottla_testkit::broker::{Broker, Settings};
 use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::time::Duration;

@@ -7,11 +7,12 @@
 //! itself prints them in the order of its hash maps.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::Broker;
 use ottla_compat_tests::groups::clients::{GROUP_CLIENTS, GroupClient};
 use ottla_compat_tests::groups::{Kind, Stage};
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::tools::Tools;
+use ottla_testkit::broker::Broker;
+use ottla_testkit::require;
 use std::time::{Duration, Instant};
 
 /// The records' own time: one second apart, long ago.
@@ -342,12 +343,10 @@ fn from_file(tool: &mut Tool) -> Result<()> {
 
 #[test]
 fn kafka_consumer_groups_prints_the_same_as_against_apache_kafka() -> Result<()> {
-    if !Tools::are_installed("kafka-consumer-groups")? {
-        return Ok(());
-    }
+    require!(JAVA);
     let (ours, kafkas) = std::thread::scope(|scope| {
         let kafka = scope.spawn(|| {
-            let broker = Broker::start_apache_kafka(&[])?;
+            let broker = Broker::shared_apache_kafka()?;
             carry_out(broker.bootstrap()).context("against Apache Kafka")
         });
         let ours =

@@ -5,11 +5,11 @@
 //! in `compat-tests/src/harness.rs`.
 
 use libtest_mimic::Arguments;
-use ottla_compat_tests::broker::{Broker, OTHER_BROKER};
 use ottla_compat_tests::groups::Stage;
 use ottla_compat_tests::groups::clients::{GROUP_CLIENTS, GroupClient};
 use ottla_compat_tests::groups::scenarios::{BROKERS_SESSION, GroupScenario};
-use ottla_compat_tests::harness::{self, Cell, Plan};
+use ottla_compat_tests::harness::{self, Cell};
+use ottla_testkit::broker::{Broker, OTHER_BROKER};
 use std::process::ExitCode;
 
 /// How many scenarios run at once, unless `--test-threads` says otherwise.
@@ -18,7 +18,7 @@ const AT_ONCE: usize = 6;
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     arguments.test_threads.get_or_insert(AT_ONCE);
-    harness::run(&arguments, plan(), || {
+    harness::run(&arguments, cells(), || {
         let session_ms = BROKERS_SESSION.as_millis();
         Broker::from_environment(|settings| {
             settings
@@ -32,25 +32,18 @@ fn main() -> ExitCode {
     })
 }
 
-fn plan() -> Plan {
+fn cells() -> Vec<Cell> {
     let is_ottla = std::env::var_os(OTHER_BROKER).is_none();
-    let mut plan = Plan::default();
+    let mut cells = Vec::new();
     for client in GROUP_CLIENTS {
-        match (client.missing)() {
-            Some(reason) => plan.missing.push(format!("{}: {reason}", client.name)),
-            None => plan.cells.extend(
-                client
-                    .scenarios
-                    .iter()
-                    // Only Ottla has views.
-                    .filter(|scenario| is_ottla || **scenario != GroupScenario::View)
-                    .map(|scenario| cell(client, *scenario)),
-            ),
-        }
+        // Only Ottla has views.
+        let runs = |scenario: &&GroupScenario| is_ottla || **scenario != GroupScenario::View;
+        let scenarios = client.scenarios.iter().filter(runs);
+        cells.extend(scenarios.map(|scenario| cell(client, *scenario)));
     }
     // The slow scenarios of all clients side by side, not one after the other at the end.
-    plan.cells.sort_by_key(|cell| cell.scenario);
-    plan
+    cells.sort_by_key(|cell| cell.scenario);
+    cells
 }
 
 fn cell(client: &'static GroupClient, scenario: GroupScenario) -> Cell {
@@ -62,6 +55,7 @@ fn cell(client: &'static GroupClient, scenario: GroupScenario) -> Cell {
     Cell {
         client: client.name,
         scenario: scenario.name(),
+        needs: client.needs,
         run: Box::new(run),
     }
 }

@@ -1,11 +1,11 @@
 //! An unwell cluster says so: on the command line, in `/health`, in its metrics and in its log.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings, ottla_binary};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client as client;
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::wait::eventually;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 /// Runs the command line, and fails unless it ends with `code` and says all of `words`.
 fn says(broker: &Broker, line: &str, code: i32, words: &[&str]) -> Result<()> {
@@ -20,14 +20,6 @@ fn says(broker: &Broker, line: &str, code: i32, words: &[&str]) -> Result<()> {
         "{line}: {status}: {said}"
     );
     Ok(())
-}
-
-fn eventually(check: impl Fn() -> Result<()>) -> Result<()> {
-    let give_up_at = Instant::now() + Duration::from_secs(30);
-    while check().is_err() && Instant::now() < give_up_at {
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    check()
 }
 
 fn signal(cluster: &Cluster, number: i32, name: &str) -> Result<()> {

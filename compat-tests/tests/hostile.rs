@@ -2,10 +2,10 @@
 //! closed; nobody else notices, and memory stays where it was. Crowds are in `crowd.rs`.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::Broker;
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{self, Bytes, Raw};
 use ottla_compat_tests::witness::{assert_serves, unharmed};
+use ottla_testkit::broker::Broker;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use std::io::Read as _;

@@ -4,11 +4,12 @@
 //! broker per test; `OTTLA_COMPAT_BROKER=host:port` in one that runs.
 
 use anyhow::{Result, ensure};
-use ottla_compat_tests::broker::{Broker, OTHER_BROKER};
 use ottla_compat_tests::group_wire::{self as group, Join, Who};
 use ottla_compat_tests::groups::neighbour::undisturbed;
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{Bytes, Raw};
+use ottla_testkit::broker::{Broker, OTHER_BROKER};
+use ottla_testkit::require;
 use std::time::{Duration, Instant};
 
 const UNKNOWN_SERVER_ERROR: i16 = -1;
@@ -534,21 +535,11 @@ fn workers_of_kafka_connect_share_a_group_of_their_own_type() -> Result<()> {
     })
 }
 
-/// The library that makes clocks jump, when it is installed.
-fn faketime() -> Option<std::path::PathBuf> {
-    let folders = std::fs::read_dir("/usr/lib").ok()?.flatten();
-    let paths = folders.map(|folder| folder.path().join("faketime/libfaketime.so.1"));
-    let mut there = paths.filter(|path| path.is_file());
-    there.next()
-}
-
 /// The clock on the wall jumps an hour ahead and two back; nobody's session depends on it.
 #[test]
 fn a_clock_that_jumps_ends_no_session() -> Result<()> {
-    let Some(library) = faketime() else {
-        eprintln!("NOT CHECKED: clocks that jump: no libfaketime: scripts/setup --all");
-        return Ok(());
-    };
+    require!(FAKETIME);
+    let library = ottla_testkit::needs::faketime_library().unwrap();
     let folder = tempfile::tempdir()?;
     let offset = folder.path().join("offset");
     std::fs::write(&offset, "+0")?;
@@ -596,7 +587,7 @@ fn thousands_of_pending_members_cost_little_and_go_away() -> Result<()> {
     let mut broker = started()?;
     // Only a broker that was started here is measured.
     let resident = |pid: Option<u32>| {
-        let bytes = pid.and_then(|pid| ottla_compat_tests::broker::resident_bytes(pid).ok());
+        let bytes = pid.and_then(|pid| ottla_testkit::broker::resident_bytes(pid).ok());
         bytes.unwrap_or_default()
     };
     let pid = broker.pid().ok();

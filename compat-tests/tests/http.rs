@@ -1,14 +1,17 @@
 //! Records and groups over HTTP, asked with curl and checked with librdkafka.
 
+use ottla_testkit::require;
+use ottla_testkit::wait::until;
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
-use ottla_compat_tests::broker::{Broker, Settings};
 use ottla_compat_tests::cluster::Cluster;
-use ottla_compat_tests::{process, rust_client};
+use ottla_compat_tests::rust_client;
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::process;
 use rdkafka::consumer::Consumer as _;
 use serde_json::{Value, json};
 
@@ -89,17 +92,9 @@ fn stored(bootstrap: &str, partition: i32) -> Vec<i64> {
         .collect()
 }
 
-#[track_caller]
-fn eventually(mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < Duration::from_secs(60));
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 #[test]
 fn a_refused_message_takes_no_other_along_unless_they_are_a_transaction() -> Result<()> {
+    require!(CURL);
     let (broker, http) = start(
         1,
         json!({"cleanup.policy": "compact", "max.message.bytes": "1KiB"}),
@@ -132,7 +127,7 @@ fn a_refused_message_takes_no_other_along_unless_they_are_a_transaction() -> Res
         "E1603"
     );
     http.post("/produce/t", good(5), 200);
-    eventually(|| numbers(&http.get("/api/v1/topics/t/records")["records"]) == [1, 2, 3, 4, 5]);
+    until(|| numbers(&http.get("/api/v1/topics/t/records")["records"]) == [1, 2, 3, 4, 5]);
     assert_eq!(stored(broker.bootstrap(), 0), [1, 2, 3, 4, 5]);
     let all = http.get("/api/v1/topics/t/records?isolation=read_uncommitted");
     assert_eq!(numbers(&all["records"]), [1, 2, 3, 1, 2, 3, 4, 5]);
@@ -141,6 +136,7 @@ fn a_refused_message_takes_no_other_along_unless_they_are_a_transaction() -> Res
 
 #[test]
 fn requests_with_one_idempotency_key_write_once_also_at_the_same_time() -> Result<()> {
+    require!(CURL);
     let (broker, http) = start(1, json!({}))?;
     let send = move |body| http.ask("POST", "/produce/t", &["idempotency-key: a"], body);
     assert_eq!(send(r#"{"value": 0, "partition": 7}"#).0, 404);
@@ -158,6 +154,7 @@ fn requests_with_one_idempotency_key_write_once_also_at_the_same_time() -> Resul
 
 #[test]
 fn small_portions_bring_each_record_once_and_what_is_not_committed_comes_again() -> Result<()> {
+    require!(CURL);
     let (_broker, http) = start(3, json!({}))?;
     http.post("/produce/t", numbered(0..30, 3), 200);
     let take = |max: i32| numbers(&http.get(&format!("/consume/t?group=g&max={max}"))["messages"]);
@@ -173,13 +170,14 @@ fn small_portions_bring_each_record_once_and_what_is_not_committed_comes_again()
     taken.extend(take(100));
     taken.sort_unstable();
     assert_eq!(taken, Vec::from_iter(0..30));
-    eventually(|| http.get("/admin/consumer-groups/g")["state"] == "Empty");
+    until(|| http.get("/admin/consumer-groups/g")["state"] == "Empty");
     http.post("/consumers/g/http/offsets", json!({}), 404);
     Ok(())
 }
 
 #[test]
 fn partitions_are_shared_with_librdkafka_in_both_group_protocols() -> Result<()> {
+    require!(CURL);
     let (broker, http) = start(4, json!({}))?;
     http.post("/produce/t", numbered(0..4, 4), 200);
     for (group, protocol, is_http_first) in [
@@ -213,12 +211,12 @@ fn partitions_are_shared_with_librdkafka_in_both_group_protocols() -> Result<()>
         }
         other.subscribe(&["t"])?;
         if !is_http_first {
-            eventually(|| theirs().len() == 4);
+            until(|| theirs().len() == 4);
             join();
         }
-        eventually(|| theirs().len() == 2);
+        until(|| theirs().len() == 2);
         let mut ours = BTreeSet::new();
-        eventually(|| {
+        until(|| {
             ours.extend(numbers(
                 &http.get(&format!("/consume/t?group={group}"))["messages"],
             ));
@@ -244,13 +242,14 @@ fn partitions_are_shared_with_librdkafka_in_both_group_protocols() -> Result<()>
                 .0,
             204
         );
-        eventually(|| theirs().len() == 4);
+        until(|| theirs().len() == 4);
     }
     Ok(())
 }
 
 #[test]
 fn a_stop_ends_streams_and_memberships_and_events_go_on_where_they_were() -> Result<()> {
+    require!(CURL);
     let folder = tempfile::tempdir()?;
     let broker = Broker::start(quick(Settings::new(folder.path())?).with("num.partitions", 2))?;
     let http = Http(broker.settings().http_port);
@@ -267,7 +266,7 @@ fn a_stop_ends_streams_and_memberships_and_events_go_on_where_they_were() -> Res
     let _again = Broker::start(broker.stop()?)?;
     assert!(lines.any(|line| line == "event: problem"));
     assert!(curl.wait()?.success());
-    eventually(|| http.ask("GET", "/ready", &[], "").0 == 200);
+    until(|| http.ask("GET", "/ready", &[], "").0 == 200);
     assert_eq!(http.get("/admin/consumer-groups/g")["state"], "Empty");
     http.post("/produce/t", numbered(3..5, 2), 200);
     let mut resumed = http.curl(
@@ -289,7 +288,7 @@ fn any_broker_serves_the_cluster_and_a_leader_that_freezes_or_dies_costs_no_requ
     let mut cluster = Cluster::start(folder.path(), 3)?;
     let [one, two] = [1, 2].map(|number| Http(cluster.settings(number).http_port));
     let topic = r#"{"name": "t", "partitions": 3}"#;
-    eventually(|| one.ask("POST", "/admin/topics", &[], topic).0 == 201);
+    until(|| one.ask("POST", "/admin/topics", &[], topic).0 == 201);
     cluster.wait_until_whole("t")?;
     one.post("/produce/t", numbered(0..3, 3), 200);
     let pid = cluster.pid(2)?.to_string();
@@ -309,10 +308,10 @@ fn any_broker_serves_the_cluster_and_a_leader_that_freezes_or_dies_costs_no_requ
         taken.extend(take());
         taken.len() >= count
     };
-    eventually(|| has(15));
+    until(|| has(15));
     cluster.take(3)?.kill()?;
     writer.join().unwrap();
-    eventually(|| has(180));
+    until(|| has(180));
     for partition in 0..3 {
         let expected = (i64::from(partition)..180).step_by(3);
         assert_eq!(
@@ -320,7 +319,7 @@ fn any_broker_serves_the_cluster_and_a_leader_that_freezes_or_dies_costs_no_requ
             Vec::from_iter(expected)
         );
     }
-    eventually(|| {
+    until(|| {
         take();
         two.ask("POST", "/consumers/g/http/offsets", &[], "").0 == 200
             && one.get("/admin/consumer-groups")["groups"][0]["lag"] == 0
@@ -336,12 +335,13 @@ fn any_broker_serves_the_cluster_and_a_leader_that_freezes_or_dies_costs_no_requ
         "{overview}"
     );
     cluster.take(2)?.kill()?;
-    eventually(|| one.get("/api/v1/cluster")["verdict"] == "unavailable");
+    until(|| one.get("/api/v1/cluster")["verdict"] == "unavailable");
     Ok(())
 }
 
 #[test]
 fn scrapes_of_many_partitions_share_an_answer_but_not_for_ever() -> Result<()> {
+    require!(CURL);
     let broker = Broker::start_ours(|settings| {
         settings
             .with("ottla.metrics.partition.limit", 1)
@@ -350,11 +350,11 @@ fn scrapes_of_many_partitions_share_an_answer_but_not_for_ever() -> Result<()> {
     let http = Http(broker.settings().http_port);
     let scrape = || broker.http_get("/metrics").unwrap().1;
     let mut before = String::new();
-    eventually(|| {
+    until(|| {
         before = scrape();
         http.post("/produce/t", json!({"value": 1}), 200);
         scrape() == before
     });
-    eventually(|| scrape() != before);
+    until(|| scrape() != before);
     Ok(())
 }

@@ -1,13 +1,15 @@
 //! A log directory whose disk hangs: an ext4 file system on a loop device that is frozen, so that
 //! writes and syncs wait in the kernel. Everybody else is served, and after the thaw nothing that
-//! was acknowledged is missing. Needs root; says loudly when it may not.
+//! was acknowledged is missing. Needs root.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings};
 use ottla_compat_tests::group_wire::{self, Who};
 use ottla_compat_tests::power::{self, Disk};
 use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_compat_tests::wire::{self, Raw};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::require;
+use ottla_testkit::wait::{eventually, until_true};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Mutex;
@@ -17,31 +19,32 @@ use std::time::{Duration, Instant};
 
 /// More than any thread of the network there is.
 const PARTITIONS: i32 = 16;
+/// The disk is frozen at least this long, which is several times the broker's patience with it.
 const FROZEN: Duration = Duration::from_secs(8);
-/// What everybody else may notice of it: the broker's patience with the disk, which is two seconds
-/// at most, on a busy machine. Who is not kept apart from the disk waits as long as it is frozen.
-const BOUND: Duration = Duration::from_secs(5);
 
-/// The longest time each kind of request took.
+/// The requests that must not wait for the disk. One that did would end only after the thaw.
 #[derive(Default)]
-struct Slowest(Mutex<BTreeMap<&'static str, (Duration, u64)>>);
+struct Requests {
+    next: AtomicU64,
+    open: Mutex<BTreeMap<u64, &'static str>>,
+}
 
-impl Slowest {
-    fn time<T>(&self, what: &'static str, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        let began = Instant::now();
-        let done = work().with_context(|| format!("{what}, after {:?}", began.elapsed()));
-        let mut all = self.0.lock().expect("nobody panics with it");
-        let slowest = all.entry(what).or_default();
-        *slowest = (slowest.0.max(began.elapsed()), slowest.1 + 1);
+impl Requests {
+    fn run<T>(&self, what: &'static str, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        self.open.lock().unwrap().insert(number, what);
+        let done = work().context(what);
+        self.open.lock().unwrap().remove(&number);
         done
     }
 
-    fn check(&self) -> Result<()> {
-        for (what, (took, count)) in &*self.0.lock().expect("nobody panics with it") {
-            println!("{what}: {count} times, the slowest took {took:?}");
-            ensure!(*took < BOUND, "{what} took {took:?}");
-        }
-        Ok(())
+    /// Waits until all requests that have begun so far have ended.
+    fn wait_for_open(&self) -> Result<()> {
+        let begun = self.next.load(Ordering::Relaxed);
+        eventually(|| match self.open.lock().unwrap().range(..begun).next() {
+            Some((_, what)) => anyhow::bail!("{what} waits for the disk"),
+            None => Ok(()),
+        })
     }
 }
 
@@ -86,7 +89,7 @@ struct World<'a> {
     stop: AtomicBool,
     next: AtomicU64,
     acknowledged: Acknowledged,
-    slowest: Slowest,
+    requests: Requests,
 }
 
 impl World<'_> {
@@ -109,7 +112,7 @@ impl World<'_> {
         let mut connection = Raw::connect(self.broker.bootstrap())?;
         while self.running() {
             let produce = || self.send(&mut connection, topic, partition);
-            let code = self.slowest.time("a produce", produce)?;
+            let code = self.requests.run("a produce", produce)?;
             ensure!(code == 0, "{topic}-{partition} answered {code}");
             thread::sleep(Duration::from_millis(2));
         }
@@ -120,7 +123,7 @@ impl World<'_> {
         let mut from = 0;
         while self.running() {
             let consume = || client::consume(self.broker.bootstrap(), topic, partition, from, 1);
-            self.slowest.time("a consume", consume)?;
+            self.requests.run("a consume", consume)?;
             from += 1;
         }
         Ok(())
@@ -147,15 +150,15 @@ impl World<'_> {
         let bootstrap = self.broker.bootstrap();
         while self.running() {
             for path in ["/live", "/metrics"] {
-                let (status, _) = self.slowest.time("HTTP", || self.broker.http_get(path))?;
+                let (status, _) = self.requests.run("HTTP", || self.broker.http_get(path))?;
                 ensure!(status == 200, "{path}: {status}");
             }
             let rows = self
-                .slowest
-                .time("ApiVersions", || wire::api_versions(bootstrap))?;
+                .requests
+                .run("ApiVersions", || wire::api_versions(bootstrap))?;
             ensure!(!rows.is_empty(), "no APIs");
             let ask = || Raw::connect(bootstrap)?.call(&wire::metadata_request(9));
-            self.slowest.time("Metadata", ask)?;
+            self.requests.run("Metadata", ask)?;
             thread::sleep(Duration::from_millis(20));
         }
         Ok(())
@@ -171,12 +174,12 @@ impl World<'_> {
             }
             let topic = format!("new-{round}");
             let create = || client::create_topic(bootstrap, &topic, 2, &[]);
-            self.slowest.time("CreateTopics", create)?;
+            self.requests.run("CreateTopics", create)?;
             // Where the disk hung already the new partitions are elsewhere; right before it, not.
             let (code, _) = send(&mut connection, &topic, 0, round)?;
             ensure!(matches!(code, 0 | 56), "{topic} answered {code}");
             let delete = || client::delete_topic(bootstrap, &topic);
-            self.slowest.time("DeleteTopics", delete)?;
+            self.requests.run("DeleteTopics", delete)?;
             thread::sleep(Duration::from_millis(50));
         }
         Ok(())
@@ -205,10 +208,7 @@ impl World<'_> {
 
 #[test]
 fn a_disk_that_hangs_holds_only_its_own_partitions_and_loses_nothing() -> Result<()> {
-    let test = "a_disk_that_hangs_holds_only_its_own_partitions_and_loses_nothing";
-    if !power::is_possible(test) {
-        return Ok(());
-    }
+    require!(power::MOUNTS);
     let folder = tempfile::tempdir()?;
     let disk = Disk::new(folder.path())?;
     let broker = start(folder.path(), &disk)?;
@@ -221,7 +221,7 @@ fn a_disk_that_hangs_holds_only_its_own_partitions_and_loses_nothing() -> Result
         stop: AtomicBool::new(false),
         next: AtomicU64::new(0),
         acknowledged: Mutex::default(),
-        slowest: Slowest::default(),
+        requests: Requests::default(),
     };
     let producer = Producer::patient(&bootstrap)?;
     client::create_topic(&bootstrap, "doomed", 2, &[])?;
@@ -256,7 +256,6 @@ fn a_disk_that_hangs_holds_only_its_own_partitions_and_loses_nothing() -> Result
         println!("{refused} batches were refused meanwhile");
         during
     })?;
-    world.slowest.check()?;
     producer.flush(Duration::from_secs(60))?;
     let error = producer.deliveries.first_error();
     ensure!(
@@ -278,16 +277,16 @@ fn frozen(world: &World<'_>, disk: &Disk, producer: &Producer) -> Result<()> {
     // A topic with a partition on each disk, and one that is born while nobody knows it.
     let bootstrap = world.broker.bootstrap();
     let delete = || client::delete_topic(bootstrap, "doomed");
-    world.slowest.time("DeleteTopics", delete)?;
+    world.requests.run("DeleteTopics", delete)?;
     let create = || client::create_topic(bootstrap, "doomed", 2, &[]);
-    world.slowest.time("CreateTopics", create)?;
+    world.requests.run("CreateTopics", create)?;
     while began.elapsed() < FROZEN {
         let number = world.next.fetch_add(1, Ordering::Relaxed);
         producer.send_value("commit", on_disk[0], number.to_string().as_bytes())?;
         thread::sleep(Duration::from_millis(20));
     }
+    world.requests.wait_for_open()?;
     drop(ice);
-    let thawed = Instant::now();
     // Everybody goes on.
     thread::sleep(Duration::from_secs(2));
     for partition in 0..2 {
@@ -298,17 +297,13 @@ fn frozen(world: &World<'_>, disk: &Disk, producer: &Producer) -> Result<()> {
             records.len()
         );
         let deleted = disk.path().join("data").join(format!("doomed-{partition}"));
-        ensure!(
-            !deleted.exists(),
-            "a partition of the deleted topic is still there"
-        );
+        until_true("the deleted topic is gone", || Ok(!deleted.exists()))?;
     }
     let mut connection = Raw::connect(world.broker.bootstrap())?;
     for partition in on_disk {
-        while world.send(&mut connection, "commit", partition)? != 0 {
-            ensure!(thawed.elapsed() < Duration::from_secs(20), "still refused");
-            thread::sleep(Duration::from_millis(20));
-        }
+        until_true("the partition takes records again", || {
+            Ok(world.send(&mut connection, "commit", partition)? == 0)
+        })?;
     }
     Ok(())
 }
@@ -316,23 +311,18 @@ fn frozen(world: &World<'_>, disk: &Disk, producer: &Producer) -> Result<()> {
 /// Nobody writes when the disk stops: the first to notice is who creates a topic.
 #[test]
 fn a_disk_that_hangs_unnoticed_does_not_hold_the_metadata() -> Result<()> {
-    let test = "a_disk_that_hangs_unnoticed_does_not_hold_the_metadata";
-    if !power::is_possible(test) {
-        return Ok(());
-    }
+    require!(power::MOUNTS);
     let folder = tempfile::tempdir()?;
     let disk = Disk::new(folder.path())?;
     let broker = start(folder.path(), &disk)?;
     let bootstrap = broker.bootstrap().to_owned();
     client::create_topic(&bootstrap, "old", 2, &[])?;
-    let slowest = Slowest::default();
+    // A request that waited for the disk would fail by its own timeout: the thaw comes after it.
     let ice = disk.freeze()?;
-    let create = || client::create_topic(&bootstrap, "new", 8, &[]);
-    slowest.time("CreateTopics", create)?;
+    client::create_topic(&bootstrap, "new", 8, &[]).context("CreateTopics")?;
     for partition in 0..8 {
         let record = client::value_record(b"v");
-        let produce = || client::produce(&bootstrap, "new", partition, &[record], &[]);
-        slowest.time("a produce", produce)?;
+        client::produce(&bootstrap, "new", partition, &[record], &[]).context("a produce")?;
     }
     let (_, metrics) = broker.http_get("/metrics")?;
     let hung = metrics
@@ -340,12 +330,10 @@ fn a_disk_that_hangs_unnoticed_does_not_hold_the_metadata() -> Result<()> {
         .find(|line| line.starts_with("ottla_log_directory_hung") && line.ends_with(" 1.0"));
     let log = broker.settings().log_text();
     ensure!(hung.is_some(), "no directory is said to hang:\n{log}");
-    let alter = || client::alter_topic(&bootstrap, "old", &[("retention.ms", "1000000")]);
-    slowest.time("AlterConfigs", alter)?;
-    let delete = || client::delete_topic(&bootstrap, "old");
-    slowest.time("DeleteTopics", delete)?;
+    client::alter_topic(&bootstrap, "old", &[("retention.ms", "1000000")])
+        .context("AlterConfigs")?;
+    client::delete_topic(&bootstrap, "old").context("DeleteTopics")?;
     drop(ice);
-    let deadline = Instant::now() + Duration::from_secs(20);
     let left = || -> Result<Vec<String>> {
         let names = std::fs::read_dir(disk.path().join("data"))?;
         let names = names.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
@@ -355,11 +343,10 @@ fn a_disk_that_hangs_unnoticed_does_not_hold_the_metadata() -> Result<()> {
             .filter(|n| n.starts_with("new") || n.starts_with("old"))
             .collect())
     };
-    while !left()?.is_empty() {
-        ensure!(Instant::now() < deadline, "left behind: {:?}", left()?);
-        thread::sleep(Duration::from_millis(50));
-    }
-    slowest.check()?;
+    eventually(|| {
+        ensure!(left()?.is_empty(), "left behind: {:?}", left()?);
+        Ok(())
+    })?;
     broker.stop()?;
     Ok(())
 }
@@ -373,10 +360,7 @@ fn commit(bootstrap: &str, group: &str) -> Result<i16> {
 /// The coordinators of some groups write to the disk that hangs, those of others do not.
 #[test]
 fn groups_whose_coordinators_are_elsewhere_go_on_while_a_disk_hangs() -> Result<()> {
-    let test = "groups_whose_coordinators_are_elsewhere_go_on_while_a_disk_hangs";
-    if !power::is_possible(test) {
-        return Ok(());
-    }
+    require!(power::MOUNTS);
     let folder = tempfile::tempdir()?;
     let disk = Disk::new(folder.path())?;
     let broker = start(folder.path(), &disk)?;
@@ -392,34 +376,24 @@ fn groups_whose_coordinators_are_elsewhere_go_on_while_a_disk_hangs() -> Result<
             thread::sleep(Duration::from_millis(20));
         }
     }
-    let (slowest, done) = (Slowest::default(), AtomicU64::new(0));
-    let ice = disk.freeze()?;
-    thread::scope(|scope| {
-        let (slowest, done, bootstrap) = (&slowest, &done, &bootstrap);
+    let done = AtomicU64::new(0);
+    let done = thread::scope(|scope| -> Result<u64> {
+        let _ice = disk.freeze()?;
         for group in &groups {
-            scope.spawn(move || {
-                let began = Instant::now();
-                if matches!(commit(bootstrap, group), Ok(0)) && began.elapsed() < BOUND {
+            scope.spawn(|| {
+                if matches!(commit(&bootstrap, group), Ok(0)) {
                     done.fetch_add(1, Ordering::Relaxed);
                 }
             });
         }
-        scope
-            .spawn(move || {
-                let began = Instant::now();
-                while began.elapsed() < FROZEN {
-                    let _ = slowest.time("HTTP", || broker.http_get("/metrics"));
-                    let _ = slowest.time("ApiVersions", || wire::api_versions(bootstrap));
-                    thread::sleep(Duration::from_millis(100));
-                }
-                drop(ice);
-                broker
-            })
-            .join()
-            .expect("no thread panics")
-    });
-    slowest.check()?;
-    let done = done.load(Ordering::Relaxed);
+        let began = Instant::now();
+        until_true("ten groups commit while the disk is frozen", || {
+            broker.http_get("/metrics")?;
+            wire::api_versions(&bootstrap)?;
+            Ok(began.elapsed() > FROZEN && done.load(Ordering::Relaxed) >= 10)
+        })?;
+        Ok(done.load(Ordering::Relaxed))
+    })?;
     println!("{done} of 40 groups went on");
     ensure!((10..40).contains(&done), "{done} groups went on");
     Ok(())

@@ -2,14 +2,13 @@
 //! there twice, and the order is kept.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings};
 use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
 use ottla_compat_tests::rust_client::{self as client, Producer};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::tier::quick_or_long;
 use rand::{Rng as _, SeedableRng as _};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-
-const ROUNDS: u32 = 20;
 
 fn one_round(
     broker: Broker,
@@ -37,15 +36,15 @@ fn one_round(
 }
 
 #[test]
-fn twenty_kills_lose_nothing_acknowledged_and_duplicate_nothing() -> Result<()> {
-    kills(ROUNDS, "commit")
+fn kills_lose_nothing_acknowledged_and_duplicate_nothing() -> Result<()> {
+    kills(quick_or_long(5, 20), "commit")
 }
 
 /// The kernel has what was acknowledged, whether or not the disk has it.
 #[test]
 fn kills_lose_nothing_acknowledged_in_classes_interval_and_memory() -> Result<()> {
-    kills(ROUNDS / 4, "interval")?;
-    kills(ROUNDS / 4, "memory")
+    kills(quick_or_long(2, 5), "interval")?;
+    kills(quick_or_long(2, 5), "memory")
 }
 
 fn kills(rounds: u32, class: &str) -> Result<()> {

@@ -2,9 +2,10 @@
 //! kept, deleted or overwritten in between: no acknowledged offset is lost or moves back.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings};
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{Raw, header};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::tier::quick_or_long;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
@@ -14,7 +15,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-const ROUNDS: u32 = 50;
 const PARTITIONS: i32 = 4;
 const TOPIC: &str = "orders";
 const TEAM: &str = "team";
@@ -250,7 +250,7 @@ fn rounds(mut broker: Broker, promises: &Promises) -> Result<Broker> {
     let seed = StdRng::from_os_rng().random::<u64>();
     println!("seed {seed}");
     let mut rng = StdRng::seed_from_u64(seed);
-    for round in 0..ROUNDS {
+    for round in 0..quick_or_long(16, 50) {
         // Now and then it lives long enough for its image to follow.
         let longest_ms = if round % 4 == 0 { 1_800 } else { 200 };
         let run_for = Duration::from_millis(rng.random_range(longest_ms / 2..longest_ms));
@@ -279,7 +279,7 @@ fn starts_with_images(log: &str) -> usize {
 }
 
 #[test]
-fn fifty_kills_lose_no_committed_offset_and_move_none_back() -> Result<()> {
+fn kills_lose_no_committed_offset_and_move_none_back() -> Result<()> {
     let folder = tempfile::tempdir()?;
     // Small segments, so that kills also hit rolls.
     let settings = Settings::new(folder.path())?
@@ -326,7 +326,7 @@ fn fifty_kills_lose_no_committed_offset_and_move_none_back() -> Result<()> {
     let broker = Broker::start(settings)?;
     check(&bootstrap, &promises.acknowledged(), &promises)?;
     let starts = starts_with_images(&broker.settings().log_text());
-    println!("{starts} of {} starts used images", ROUNDS + 1);
+    println!("{starts} starts used images");
     ensure!(starts > 2, "images are hardly ever used");
     broker.stop()?;
     Ok(())

@@ -6,10 +6,11 @@
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::batch::{self, Batch, CODECS};
-use ottla_compat_tests::broker::Broker;
-use ottla_compat_tests::process::{cache, root, run_ok};
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::Raw;
+use ottla_testkit::broker::Broker;
+use ottla_testkit::process::{cache, root, run_ok};
+use ottla_testkit::require;
 use std::path::Path;
 use std::process::Command;
 
@@ -100,42 +101,50 @@ fn go(client: &str) -> Command {
 
 #[test]
 fn apache_kafka_java_is_right() -> Result<()> {
+    require!(JAVA);
     stays_closed(&mut java(&["kafka/cp"]))
 }
 
 #[test]
 fn apache_kafka_java_of_2021_is_right() -> Result<()> {
+    require!(JAVA, JAVA_2_8);
     stays_closed(&mut java(&["clients/java-2.8", "kafka/cp"]))
 }
 
 #[test]
 fn confluent_kafka_python_is_right() -> Result<()> {
+    require!(PYTHON_CLIENTS);
     stays_closed(&mut python("confluent"))
 }
 
 #[test]
 fn kafka_python_is_right() -> Result<()> {
+    require!(PYTHON_CLIENTS);
     stays_closed(&mut python("kafka-python"))
 }
 
 #[test]
 fn the_librdkafka_of_kcat_is_right() -> Result<()> {
+    require!(KCAT, PYTHON_CLIENTS);
     stays_closed(&mut python("librdkafka"))
 }
 
 #[test]
 fn franz_go_is_right() -> Result<()> {
+    require!(GO_CLIENTS);
     stays_closed(&mut go("franz"))
 }
 
 #[test]
 fn sarama_is_right() -> Result<()> {
+    require!(GO_CLIENTS);
     stays_closed(&mut go("sarama"))
 }
 
 /// It names the largest of the times that were given, though it gives the others itself.
 #[test]
 fn kafkajs_is_corrected() -> Result<()> {
+    require!(NODE_CLIENTS);
     let mut program = script(Path::new("node"), "times.mjs");
     program.env("NODE_PATH", cache().join("clients/node/node_modules"));
     let opened = stored_right(&["gzip"], &mut program)?;

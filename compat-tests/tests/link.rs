@@ -1,15 +1,17 @@
 //! Links between real clusters: from Apache Kafka and from Ottla, through crashes, and back.
 
+use ottla_testkit::ports::free_port;
+use ottla_testkit::require;
+use ottla_testkit::wait::eventually;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings, free_port, ottla_binary};
 use ottla_compat_tests::cluster::Cluster;
-use ottla_compat_tests::process::{self, Output};
 use ottla_compat_tests::rust_client as client;
-use ottla_compat_tests::tools::Tools;
 use ottla_compat_tests::wire::{Raw, header};
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::process::{self, Output};
 use rdkafka::Message as _;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
@@ -49,18 +51,8 @@ fn refused(at: &str, line: &str, words: &str) -> Result<()> {
     Ok(())
 }
 
-fn soon<T>(mut holds: impl FnMut() -> Result<T>) -> Result<T> {
-    let began = Instant::now();
-    loop {
-        match holds() {
-            Err(_) if began.elapsed() < PATIENCE => std::thread::sleep(Duration::from_millis(100)),
-            outcome => return outcome,
-        }
-    }
-}
-
 fn soon_says(at: &str, line: &str, words: &str) -> Result<()> {
-    soon(|| {
+    eventually(|| {
         let said = attempt(at, line)?.all();
         ensure!(said.contains(words), "{line}: no {words:?} in {said}");
         Ok(())
@@ -110,7 +102,7 @@ fn log(at: &str, topic: &str) -> Result<((i64, i64), Batches)> {
 fn soon_equal(source: &str, copy: &str, topic: &str) -> Result<()> {
     let theirs = log(source, topic)?;
     soon_says(copy, "topic list", topic)?;
-    soon(|| {
+    eventually(|| {
         let ours = log(copy, topic)?;
         ensure!(
             ours == theirs,
@@ -137,7 +129,7 @@ fn read_one(at: &str, group: &str, topic: &str) -> Result<(BaseConsumer, i64)> {
         &[("group.id", group), ("auto.offset.reset", "earliest")],
     )?;
     member.subscribe(&[topic])?;
-    let offset = soon(|| {
+    let offset = eventually(|| {
         let message = member
             .poll(Duration::from_millis(200))
             .context("no record")??;
@@ -148,7 +140,7 @@ fn read_one(at: &str, group: &str, topic: &str) -> Result<(BaseConsumer, i64)> {
 }
 
 fn soon_at(at: &str, group: &str, topic: &str, offset: i64) -> Result<()> {
-    soon(|| {
+    eventually(|| {
         let positions = client::committed(at, group, topic)?;
         ensure!(
             positions.get(&0).is_some_and(|one| one.0 == offset),
@@ -201,9 +193,7 @@ fn transactions(at: &str, topic: &str) -> Result<BaseProducer> {
 
 #[test]
 fn topics_of_apache_kafka_arrive_byte_for_byte_and_their_clients_go_on() -> Result<()> {
-    if !Tools::are_installed("a link from Apache Kafka")? {
-        return Ok(());
-    }
+    require!(JAVA);
     let properties = [
         ("log.retention.ms", "987654321000"),
         ("log.cleaner.backoff.ms", "100"),
@@ -234,7 +224,7 @@ fn topics_of_apache_kafka_arrive_byte_for_byte_and_their_clients_go_on() -> Resu
         client::produce(a, "codecs", 0, &records, &settings)?;
     }
     let _open = transactions(a, "deals")?;
-    soon(|| {
+    eventually(|| {
         (values(a, "compacted")? == "1 3 1")
             .then_some(())
             .context("not compacted")
@@ -489,7 +479,7 @@ fn markers_and_tombstones_that_compaction_took_first_are_not_missed_silently() -
             a,
             &format!("topic config {topic} --set min.compaction.lag.ms=0"),
         )?;
-        soon(|| {
+        eventually(|| {
             ottla(a, &format!("produce {topic} -k other new"))?;
             let (_, batches) = log(a, topic)?;
             ensure!(!batches.iter().any(|one| one[..8] == offset.to_be_bytes()));
@@ -588,7 +578,7 @@ fn three_brokers_follow_three_while_one_of_each_is_killed() -> Result<()> {
         assert_eq!(records.len(), 300);
         assert_eq!(records, client::read_all(a, "orders", partition)?);
     }
-    soon(|| copy.check_replicas("orders", 3))
+    eventually(|| copy.check_replicas("orders", 3))
 }
 
 #[test]

@@ -1,29 +1,19 @@
 //! Kafka's own `kafka-log-dirs`, `kafka-reassign-partitions` and `kafka-configs` on a broker of two
 //! log directories.
-//!
-//! Needs Java and Kafka's jars (`scripts/kafka-jars`). Without them it says loudly that nothing was
-//! checked; with `OTTLA_REQUIRE_KAFKA` set that is a failure.
 
 use anyhow::{Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings};
-use ottla_compat_tests::process::run;
 use ottla_compat_tests::rust_client::{self as client, value_record};
-use std::path::{Path, PathBuf};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::process::{cache, run};
+use ottla_testkit::require;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
-
-fn jars() -> Option<PathBuf> {
-    let cache = std::env::var_os("OTTLA_CACHE").map(PathBuf::from);
-    let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache/ottla"));
-    let jars = cache.or_else(home)?.join("kafka/cp");
-    let java = Command::new("java").arg("-version").output();
-    (jars.is_dir() && java.is_ok_and(|output| output.status.success())).then_some(jars)
-}
 
 /// What a tool says on a broker.
 fn tool(jars: &Path, class: &str, bootstrap: &str, args: &[&str]) -> Result<String> {
     let mut java = Command::new("java");
-    java.arg("-cp")
+    java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"])
         .arg(jars.join("*"))
         .args([class, "--bootstrap-server", bootstrap])
         .args(args);
@@ -36,12 +26,8 @@ fn tool(jars: &Path, class: &str, bootstrap: &str, args: &[&str]) -> Result<Stri
 
 #[test]
 fn kafkas_tools_show_the_directories_move_a_partition_and_cordon_one() -> Result<()> {
-    let Some(jars) = jars() else {
-        let required = std::env::var_os("OTTLA_REQUIRE_KAFKA").is_some();
-        ensure!(!required, "Java or Kafka's jars are missing");
-        eprintln!("NOT CHECKED: Java or Kafka's jars are missing (scripts/kafka-jars)");
-        return Ok(());
-    };
+    require!(JAVA);
+    let jars = cache().join("kafka/cp");
     let folder = tempfile::tempdir()?;
     let settings = Settings::new(folder.path())?;
     let (first, second) = (settings.data(), folder.path().join("second"));

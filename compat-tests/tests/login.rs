@@ -1,16 +1,17 @@
 //! SASL: six clients with every mechanism, what no client would send, and brokers among themselves.
 
+use ottla_testkit::require;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings, ottla_binary};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::issuer::Issuer;
-use ottla_compat_tests::process::{Output, cache, root, run, run_ok};
 use ottla_compat_tests::wire::{self, Bytes, Raw};
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::process::{Output, cache, root, run, run_ok};
 use serde_json::json;
 
 const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
@@ -109,6 +110,7 @@ fn client(name: &str) -> Command {
 
 #[test]
 fn every_client_logs_in_with_every_mechanism_and_understands_a_refusal() -> Result<()> {
+    require!(GO_CLIENTS, JAVA, NODE_CLIENTS, OPENSSL, PYTHON_CLIENTS);
     let (broker, issuer) = start()?;
     let bootstrap = broker.bootstrap();
     succeeded(ottla(
@@ -195,6 +197,7 @@ fn is_served(raw: &mut Raw) -> bool {
 
 #[test]
 fn nothing_is_served_without_a_session() -> Result<()> {
+    require!(OPENSSL);
     let (broker, _) = start()?;
     let connect = || Raw::connect(broker.bootstrap());
     let (mut silent, mut lapsed, mut renewed) = (connect()?, connect()?, connect()?);
@@ -272,6 +275,7 @@ fn accepts(broker: &Broker, token: &str) -> Result<bool> {
 
 #[test]
 fn a_token_needs_a_current_key_and_the_right_claims() -> Result<()> {
+    require!(OPENSSL);
     let (issuer, next, file) = (
         Issuer::new()?,
         Issuer::new()?,

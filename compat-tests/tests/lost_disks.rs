@@ -1,26 +1,17 @@
 //! Logs that are missing or older than they were: a directory is dropped, a node is restored from
 //! a copy, a replica misses a compaction, and an unclean election gives records up.
 
+use ottla_testkit::wait::until_true;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings};
 use ottla_compat_tests::cluster::Cluster;
-use ottla_compat_tests::{process, rust_client as client};
+use ottla_compat_tests::rust_client as client;
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::process;
 
 const TOPIC: &str = "t";
-const WAIT_MAX: Duration = Duration::from_secs(60);
-
-fn until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
-    let give_up_at = Instant::now() + WAIT_MAX;
-    while !is_so()? {
-        ensure!(Instant::now() < give_up_at, "it never happened: {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    Ok(())
-}
 
 fn start(cluster: &mut Cluster, brokers: &[i32]) -> Result<()> {
     brokers.iter().try_for_each(|id| cluster.begin(*id))?;
@@ -118,7 +109,7 @@ fn a_sole_replica_without_its_log_leads_and_reports_until_the_note_is_removed() 
         "{said}"
     );
     std::fs::remove_dir_all(quarantine)?;
-    until("health", || Ok(!health(&broker)?.contains("degraded")))
+    until_true("health", || Ok(!health(&broker)?.contains("degraded")))
 }
 
 /// Broker 1 is away while its partition is led elsewhere; the quorum keeps its majority.
@@ -141,7 +132,7 @@ fn a_replica_that_missed_a_tombstone_copies_the_partition_again() -> Result<()> 
     client::change(&bootstrap, TOPIC, 0, "deleted=1 kept=1")?;
     stop(&mut cluster, &[1])?;
     client::change(&bootstrap, TOPIC, 0, "deleted")?;
-    until("the tombstone goes", || {
+    until_true("the tombstone goes", || {
         client::change(&bootstrap, TOPIC, 0, "filler=1")?;
         Ok(!records(&bootstrap)?.contains("deleted"))
     })?;
@@ -176,7 +167,7 @@ fn records_that_an_unclean_election_gives_up_are_kept_and_reported() -> Result<(
     client::change(&bootstrap, TOPIC, 0, "given=up")?;
     cluster.take(last)?.kill()?;
     start(&mut cluster, &[first, second])?;
-    until("a leader", || {
+    until_true("a leader", || {
         Ok([first, second].contains(&cluster.places(TOPIC)?[0].leader))
     })?;
     ensure!(records(&bootstrap)? == "a=1", "the longest log leads");

@@ -1,18 +1,21 @@
 //! What operators watch: a real Prometheus scrapes three brokers under load and is asked what the
 //! dashboards ask, spans reach a collector, and unmodified clients push their metrics.
 
+use ottla_testkit::ports::free_port;
+use ottla_testkit::require;
+use ottla_testkit::wait::eventually;
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings, free_port, ottla_binary};
 use ottla_compat_tests::cluster::Cluster;
-use ottla_compat_tests::process::{cache, root, run, run_ok};
 use ottla_compat_tests::tools::Tools;
 use ottla_compat_tests::{rust_client as client, wire};
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::process::{cache, root, run, run_ok};
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{Offset, TopicPartitionList};
@@ -27,16 +30,6 @@ impl Drop for Beside {
     fn drop(&mut self) {
         let _already_gone = self.0.kill();
         let _reaped = self.0.wait();
-    }
-}
-
-fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let give_up = Instant::now() + Duration::from_secs(60);
-    loop {
-        match attempt() {
-            Err(_) if Instant::now() < give_up => std::thread::sleep(Duration::from_millis(200)),
-            result => return result,
-        }
     }
 }
 
@@ -210,6 +203,7 @@ fn check_format(broker: &Settings) -> Result<()> {
 
 #[test]
 fn prometheus_has_the_right_numbers_of_a_cluster_and_data_for_every_panel() -> Result<()> {
+    require!(CURL, KCAT, PROMETHEUS);
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::start(folder.path(), 3)?;
     let prometheus = Prometheus::start(folder.path(), &cluster)?;
@@ -259,6 +253,7 @@ fn prometheus_has_the_right_numbers_of_a_cluster_and_data_for_every_panel() -> R
 
 #[test]
 fn every_alert_fires_when_it_should_and_has_its_line_in_the_runbook() -> Result<()> {
+    require!(PROMETHEUS);
     run_ok(
         program("promtool").args(["check", "config", "prometheus.yml"]),
         b"",
@@ -301,6 +296,7 @@ fn line_with(text: &str, wanted: &Value) -> Result<Value> {
 #[test]
 fn a_record_is_traced_from_its_producer_to_its_consumer_and_a_log_line_names_its_trace()
 -> Result<()> {
+    require!(KCAT, PYTHON_CLIENTS);
     let folder = tempfile::tempdir()?;
     let spans = folder.path().join("spans");
     let mut collector = Command::new(cache().join("clients/python/bin/python"));
@@ -352,6 +348,7 @@ fn a_record_is_traced_from_its_producer_to_its_consumer_and_a_log_line_names_its
 
 #[test]
 fn a_collector_that_never_answers_costs_spans_and_nothing_else() -> Result<()> {
+    require!(KCAT);
     let silent = TcpListener::bind("127.0.0.1:0")?;
     let port = silent.local_addr()?.port();
     let broker = Broker::start_ours(|one| traced(one, port))?;
@@ -397,9 +394,7 @@ fn pushed(broker: &Broker, software: &str, name: &str) -> Result<()> {
 
 #[test]
 fn java_and_librdkafka_push_the_metrics_that_a_subscription_asks_for() -> Result<()> {
-    if !Tools::are_installed("metrics of clients")? {
-        return Ok(());
-    }
+    require!(JAVA);
     let broker = Broker::start_ours(|one| one)?;
     let bootstrap = broker.bootstrap();
     let is_offered = || anyhow::Ok(wire::api_versions(bootstrap)?.iter().any(|api| api.0 == 71));

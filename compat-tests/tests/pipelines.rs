@@ -3,16 +3,15 @@
 //! still finds every record once.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, free_port};
-use ottla_compat_tests::process::cache;
-use ottla_compat_tests::rust_client::{self as client, Record, TIMEOUT, value_record};
-use ottla_compat_tests::tools::Tools;
+use ottla_compat_tests::rust_client::{self as client, Record, value_record};
+use ottla_testkit::broker::Broker;
+use ottla_testkit::ports::free_port;
+use ottla_testkit::process::cache;
+use ottla_testkit::require;
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -40,16 +39,6 @@ fn start_broker() -> Result<Broker> {
             .with("group.initial.rebalance.delay.ms", 0)
             .with(search, 500)
     })
-}
-
-/// Whether `test` can run: it needs Java, and `file` in the cache.
-fn can_run(test: &str, file: &str) -> Result<bool> {
-    let installed = Tools::are_installed(test)?;
-    ensure!(
-        !installed || cache().join(file).exists(),
-        "{file} is missing: scripts/clients"
-    );
-    Ok(installed)
 }
 
 /// A program of Apache Kafka that is killed and started again.
@@ -199,9 +188,7 @@ fn numbers(range: std::ops::Range<usize>) -> Vec<Record> {
 fn kafka_streams_counts_every_word_once_though_it_is_killed() -> Result<()> {
     const COUNT: usize = 100_000;
     const WORDS: usize = 97;
-    if !can_run("Kafka Streams", "clients/java/WordCounter.class")? {
-        return Ok(());
-    }
+    require!(JAVA);
     let (folder, broker) = (tempfile::tempdir()?, start_broker()?);
     let bootstrap = broker.bootstrap();
     client::create_topic(bootstrap, "words", 2, &[])?;
@@ -242,20 +229,10 @@ fn kafka_streams_counts_every_word_once_though_it_is_killed() -> Result<()> {
 }
 
 /// Asks a Connect worker to run the connector; it agrees once it has joined its group.
-fn put_connector(port: u16, settings: &str) -> Result<bool> {
-    let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) else {
-        return Ok(false);
-    };
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    write!(
-        stream,
-        "PUT /connectors/numbers/config HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
-         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{settings}",
-        settings.len()
-    )?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer.starts_with("HTTP/1.1 20"))
+fn put_connector(port: u16, settings: &str) -> bool {
+    let (address, path) = (format!("127.0.0.1:{port}"), "/connectors/numbers/config");
+    let answer = ottla_testkit::http::request(&address, "PUT", path, settings);
+    answer.is_ok_and(|(status, _)| status / 100 == 2)
 }
 
 fn worker_settings(bootstrap: &str, port: u16) -> String {
@@ -278,9 +255,7 @@ fn worker_settings(bootstrap: &str, port: u16) -> String {
 #[test]
 fn kafka_connect_writes_every_number_once_though_its_worker_is_killed() -> Result<()> {
     const COUNT: usize = 3_000;
-    if !can_run("Kafka Connect", "clients/java/NumberSource.class")? {
-        return Ok(());
-    }
+    require!(JAVA);
     let (folder, broker) = (tempfile::tempdir()?, start_broker()?);
     let bootstrap = broker.bootstrap();
     let output = Output::create(bootstrap, "numbers", 1)?;
@@ -297,7 +272,7 @@ fn kafka_connect_writes_every_number_once_though_its_worker_is_killed() -> Resul
     let mut program = Program::start(folder.path(), "kafka/cp", main_class, &arguments)?;
     let connector =
         format!(r#"{{"connector.class":"NumberSource","topic":"numbers","count":"{COUNT}"}}"#);
-    program.wait_until(|| put_connector(port, &connector))?;
+    program.wait_until(|| Ok(put_connector(port, &connector)))?;
     let records = program.run_to_end(&output, COUNT)?;
     ensure_numbers(&records, COUNT)
 }
@@ -330,9 +305,7 @@ fn mirror_settings(first: &str, second: &str) -> String {
 #[test]
 fn mirror_maker_copies_every_record_once_and_the_groups_offset_though_it_is_killed() -> Result<()> {
     const COUNT: usize = 100_000;
-    if !can_run("MirrorMaker", "kafka/mirror")? {
-        return Ok(());
-    }
+    require!(JAVA, MIRROR_MAKER);
     let folder = tempfile::tempdir()?;
     let first = start_broker()?;
     let second = start_broker()?;
@@ -376,9 +349,7 @@ fn mirror_maker_copies_every_record_once_and_the_groups_offset_though_it_is_kill
 #[test]
 fn mirror_maker_copies_from_apache_kafka_and_to_it() -> Result<()> {
     const COUNT: usize = 1_000;
-    if !can_run("MirrorMaker", "kafka/mirror")? {
-        return Ok(());
-    }
+    require!(JAVA, MIRROR_MAKER);
     let folder = tempfile::tempdir()?;
     let (ours, theirs) = (start_broker()?, Broker::start_apache_kafka(&[])?);
     let (ours, theirs) = (ours.bootstrap(), theirs.bootstrap());

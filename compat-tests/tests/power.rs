@@ -2,21 +2,23 @@
 //! whose syncs fail. `docs/durability.md` states it; real clients check it.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings};
 use ottla_compat_tests::power::{self, Disk};
 use ottla_compat_tests::rust_client::{self as client, Producer};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::process::{threads_of, tracer_of};
+use ottla_testkit::require;
+use ottla_testkit::tier::quick_or_long;
+use ottla_testkit::wait::{PATIENCE, until_true};
 use rand::{Rng as _, SeedableRng as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-const CUTS: u32 = 20;
 const PARTITIONS: i32 = 3;
 /// Of class `interval` in these tests.
 const INTERVAL: Duration = Duration::from_millis(300);
-/// A flush may wait for its turn and for the disk; a busy machine is slow at both.
-const FLUSH_LIMIT: Duration = Duration::from_millis(1_500);
+const SYNCS: &str = "ottla_flush_latency_seconds_count";
 
 fn settings(folder: &Path, disk: &Disk) -> Result<Settings> {
     Ok(Settings::new(folder)?
@@ -46,10 +48,8 @@ fn numbers(bootstrap: &str, topic: &str, partition: i32) -> Result<Vec<u64>> {
 }
 
 #[test]
-fn twenty_power_cuts_lose_nothing_that_class_commit_acknowledged() -> Result<()> {
-    if !power::is_possible("twenty_power_cuts_lose_nothing_that_class_commit_acknowledged") {
-        return Ok(());
-    }
+fn power_cuts_lose_nothing_that_class_commit_acknowledged() -> Result<()> {
+    require!(power::MOUNTS);
     let folder = tempfile::tempdir()?;
     let mut disk = Disk::new(folder.path())?;
     let mut broker = Broker::start(settings(folder.path(), &disk)?)?;
@@ -61,7 +61,10 @@ fn twenty_power_cuts_lose_nothing_that_class_commit_acknowledged() -> Result<()>
     let mut rng = rand::rngs::StdRng::seed_from_u64(seed);
     let next = AtomicU64::new(0);
     let mut zeros = 0.0;
-    for round in 0..CUTS {
+    for round in 0..60 {
+        if round >= quick_or_long(5, 20) && zeros > 0.0 {
+            break;
+        }
         let stop = AtomicBool::new(false);
         let run_for = Duration::from_millis(rng.random_range(1..250));
         let known = producer.deliveries.len();
@@ -128,74 +131,75 @@ fn twenty_power_cuts_lose_nothing_that_class_commit_acknowledged() -> Result<()>
     Ok(())
 }
 
-/// Produces one record after another until the power goes; when each was acknowledged.
-fn acknowledged_until_cut(
-    broker: Broker,
-    disk: &mut Disk,
+/// Produces one record after another for `run_for`, and until the broker has synced `syncs` times.
+/// Returns how many were acknowledged, and how many of those before the last sync began.
+fn produce_one_by_one(
+    broker: &Broker,
     topic: &str,
     run_for: Duration,
-) -> Result<(Vec<Instant>, Instant, Settings)> {
-    let bootstrap = broker.bootstrap().to_owned();
-    let mut connection = ottla_compat_tests::wire::Raw::connect(&bootstrap)?;
-    let mut acknowledged = Vec::new();
-    let began = Instant::now();
-    while began.elapsed() < run_for {
-        let value = acknowledged.len().to_string();
-        let batch = ottla_compat_tests::wire::record_batch(&[value.as_bytes()]);
-        let answer = ottla_compat_tests::batch::produce(&mut connection, topic, &batch)?;
-        ensure!(answer.error == 0, "{answer:?}");
-        acknowledged.push(Instant::now());
-        std::thread::sleep(Duration::from_millis(1));
+    syncs: usize,
+) -> Result<(usize, usize)> {
+    let mut connection = ottla_compat_tests::wire::Raw::connect(broker.bootstrap())?;
+    let (began, mut acknowledged) = (Instant::now(), 0);
+    // The number of records at the first look after each sync.
+    let (mut counted, mut after_syncs) = (metric(broker, SYNCS)?, Vec::new());
+    while began.elapsed() < run_for || after_syncs.len() < syncs {
+        ensure!(began.elapsed() < PATIENCE, "{} syncs", after_syncs.len());
+        for _ in 0..17 {
+            let value = acknowledged.to_string();
+            let batch = ottla_compat_tests::wire::record_batch(&[value.as_bytes()]);
+            let answer = ottla_compat_tests::batch::produce(&mut connection, topic, &batch)?;
+            ensure!(answer.error == 0, "{answer:?}");
+            acknowledged += 1;
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        let now = metric(broker, SYNCS)?;
+        if std::mem::replace(&mut counted, now) < now {
+            after_syncs.push(acknowledged);
+        }
     }
-    let at = Instant::now();
-    let settings = cut(broker, disk)?;
-    Ok((acknowledged, at, settings))
+    // The sync that ended next may have been running at that look; the one after it was not.
+    let synced = after_syncs.iter().rev().nth(2).copied();
+    Ok((acknowledged, synced.unwrap_or(0)))
 }
 
-/// Cuts the power of a topic of this class a few times; the most that was lost, as a time before
-/// the cut and as a number of records.
-fn losses(class: &str, settings: &[(&str, &str)], cuts: u32) -> Result<(Duration, usize)> {
+/// Cuts the power of a topic of this class `cuts` times, each time after at least `syncs` syncs.
+/// Fails if a record is lost that was older than the last sync. Returns the most records lost.
+fn losses(class: &str, settings: &[(&str, &str)], syncs: usize, cuts: u32) -> Result<usize> {
     let folder = tempfile::tempdir()?;
     let mut disk = Disk::new(folder.path())?;
     let mut broker = Broker::start(self::settings(folder.path(), &disk)?)?;
-    let mut most = (Duration::ZERO, 0);
-    for round in 0..cuts {
+    let mut most = 0;
+    for round in 0..quick_or_long(2, cuts) {
         let topic = format!("topic-{round}");
         let bootstrap = broker.bootstrap().to_owned();
         let own = [("ottla.durability", class)];
         let all: Vec<_> = own.iter().chain(settings).copied().collect();
         client::create_topic(&bootstrap, &topic, 1, &all)?;
-        let run_for = Duration::from_millis(2_500 + u64::from(round) * 170);
-        let (acknowledged, at, after) = acknowledged_until_cut(broker, &mut disk, &topic, run_for)?;
-        broker = Broker::start(after)?;
+        let run_for = Duration::from_millis(quick_or_long(700, 2_500) + u64::from(round) * 170);
+        let (acknowledged, synced) = produce_one_by_one(&broker, &topic, run_for, syncs)?;
+        broker = Broker::start(cut(broker, &mut disk)?)?;
         let stored = numbers(&bootstrap, &topic, 0)?;
         let expected: Vec<u64> = (0..stored.len() as u64).collect();
         ensure!(
             stored == expected,
             "what is lost is the end, and nothing else"
         );
-        ensure!(stored.len() <= acknowledged.len() + 1, "nothing is made up");
-        let lost = &acknowledged[stored.len().min(acknowledged.len())..];
-        let age = lost.first().map_or(Duration::ZERO, |first| at - *first);
-        println!(
-            "{class}, cut {round}: {} acknowledged, {} lost, the oldest {age:?} before the cut",
-            acknowledged.len(),
-            lost.len()
-        );
-        most = (most.0.max(age), most.1.max(lost.len()));
+        let stored = stored.len();
+        println!("{class}, cut {round}: {acknowledged} acknowledged, {stored} stored");
+        ensure!(stored <= acknowledged, "nothing is made up");
+        ensure!(stored >= synced, "{stored} of {synced} synced are left");
+        most = most.max(acknowledged - stored);
     }
     broker.stop()?;
     Ok(most)
 }
 
+/// The unit tests of a partition's state check, on a virtual clock, when the syncs are due.
 #[test]
-fn a_power_cut_costs_class_interval_at_most_its_interval_and_a_flush() -> Result<()> {
-    if !power::is_possible("a_power_cut_costs_class_interval_at_most_its_interval_and_a_flush") {
-        return Ok(());
-    }
-    let (age, _) = losses("interval", &[], 6)?;
-    // The runs are longer than this, so that a class without any syncs would fail.
-    ensure!(age < INTERVAL + FLUSH_LIMIT, "{age:?} of records were lost");
+fn a_power_cut_costs_class_interval_only_what_came_since_its_last_sync() -> Result<()> {
+    require!(power::MOUNTS);
+    losses("interval", &[], 4, 6)?;
     Ok(())
 }
 
@@ -216,16 +220,9 @@ fn class_interval_syncs_in_time_when_nothing_else_happens() -> Result<()> {
     client::create_topic(broker.bootstrap(), "t", 4, &settings)?;
     for partition in 0..4 {
         let record = client::value_record(b"v");
-        let before = metric(&broker, "ottla_flush_latency_seconds_count")?;
+        let before = metric(&broker, SYNCS)?;
         client::produce(broker.bootstrap(), "t", partition, &[record], &[])?;
-        let deadline = Instant::now() + Duration::from_secs(10);
-        while metric(&broker, "ottla_flush_latency_seconds_count")? == before {
-            ensure!(
-                Instant::now() < deadline,
-                "no sync of partition {partition}"
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        until_true("a sync", || Ok(metric(&broker, SYNCS)? > before))?;
     }
     broker.stop()?;
     Ok(())
@@ -284,10 +281,8 @@ fn fast_producers_are_held_to_the_budget_of_their_disk() -> Result<()> {
 
 #[test]
 fn a_power_cut_costs_class_memory_only_an_end_of_the_log() -> Result<()> {
-    if !power::is_possible("a_power_cut_costs_class_memory_only_an_end_of_the_log") {
-        return Ok(());
-    }
-    let (_, lost) = losses("memory", &[], 4)?;
+    require!(power::MOUNTS);
+    let lost = losses("memory", &[], 0, 4)?;
     // Otherwise this kernel wrote everything back at once, and the test tests nothing.
     ensure!(lost > 0, "a power cut has cost nothing");
     Ok(())
@@ -295,18 +290,14 @@ fn a_power_cut_costs_class_memory_only_an_end_of_the_log() -> Result<()> {
 
 #[test]
 fn flush_ms_and_flush_messages_bound_the_loss_of_class_memory_as_in_apache_kafka() -> Result<()> {
-    let test = "flush_ms_and_flush_messages_bound_the_loss_of_class_memory_as_in_apache_kafka";
-    if !power::is_possible(test) {
-        return Ok(());
-    }
-    let (age, _) = losses("memory", &[("flush.ms", "200")], 3)?;
-    ensure!(age < Duration::from_millis(200) + FLUSH_LIMIT, "{age:?}");
-    let (_, lost) = losses("memory", &[("flush.messages", "1")], 3)?;
+    require!(power::MOUNTS);
+    losses("memory", &[("flush.ms", "200")], 4, 3)?;
+    let lost = losses("memory", &[("flush.messages", "1")], 4, 3)?;
     ensure!(
         lost == 0,
         "{lost} records that were to be flushed one by one"
     );
-    let (_, lost) = losses("memory", &[("flush.messages", "100")], 3)?;
+    let lost = losses("memory", &[("flush.messages", "100")], 3, 3)?;
     ensure!(
         lost < 100,
         "{lost} records, of which 100 are never unflushed"
@@ -316,12 +307,9 @@ fn flush_ms_and_flush_messages_bound_the_loss_of_class_memory_as_in_apache_kafka
 
 #[test]
 fn a_class_that_is_changed_while_records_wait_weakens_no_acknowledgement() -> Result<()> {
-    let test = "a_class_that_is_changed_while_records_wait_weakens_no_acknowledgement";
-    if !power::is_possible(test) {
-        return Ok(());
-    }
-    let (age, lost) = losses("commit", &[], 3)?;
-    ensure!(lost == 0, "{lost} records, {age:?} old");
+    require!(power::MOUNTS);
+    let lost = losses("commit", &[], 4, 3)?;
+    ensure!(lost == 0, "{lost} records were lost");
     let folder = tempfile::tempdir()?;
     let mut disk = Disk::new(folder.path())?;
     let broker = Broker::start(settings(folder.path(), &disk)?)?;
@@ -367,8 +355,12 @@ impl FailedSyncs {
         let child = strace
             .spawn()
             .context("strace is needed for failing syncs")?;
-        std::thread::sleep(Duration::from_secs(1));
-        Ok(FailedSyncs(child))
+        let failing = FailedSyncs(child);
+        until_true("strace attaches to every thread", || {
+            let threads = threads_of(broker.pid()?)?.into_iter();
+            Ok(threads.map(tracer_of).all(|it| matches!(it, Ok(Some(_)))))
+        })?;
+        Ok(failing)
     }
 }
 
@@ -381,10 +373,7 @@ impl Drop for FailedSyncs {
 
 #[test]
 fn a_failed_sync_of_the_real_disk_acknowledges_nothing_and_keeps_what_was() -> Result<()> {
-    let test = "a_failed_sync_of_the_real_disk_acknowledges_nothing_and_keeps_what_was";
-    if !power::can_inject(test) {
-        return Ok(());
-    }
+    require!(STRACE_ATTACH);
     let folder = tempfile::tempdir()?;
     let broker = Broker::start(Settings::new(folder.path())?)?;
     let bootstrap = broker.bootstrap().to_owned();

@@ -3,9 +3,10 @@
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::batch::{self, Batch, CODECS, Produced, Rec};
-use ottla_compat_tests::broker::Broker;
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{Bytes, Raw};
+use ottla_testkit::broker::Broker;
+use ottla_testkit::require;
 
 /// The levels that are worth a topic of their own.
 const LEVELS: [(&str, &str, &str); 6] = [
@@ -57,7 +58,7 @@ impl Side {
 
 fn both() -> Result<[Side; 2]> {
     let ours = Broker::start_ours(|settings| settings)?;
-    let kafka = Broker::start_apache_kafka(&[])?;
+    let kafka = Broker::shared_apache_kafka()?;
     Ok([Side::new("ottla", ours)?, Side::new("kafka", kafka)?])
 }
 
@@ -163,8 +164,13 @@ fn compare(topic: &str, ours: &Batch, kafkas: &Batch) -> Result<()> {
 
 #[test]
 fn what_is_stored_after_recompression_equals_what_apache_kafka_stores() -> Result<()> {
+    require!(JAVA);
     let mut sides = both()?;
     let (mut answers, mut batches) = (0, 0);
+    let mut sources = Vec::new();
+    for (codec, _) in CODECS {
+        sources.push((codec, accepted(codec)?));
+    }
     for (topic, settings) in topics() {
         for side in &sides {
             let own = settings
@@ -175,8 +181,8 @@ fn what_is_stored_after_recompression_equals_what_apache_kafka_stores() -> Resul
                 _ => side.create(&topic, &own.copied().collect::<Vec<_>>())?,
             }
         }
-        for (source, _) in CODECS {
-            for (name, mut batch) in accepted(source)? {
+        for (source, accepted) in sources.clone() {
+            for (name, mut batch) in accepted {
                 if batch.producer_id >= 0 {
                     batch.producer_id += i64::from(source);
                 }
@@ -381,6 +387,7 @@ fn refused() -> Result<Vec<(&'static str, &'static str, Vec<u8>)>> {
 
 #[test]
 fn what_is_refused_has_apache_kafkas_error_and_names_the_same_records() -> Result<()> {
+    require!(JAVA);
     let mut sides = both()?;
     for side in &sides {
         let strict = |settings: &[(&'static str, &'static str)]| {

@@ -8,15 +8,15 @@
 //!
 //! The samples also stay at level 0 of `ottla.version` until they are finalised.
 
-#[path = "released/cluster.rs"]
 mod cluster;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings, ottla_binary};
-use ottla_compat_tests::process::run_ok;
 use ottla_compat_tests::rust_client::{self as client, Record};
 use ottla_compat_tests::upgrade::{check_file_levels, expect_status, ottla_ok};
 use ottla_compat_tests::wire;
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::process::run_ok;
+use ottla_testkit::require;
 use rdkafka::admin::{ConfigSource, ResourceSpecifier};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -322,6 +322,7 @@ fn a_released_versions_clean_directory_is_served_and_all_that_it_offered_is_offe
 
 #[test]
 fn a_directory_that_a_released_version_left_when_it_was_killed_is_served() -> Result<()> {
+    require!(XZ);
     let folder = tempfile::tempdir()?;
     let broker = open("c884998", "killed", folder.path())?;
     check_data(&broker, "c884998", "killed")?;
@@ -331,6 +332,7 @@ fn a_directory_that_a_released_version_left_when_it_was_killed_is_served() -> Re
 
 #[test]
 fn a_single_broker_of_46b5426_is_served_at_level_0_until_it_is_finalised() -> Result<()> {
+    require!(XZ);
     for left_by in ["clean", "killed"] {
         let folder = tempfile::tempdir()?;
         let broker = open("46b5426", left_by, folder.path())?;

@@ -3,12 +3,13 @@
 
 use anyhow::{Result, ensure};
 use ottla_compat_tests::batch::{self, Batch, Rec};
-use ottla_compat_tests::broker::{Broker, Settings};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
 use ottla_compat_tests::power::{self, Disk};
 use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_compat_tests::wire::{Raw, header, record_batch};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::require;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -108,9 +109,7 @@ fn under_load(
 
 #[test]
 fn power_cuts_of_all_brokers_at_once_lose_nothing_in_class_commit() -> Result<()> {
-    if !power::is_possible("power_cuts_of_all_brokers_at_once_lose_nothing_in_class_commit") {
-        return Ok(());
-    }
+    require!(power::MOUNTS);
     let folder = tempfile::tempdir()?;
     let (mut disks, mut cluster) = on_disks(folder.path())?;
     let cuts = wanted("OTTLA_POWER_CUTS", 3)?;
@@ -121,9 +120,7 @@ fn power_cuts_of_all_brokers_at_once_lose_nothing_in_class_commit() -> Result<()
 
 #[test]
 fn class_memory_loses_nothing_when_one_machine_keeps_its_power() -> Result<()> {
-    if !power::is_possible("class_memory_loses_nothing_when_one_machine_keeps_its_power") {
-        return Ok(());
-    }
+    require!(power::MOUNTS);
     let folder = tempfile::tempdir()?;
     let (mut disks, mut cluster) = on_disks(folder.path())?;
     under_load(&mut cluster, "memory", 2, |cluster, spared| {

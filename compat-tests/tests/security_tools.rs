@@ -1,13 +1,15 @@
 //! `kafka-acls`, `kafka-configs` and `kafka-delegation-tokens` on this broker and on Apache Kafka,
 //! call by call. Then Kafka's directory is adopted, and all that they have made is still there.
 
+use ottla_testkit::ports::free_port;
+use ottla_testkit::require;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings, free_port, ottla_binary};
 use ottla_compat_tests::tools::Tools;
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
@@ -197,9 +199,7 @@ fn compare_all(ours: &mut Side, kafkas: &mut Side, script: &str) -> Result<()> {
 
 #[test]
 fn kafkas_tools_print_the_same_and_what_they_made_survives_a_kill_and_an_adoption() -> Result<()> {
-    if !Tools::are_installed("the tools of security")? {
-        return Ok(());
-    }
+    require!(JAVA);
     let (here, there) = (tempfile::tempdir()?, tempfile::tempdir()?);
     let (settings, address) = secured(here.path())?;
     let (broker, mut ours) = (Broker::start(settings)?, Side::new(&address, here.path())?);
@@ -229,9 +229,7 @@ fn kafkas_tools_print_the_same_and_what_they_made_survives_a_kill_and_an_adoptio
 
 #[test]
 fn the_java_producer_learns_that_it_is_throttled_and_loses_nothing() -> Result<()> {
-    if !Tools::are_installed("a throttled producer")? {
-        return Ok(());
-    }
+    require!(JAVA);
     let broker = Broker::start_ours(|settings| settings.with("quota.window.num", 1))?;
     let mut tools = Tools::start(broker.bootstrap())?;
     tools.call("topics", "--create --topic t")?;

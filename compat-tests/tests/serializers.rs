@@ -1,13 +1,14 @@
 //! The serializers of four client libraries, unmodified, read each other's records. Each has its
 //! registry at another node, and the topics refuse what is not registered.
 
+use ottla_testkit::require;
 use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Result;
-use ottla_compat_tests::broker::ottla_binary;
 use ottla_compat_tests::cluster::Cluster;
-use ottla_compat_tests::process::{cache, root, run_ok};
+use ottla_testkit::broker::ottla_binary;
+use ottla_testkit::process::{cache, root, run_ok};
 
 fn printed(program: impl Into<PathBuf>, arguments: &str) -> Result<String> {
     let mut command = Command::new(program.into());
@@ -18,6 +19,7 @@ fn printed(program: impl Into<PathBuf>, arguments: &str) -> Result<String> {
 
 #[test]
 fn serializers_of_every_language_understand_each_other() -> Result<()> {
+    require!(CURL, GO_CLIENTS, NODE_CLIENTS, PYTHON_CLIENTS);
     let folder = tempfile::tempdir()?;
     let cluster = Cluster::start(folder.path(), 3)?;
     let bootstrap = format!("127.0.0.1:{}", cluster.settings(1).port);

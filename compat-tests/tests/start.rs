@@ -1,13 +1,15 @@
 //! A start after a crash, while the log of one partition is slow to open: the others are served.
 
-use anyhow::{Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings};
-use ottla_compat_tests::power;
+use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, value_record};
-use std::time::{Duration, Instant};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::process::{run_ok, tracer_of};
+use ottla_testkit::require;
+use std::process::Command;
+use std::time::Duration;
 
-/// How long the disk keeps the first read of the slow log.
-const SLOW: Duration = Duration::from_secs(8);
+/// The first read of the slow log waits this long, which means until the test ends strace.
+const SLOW: Duration = Duration::from_secs(1_800);
 
 fn progress(broker: &Broker) -> Result<(u16, serde_json::Value)> {
     let (status, body) = broker.http_get("/ready")?;
@@ -16,10 +18,7 @@ fn progress(broker: &Broker) -> Result<(u16, serde_json::Value)> {
 
 #[test]
 fn partitions_are_served_as_their_logs_are_opened_and_ready_tells_how_many() -> Result<()> {
-    let test = "partitions_are_served_as_their_logs_are_opened_and_ready_tells_how_many";
-    if !power::can_inject(test) {
-        return Ok(());
-    }
+    require!(STRACE);
     let folder = tempfile::tempdir()?;
     let broker = Broker::start(Settings::new(folder.path())?)?;
     let bootstrap = broker.bootstrap().to_owned();
@@ -39,12 +38,10 @@ fn partitions_are_served_as_their_logs_are_opened_and_ready_tells_how_many() -> 
         .chain(&what)
         .map(|one| (*one).to_owned())
         .collect();
-    let started = Instant::now();
     let mut broker = Broker::begin(settings)?;
 
     client::produce(&bootstrap, "t", 1, &[value_record(b"during")], &[])?;
     let (status, told) = progress(&broker)?;
-    let served_after = started.elapsed();
     ensure!(
         status == 503 && told["phase"] == "recovering_logs",
         "{told}"
@@ -59,13 +56,13 @@ fn partitions_are_served_as_their_logs_are_opened_and_ready_tells_how_many() -> 
         let bootstrap = bootstrap.clone();
         std::thread::spawn(move || client::create_topic(&bootstrap, "new", 1, &[]))
     };
+    let tracer = tracer_of(broker.pid()?)?.context("the broker is traced")?;
+    run_ok(
+        Command::new("kill").args(["-KILL", &tracer.to_string()]),
+        b"",
+    )?;
     client::produce(&bootstrap, "t", 0, &[value_record(b"after")], &[])?;
     broker.wait_until_ready()?;
-    ensure!(started.elapsed() >= SLOW, "the log was not slow");
-    println!(
-        "one partition after {served_after:?}, all after {:?}",
-        started.elapsed()
-    );
     ensure!(creating.join().is_ok_and(|created| created.is_ok()));
     for (partition, second) in [(0, b"after".as_slice()), (1, b"during")] {
         let found = client::read_all(&bootstrap, "t", partition)?;

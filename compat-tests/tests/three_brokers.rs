@@ -3,12 +3,15 @@
 //! have the same bytes.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings, free_port, ottla_binary};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
-use ottla_compat_tests::power;
 use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_compat_tests::wire::{self, Raw};
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::ports::free_port;
+use ottla_testkit::process::tracer_of;
+use ottla_testkit::require;
+use ottla_testkit::wait::until_true;
 use rdkafka::consumer::Consumer as _;
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -279,16 +282,16 @@ fn slow_down_controller(pid: u32) -> Result<Child> {
         delay,
         "-p",
     ]);
-    Ok(strace
-        .arg(thread.context("its thread")?.file_name())
-        .spawn()?)
+    let thread = thread.context("its thread")?.file_name();
+    let tracer = strace.arg(&thread).spawn()?;
+    let thread = thread.to_string_lossy().parse()?;
+    until_true("strace attaches", || Ok(tracer_of(thread)?.is_some()))?;
+    Ok(tracer)
 }
 
 #[test]
 fn slow_syncs_of_the_metadata_log_cause_no_election_and_end_no_lease() -> Result<()> {
-    if !power::can_inject("slow_syncs_of_the_metadata_log_cause_no_election_and_end_no_lease") {
-        return Ok(());
-    }
+    require!(STRACE_ATTACH);
     let folder = tempfile::tempdir()?;
     let cluster = Cluster::start(folder.path(), 3)?;
     client::create_topic(&cluster.bootstrap, TOPIC, 1, &[])?;
@@ -307,7 +310,6 @@ fn slow_syncs_of_the_metadata_log_cause_no_election_and_end_no_lease() -> Result
     let before = term()?;
     let tracers = (1..=3).map(|number| slow_down_controller(cluster.pid(number)?));
     let tracers = tracers.collect::<Result<Vec<_>>>()?;
-    std::thread::sleep(Duration::from_millis(500));
     let began = Instant::now();
     let went: Result<()> = std::thread::scope(|scope| {
         let change = scope.spawn(|| client::create_topic(&cluster.bootstrap, "slow", 1, &[]));

@@ -1,16 +1,19 @@
 //! TLS with stores that openssl and keytool have made, against kcat, Java and the command line.
 
+use ottla_testkit::ports::free_port;
+use ottla_testkit::require;
+use ottla_testkit::wait::eventually;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings, free_port, ottla_binary};
 use ottla_compat_tests::cluster::Cluster;
-use ottla_compat_tests::process::{Output, run};
 use ottla_compat_tests::tools::Tools;
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::process::{Output, run};
 
 const MAKE: &str = r#"
 new="openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
@@ -103,17 +106,6 @@ fn has(text: &str, part: &str) -> Result<()> {
     Ok(())
 }
 
-fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let began = Instant::now();
-    while began.elapsed() < Duration::from_secs(60) {
-        if let Ok(done) = attempt() {
-            return Ok(done);
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    attempt()
-}
-
 fn metric(broker: &Broker, name: &str) -> Result<f64> {
     let page = broker.http_get("/metrics")?.1;
     let line = page.lines().find(|line| line.starts_with(name));
@@ -123,6 +115,7 @@ fn metric(broker: &Broker, name: &str) -> Result<f64> {
 
 #[test]
 fn clients_with_certificates_get_back_what_they_wrote_and_a_slow_handshake_ends() -> Result<()> {
+    require!(JAVA, KCAT, OPENSSL);
     let keys = Keys::new()?;
     let broker = keys.broker("")?;
     let address = broker.bootstrap();
@@ -140,22 +133,20 @@ fn clients_with_certificates_get_back_what_they_wrote_and_a_slow_handshake_ends(
          timeout 60 openssl s_client -tls1_2 -cert shop.pem -connect {address} <&3"
     );
     keys.fails(&renegotiate, "no renegotiation")?;
-    if Tools::are_installed("tls")? {
-        let mut java = Tools::start(address)?;
-        let folder = keys.0.path().display();
-        let config = format!("--command-config {folder}/java");
-        let last = "--topic t --partition 0 --offset 9999 --max-messages 1";
-        has(
-            &java.call("console", &format!("{config} {last}"))?,
-            &keys.ok("tail -1 sent")?,
-        )?;
-        let change = format!("listener.name.ssl.ssl.keystore.location={folder}/localhost.p12");
-        java.call(
-            "configs",
-            &format!("{config} --broker 1 --alter --add-config {change}"),
-        )?;
-        eventually(|| keys.fails("ottla topic list", "subjectAltName"))?;
-    }
+    let mut java = Tools::start(address)?;
+    let folder = keys.0.path().display();
+    let config = format!("--command-config {folder}/java");
+    let last = "--topic t --partition 0 --offset 9999 --max-messages 1";
+    has(
+        &java.call("console", &format!("{config} {last}"))?,
+        &keys.ok("tail -1 sent")?,
+    )?;
+    let change = format!("listener.name.ssl.ssl.keystore.location={folder}/localhost.p12");
+    java.call(
+        "configs",
+        &format!("{config} --broker 1 --alter --add-config {change}"),
+    )?;
+    eventually(|| keys.fails("ottla topic list", "subjectAltName"))?;
     slow.set_read_timeout(Some(Duration::from_secs(60)))?;
     ensure!(slow.read(&mut [0])? == 0);
     Ok(())
@@ -163,6 +154,7 @@ fn clients_with_certificates_get_back_what_they_wrote_and_a_slow_handshake_ends(
 
 #[test]
 fn who_is_refused_is_told_why() -> Result<()> {
+    require!(JAVA, KCAT, OPENSSL);
     let keys = Keys::new()?;
     let broker = keys.broker("ssl.cipher.suites=TLS_AES_128_GCM_SHA256,TLS_RSA_WITH_NULL_MD5")?;
     keys.ok(
@@ -212,6 +204,7 @@ fn who_is_refused_is_told_why() -> Result<()> {
 
 #[test]
 fn new_stores_count_without_a_restart_unless_they_are_bad() -> Result<()> {
+    require!(JAVA, KCAT, OPENSSL);
     let keys = Keys::new()?;
     let broker = keys.broker("")?;
     let expiry = || metric(&broker, "ottla_tls_certificate_expiry_timestamp_seconds");
@@ -236,6 +229,7 @@ fn new_stores_count_without_a_restart_unless_they_are_bad() -> Result<()> {
 /// Up to OpenSSL 3.1 these are of version 1.
 #[test]
 fn certificates_without_extensions_count_if_an_authority_has_signed_them() -> Result<()> {
+    require!(JAVA, KCAT, OPENSSL);
     let keys = Keys::new()?;
     keys.ok("bare() {
                  openssl req -new -key $1.key -subj /O=Test/CN=$1 |
@@ -262,6 +256,7 @@ fn certificates_without_extensions_count_if_an_authority_has_signed_them() -> Re
 
 #[test]
 fn keys_of_curves_are_read_as_keytool_writes_them() -> Result<()> {
+    require!(JAVA, KCAT, OPENSSL);
     let keys = Keys::new()?;
     keys.ok(
         "new='keytool -genkeypair -keyalg EC -dname CN=shop,O=Test -storepass secret'
@@ -295,6 +290,7 @@ fn logging_in(settings: Settings, user: &str, password: &str) -> Settings {
 
 #[test]
 fn three_brokers_with_every_listener_secured_survive_a_failover() -> Result<()> {
+    require!(JAVA, KCAT, OPENSSL);
     let keys = Keys::new()?;
     let secured = |settings| keys.with(settings, &format!("{SERVER}{LOGINS}"));
     let place = |settings| Ok(logging_in(secured(settings), "broker", "b"));
@@ -330,6 +326,7 @@ fn three_brokers_with_every_listener_secured_survive_a_failover() -> Result<()> 
 
 #[test]
 fn a_controller_lets_in_only_nodes_that_are_known_and_allowed() -> Result<()> {
+    require!(JAVA, KCAT, OPENSSL);
     let keys = Keys::new()?;
     for (protocol, store, (user, password), refusal) in [
         ("SSL", "broker", ("", ""), None),

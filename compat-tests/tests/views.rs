@@ -2,9 +2,10 @@
 //! and the past of the cluster and of a group. Each client by itself is in the matrix of groups.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings, ottla_binary};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, TIMEOUT};
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::require;
 use rdkafka::Message as _;
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::error::KafkaError;
@@ -60,6 +61,7 @@ fn run(bootstrap: &str, line: &str) -> Result<Ran> {
 
 #[test]
 fn a_view_is_its_topics_state_ends_at_its_cut_and_cannot_be_changed() -> Result<()> {
+    require!(KCAT);
     let broker = Broker::start_ours(|settings| settings)?;
     let at = broker.bootstrap();
     client::create_topic(at, "t", 3, &[])?;
@@ -123,6 +125,7 @@ fn a_view_is_its_topics_state_ends_at_its_cut_and_cannot_be_changed() -> Result<
 
 #[test]
 fn a_cut_that_cannot_be_had_stops_clients_and_its_cause_is_told() -> Result<()> {
+    require!(KCAT);
     let broker = Broker::start_ours(|settings| settings)?;
     let at = broker.bootstrap();
     client::create_topic(at, "t", 1, &[])?;
@@ -147,6 +150,7 @@ fn a_cut_that_cannot_be_had_stops_clients_and_its_cause_is_told() -> Result<()> 
 
 #[test]
 fn groups_of_both_protocols_read_a_view_to_its_end_while_every_broker_dies() -> Result<()> {
+    require!(KCAT);
     const KEYS: i64 = 200;
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::start(folder.path(), 3)?;
@@ -218,6 +222,7 @@ fn groups_of_both_protocols_read_a_view_to_its_end_while_every_broker_dies() -> 
 
 #[test]
 fn the_cluster_and_a_group_are_shown_as_they_were_and_the_group_goes_back() -> Result<()> {
+    require!(KCAT);
     let folder = tempfile::tempdir()?;
     let broker = Broker::start(Settings::new(folder.path())?)?;
     let at = &broker.bootstrap().to_owned();

@@ -1,7 +1,6 @@
 //! Configurations as people bring them, as data files in `config/tests/data/files`: what goes in,
-//! and below `---- result` what comes out. `UPDATE=1 cargo test -p ottla-config --test files`
+//! and below `---- result` what comes out. `UPDATE=1 cargo test -p ottla-config --test it files::`
 //! rewrites the results.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::fmt::Write as _;
 use std::fs;

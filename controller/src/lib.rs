@@ -13,7 +13,15 @@
 //! keys.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(test, allow(clippy::unwrap_used, clippy::type_complexity))]
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::disallowed_methods,
+        clippy::disallowed_types,
+        clippy::type_complexity
+    )
+)]
 
 pub mod command;
 pub mod decide;

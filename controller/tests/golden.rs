@@ -3,8 +3,6 @@
 //! meaning, for ever. A new record type or version adds lines; no line is ever changed or removed.
 //! `UPDATE_GOLDEN=1` appends lines for records that have none yet.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
-
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,5 @@
 //! ACLs, users, tokens and quotas in the metadata: what is decided, and what is stored.
 
-#![allow(clippy::unwrap_used)]
-
 use ottla_controller::command::{SecurityChange, SecurityError};
 use ottla_controller::record::{decode_batch, encode_batch};
 use ottla_controller::{Command, CommandReply, Limits, MetadataDelta, MetadataImage, decide};

@@ -15,7 +15,14 @@
 //!
 //! Deliberately absent: I/O, clocks, randomness, wire structs and their versions.
 
-#![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::disallowed_methods,
+        clippy::disallowed_types
+    )
+)]
 
 pub mod command;
 mod consumer;

@@ -1,7 +1,5 @@
 //! Logs of consumer groups that others wrote: older Kafkas, newer ones, and nobody at all.
 
-#![allow(clippy::unwrap_used)]
-
 use ottla_coordinator::command::{ConsumerHeartbeat, ConsumerHeartbeatReply, TopicPartitions};
 use ottla_coordinator::records::{
     ConsumerMemberValue, ConsumerRecord, CurrentValue, GroupEpochValue, GroupRecord, GroupValue,

@@ -2,8 +2,6 @@
 //! record of each key in the log that no open or aborted transaction holds, as a compacted log
 //! would say.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeMap;
 
 use ottla_coordinator::command::{

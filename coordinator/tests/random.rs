@@ -3,8 +3,6 @@
 //! what the coordinator says, every request was answered at most once, and generations only grow.
 //! `SEEDS=n` tries more of them.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;

@@ -8,8 +8,6 @@
 //! beats, and every partition that is read is with exactly one of its readers. `SEEDS=n` tries
 //! more, `FIRST_SEED=n` others, `SEED=n` only that one.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};

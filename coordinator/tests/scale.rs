@@ -1,8 +1,6 @@
 //! Large groups and many groups cost what they must and no more.
-
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
-
-use std::time::{Duration, Instant};
+//!
+//! Each bound is about twice the number of instructions that the test executes.
 
 use bytes::Bytes;
 use ottla_coordinator::command::{
@@ -15,6 +13,7 @@ use ottla_coordinator::{
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
+use ottla_testkit::instructions::at_most;
 use uuid::Uuid;
 
 struct Nowhere;
@@ -112,8 +111,11 @@ fn host() -> Host {
 
 #[test]
 fn a_thousand_members_become_stable_and_again_when_a_hundred_leave() {
+    at_most(200, a_large_classic_group);
+}
+
+fn a_large_classic_group() {
     let mut host = host();
-    let begun = Instant::now();
     for _ in 0..1_000 {
         assert_eq!(host.join(""), Vec::new(), "all wait for the initial delay");
     }
@@ -145,17 +147,17 @@ fn a_thousand_members_become_stable_and_again_when_a_hundred_leave() {
         .collect();
     assert_eq!(again.len(), 900);
     assert_eq!(host.sync(&again), 900);
-    let took = begun.elapsed();
-    println!("1,000 members, two generations: {took:?}");
     host.coordinator.check_invariants();
     assert_eq!(host.coordinator.describe("g").unwrap().state, "Stable");
-    assert!(took < Duration::from_secs(5), "{took:?}");
 }
 
 #[test]
 fn a_hundred_thousand_groups_are_loaded_and_listed() {
+    at_most(3_000, many_groups);
+}
+
+fn many_groups() {
     let mut host = host();
-    let begun = Instant::now();
     for number in 0..100_000 {
         host.coordinator.replay(&GroupRecord::Offset {
             group: format!("group-{number}"),
@@ -172,17 +174,10 @@ fn a_hundred_thousand_groups_are_loaded_and_listed() {
         });
     }
     host.coordinator.finish_loading(0);
-    let loaded = begun.elapsed();
     assert_eq!(host.coordinator.list(&ListFilter::default()).len(), 100_000);
-    let listed = begun.elapsed() - loaded;
     host.now_ms = host.coordinator.next_deadline_ms().unwrap();
     host.turn(GroupCoordinator::tick);
-    let aged = begun.elapsed() - loaded - listed;
-    println!(
-        "100,000 groups: loaded in {loaded:?}, listed in {listed:?}, looked through in {aged:?}"
-    );
     assert_eq!(host.coordinator.offset_count(), 100_000);
-    assert!(loaded + listed + aged < Duration::from_secs(10));
 }
 
 /// A hundred topics of ten partitions.
@@ -266,28 +261,26 @@ impl Host {
         described.unwrap().state == "Stable"
     }
 
-    /// Everybody beats every five seconds until nothing moves; how often.
-    fn until_stable(&mut self, consumers: &mut [Consumer]) -> usize {
+    /// Everybody beats every five seconds until nothing moves.
+    fn until_stable(&mut self, consumers: &mut [Consumer]) {
         for round in 1.. {
             self.now_ms += 5_000;
             consumers
                 .iter_mut()
                 .for_each(|consumer| self.live(consumer));
             if self.is_stable() {
-                return round;
+                return;
             }
             assert!(round < 10, "it does not become stable");
         }
-        unreachable!("the rounds have no end")
     }
 }
 
 /// 1,000 members join, become stable, and again when 100 of them leave at once.
-fn a_large_group(reads: impl Fn(usize) -> Vec<String>, interval_ms: i32) -> Duration {
+fn a_large_group(reads: impl Fn(usize) -> Vec<String>, interval_ms: i32) {
     let mut host = host();
     host.limits.consumer.assignment_interval_ms = interval_ms;
     host.now_ms = 1_000;
-    let begun = Instant::now();
     let consumers = (0..1_000).map(|at| Consumer {
         id: format!("m{at}"),
         epoch: 0,
@@ -298,36 +291,33 @@ fn a_large_group(reads: impl Fn(usize) -> Vec<String>, interval_ms: i32) -> Dura
     consumers
         .iter_mut()
         .for_each(|consumer| host.live(consumer));
-    let joined = begun.elapsed();
-    let rounds = host.until_stable(&mut consumers);
-    let stable = begun.elapsed();
+    host.until_stable(&mut consumers);
     for mut consumer in consumers.drain(..100) {
         consumer.epoch = -1;
         host.live(&mut consumer);
     }
-    let again = host.until_stable(&mut consumers);
-    let took = begun.elapsed();
-    println!(
-        "interval {interval_ms} ms: joined in {joined:?}, stable after {rounds} rounds and \
-         {stable:?}, again after {again} rounds and {took:?}"
-    );
+    host.until_stable(&mut consumers);
     host.coordinator.check_invariants();
     let owned = consumers.iter().flat_map(|consumer| &consumer.told);
     let owned: usize = owned.map(|topic| topic.partitions.len()).sum();
     assert_eq!(owned, 1_000);
-    took
 }
 
 #[test]
 fn a_consumer_group_of_a_thousand_is_stable_soon_and_again_when_a_hundred_leave() {
-    let took = a_large_group(|_| TOPICS.map(str::to_owned).to_vec(), 1_000);
-    assert!(took < Duration::from_secs(20), "{took:?}");
+    at_most(6_000, || {
+        a_large_group(|_| TOPICS.map(str::to_owned).to_vec(), 1_000)
+    });
 }
 
 #[test]
 fn a_consumer_group_of_a_thousand_is_assigned_anew_for_each_of_them() {
-    let took = a_large_group(|_| TOPICS.map(str::to_owned).to_vec(), 0);
-    assert!(took < Duration::from_secs(60), "{took:?}");
+    let work = || a_large_group(|_| TOPICS.map(str::to_owned).to_vec(), 0);
+    // Counting it takes a minute.
+    match ottla_testkit::tier::quick_or_long(None, Some(44_000)) {
+        Some(millions) => at_most(millions, work),
+        None => work(),
+    }
 }
 
 #[test]
@@ -337,6 +327,5 @@ fn a_thousand_members_that_read_different_topics_are_stable_soon() {
         1 => TOPICS[..50].iter().map(|name| (*name).to_owned()).collect(),
         _ => TOPICS[50..].iter().map(|name| (*name).to_owned()).collect(),
     };
-    let took = a_large_group(reads, 1_000);
-    assert!(took < Duration::from_secs(20), "{took:?}");
+    at_most(6_000, || a_large_group(reads, 1_000));
 }

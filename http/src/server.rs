@@ -18,8 +18,9 @@ use crate::connections::{Bounded, Peer};
 use crate::state::Node;
 use crate::{LOGGER, registry, routes};
 
-/// How long a stop waits for answers on their way.
-pub(crate) const STOP_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a stop waits for answers on their way. In tests it is long enough to tell a stop that
+/// waited from a slow machine.
+pub(crate) const STOP_PATIENCE: Duration = Duration::from_secs(if cfg!(test) { 120 } else { 5 });
 
 const HTTP_KEY: &str = "ottla.http.listeners";
 pub const REGISTRY_KEY: &str = "ottla.schema.registry.listeners";

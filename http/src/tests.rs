@@ -298,7 +298,7 @@ fn clients_that_keep_their_connections_lock_no_probe_out() {
     let (server, _) = start();
     let keep = |_| {
         let mut stream = TcpStream::connect(server.addresses()[0]).unwrap();
-        stream.set_read_timeout(Some(STOP_PATIENCE * 4)).unwrap();
+        stream.set_read_timeout(Some(STOP_PATIENCE)).unwrap();
         stream
             .write_all(b"GET /live HTTP/1.1\r\nhost: x\r\n\r\n")
             .unwrap();

@@ -6,7 +6,14 @@
 //! Everything else (sizes, offsets, brokers) is looked at when somebody asks. A number that appears
 //! under several names (ours, kafka_exporter's, the JMX exporter's) is read once per answer, so the
 //! families always agree. Deliberately absent: clocks, sockets and HTTP; durations are arguments.
-#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::disallowed_methods,
+        clippy::disallowed_types
+    )
+)]
 
 pub mod document;
 mod exposition;

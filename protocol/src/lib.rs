@@ -2,7 +2,14 @@
 //!
 //! Bytes from a peer or a disk are untrusted everywhere in this crate: nothing panics on them,
 //! and memory is bounded by the size of the frame. `docs/architecture.md` has the map.
-#![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::disallowed_methods,
+        clippy::disallowed_types
+    )
+)]
 
 pub mod api;
 pub mod batch;

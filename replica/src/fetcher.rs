@@ -576,7 +576,9 @@ mod tests {
         let topic = FetchableTopicResponse::default()
             .with_topic_id(partition.topic_id.0)
             .with_partitions(vec![PartitionData::default().with_records(Some(records))]);
-        let response = FetchResponse::default().with_responses(vec![topic]);
+        let response = FetchResponse::default()
+            .with_session_id(1)
+            .with_responses(vec![topic]);
         fetcher.received(&test.replicas, response, (test.replicas.clock.now(), 1));
         assert_eq!(fetcher.unkept().len(), 1);
         // The fetcher of the next leader does this.

@@ -4,7 +4,14 @@
 //! as an argument; whoever runs it brings the threads. Deliberately absent: requests, connections
 //! and what they look like on the wire, and the machines that live on partitions, such as the
 //! coordinators of groups: they are told by [`manager::Tenants`].
-#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::disallowed_methods,
+        clippy::disallowed_types
+    )
+)]
 
 pub mod assignments;
 pub mod cleaner;

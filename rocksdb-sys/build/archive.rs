@@ -12,9 +12,45 @@ use cc::Build;
 
 pub(crate) const NAME: &str = "librocksdb.a";
 
-/// What Ottla never calls, or only while a database is opened: transactions, blobs, traces, other
-/// table formats, tools, option parsing, the C functions. It is linked, because RocksDB's C
-/// functions refer to it, but not optimised: that halves the rest of the time.
+/// Files that only functions which Ottla never calls refer to. They are not compiled. The linker
+/// drops those functions, and reports an undefined symbol if one of them is called after all.
+const UNUSED: &[&str] = &[
+    "db/db_impl/db_impl_debug",
+    "db/db_impl/db_impl_follower",
+    "db/experimental",
+    "db/repair",
+    "env/fs_on_demand",
+    "table/adaptive/",
+    "test_util/",
+    "tools/",
+    "utilities/agg_merge/",
+    "utilities/backup/",
+    "utilities/blob_db/",
+    "utilities/cache_dump",
+    "utilities/cassandra/",
+    "utilities/checkpoint/",
+    "utilities/convenience/",
+    "utilities/copy_engine/",
+    "utilities/debug",
+    "utilities/env_mirror",
+    "utilities/fault_injection",
+    "utilities/leveldb_options/",
+    "utilities/memory/",
+    "utilities/option_change_migration/",
+    "utilities/options/",
+    "utilities/persistent_cache/",
+    "utilities/secondary_index/",
+    "utilities/simulator_cache/",
+    "utilities/sorted_run_builder/",
+    "utilities/transactions/lock/",
+    "utilities/transactions/optimistic",
+    "utilities/transactions/pessimistic",
+    "utilities/transactions/transaction_",
+    "utilities/transactions/write_",
+];
+
+/// Files that RocksDB's core refers to but that run rarely or never: blobs, traces, other table
+/// formats, option parsing, the C functions. They are never optimised.
 const COLD: &[&str] = &[
     "cache/compressed",
     "cache/secondary",
@@ -22,40 +58,51 @@ const COLD: &[&str] = &[
     "db/blob/",
     "db/c.cc",
     "db/convenience.cc",
-    "db/db_impl/db_impl_debug",
     "db/db_impl/db_impl_experimental",
-    "db/db_impl/db_impl_follower",
     "db/db_impl/db_impl_readonly",
     "db/db_impl/db_impl_secondary",
     "db/db_info_dumper.cc",
-    "db/experimental.cc",
     "db/external_sst_file_ingestion_job.cc",
     "db/import_column_family_job.cc",
     "db/malloc_stats.cc",
-    "db/repair.cc",
     "db/transaction_log_impl.cc",
     "db/wide/",
     "env/composite_env",
     "env/emulated",
     "env/env_chroot",
     "env/env_encryption",
-    "env/fs_on_demand",
     "env/fs_readonly",
     "env/fs_remap",
     "env/mock_env",
     "options/",
-    "table/adaptive/",
     "table/cuckoo/",
     "table/plain/",
-    "test_util/",
-    "tools/",
     "trace_replay/",
     "utilities/",
 ];
 
-/// How many files a group has, and how it is optimised, whatever the profile: all share an archive.
-const HOT_GROUPS: (usize, u32) = (20, 2);
-const COLD_GROUPS: (usize, u32) = (40, 0);
+/// Files whose code runs for every key or byte. A quick build optimises only these.
+const INNER_LOOPS: &[&str] = &[
+    "db/dbformat.cc",
+    "db/memtable.cc",
+    "memtable/skiplistrep.cc",
+    "table/block_based/block.cc",
+    "table/block_based/block_builder.cc",
+    "util/coding.cc",
+    "util/comparator.cc",
+    "util/crc32c.cc",
+    "util/hash.cc",
+    "util/xxhash.cc",
+];
+
+/// How many files a group has, and its optimisation level.
+const OPTIMISED_GROUPS: (usize, u32) = (20, 2);
+const PLAIN_GROUPS: (usize, u32) = (70, 0);
+
+/// Whether the profile compiles this crate with an `opt-level` below 2.
+fn is_quick() -> bool {
+    matches!(env::var("OPT_LEVEL").as_deref(), Ok("0" | "1"))
+}
 
 /// What RocksDB's own build sets for Linux with LZ4. No instructions beyond the platform's
 /// baseline: the binary must run on every machine that the package fits.
@@ -109,22 +156,23 @@ pub(crate) fn compile(build: &Build, sources: &Path) -> PathBuf {
         .expect("the crate lists RocksDB's sources");
     // The crate has a version of this file that needs no git.
     let generated = "util/build_version.cc";
-    let (cold, hot): (Vec<&str>, Vec<&str>) = list
+    let is_in = |list: &[&str], file: &str| list.iter().any(|start| file.starts_with(start));
+    let (optimised, plain): (Vec<&str>, Vec<&str>) = list
         .split_whitespace()
-        .filter(|file| *file != generated)
-        .partition(|file| COLD.iter().any(|start| file.starts_with(start)));
-    let mut hot: Vec<PathBuf> = hot
-        .iter()
-        .map(|file| sources.join("rocksdb").join(file))
-        .collect();
-    hot.push(sources.join("build_version.cc"));
-    let cold: Vec<PathBuf> = cold
-        .iter()
-        .map(|file| sources.join("rocksdb").join(file))
-        .collect();
+        .filter(|file| *file != generated && !is_in(UNUSED, file))
+        .partition(|file| match is_quick() {
+            true => is_in(INNER_LOOPS, file),
+            false => !is_in(COLD, file),
+        });
+    let paths = |files: Vec<&str>| -> Vec<PathBuf> {
+        let folder = sources.join("rocksdb");
+        files.iter().map(|file| folder.join(file)).collect()
+    };
+    let (mut optimised, plain) = (paths(optimised), paths(plain));
+    optimised.push(sources.join("build_version.cc"));
     // The linker takes the first copy of what is in both: the optimised one.
-    let mut objects = groups(build, "hot", &hot, HOT_GROUPS);
-    objects.extend(groups(build, "cold", &cold, COLD_GROUPS));
+    let mut objects = groups(build, "optimised", &optimised, OPTIMISED_GROUPS);
+    objects.extend(groups(build, "plain", &plain, PLAIN_GROUPS));
     build.create_archive(NAME, objects)
 }
 
@@ -179,6 +227,7 @@ fn key(build: &Build) -> String {
         .filter(|flag| flag.starts_with('-'))
         .collect::<Vec<_>>();
     let mut hasher = DefaultHasher::new();
-    (version, flags, COLD, HOT_GROUPS, COLD_GROUPS).hash(&mut hasher);
+    (version, flags, is_quick(), UNUSED, COLD, INNER_LOOPS).hash(&mut hasher);
+    (OPTIMISED_GROUPS, PLAIN_GROUPS).hash(&mut hasher);
     format!("{}-{:016x}", env!("CARGO_PKG_VERSION"), hasher.finish())
 }

@@ -1,7 +1,7 @@
 //! Makes the bindings and the static library of RocksDB.
 //!
 //! `ROCKSDB_LIB_DIR` names a folder with a `librocksdb.a` to link instead of compiling one. With
-//! `OTTLA_CACHE` the archive is kept there, for every profile and target folder to use.
+//! `OTTLA_CACHE` the archive is kept there, for every clone and target folder to use.
 
 use std::env;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,5 @@
 //! The decision over indexed ACLs against one that reads them all.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeSet;
 
 use ottla_security::acl::{Acl, Acls, Operation, PatternType, Permission, Policy, ResourceType};

@@ -1,7 +1,5 @@
 //! Which quota holds for whom, and what buckets make of a client's use.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
-
 use std::time::{Duration, Instant};
 
 use ottla_security::quota::{BUCKETS_MAX, Buckets, Entity, Kind, Limit, Quotas};

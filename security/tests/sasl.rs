@@ -1,5 +1,4 @@
 //! Both sides of a login against each other, with messages changed on the way; and JAAS.
-#![allow(clippy::unwrap_used)]
 
 use ottla_security::credential::ScramMechanism::Sha256;
 use ottla_security::credential::{Credentials, DelegationToken, ScramCredential, token_password};

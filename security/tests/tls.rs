@@ -1,6 +1,6 @@
 //! Names of certificates, the rules that map them, and stores that are damaged.
-#![allow(clippy::unwrap_used)]
 
+use ottla_testkit::require;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -27,6 +27,7 @@ fn self_signed(name: &str, output: &str) -> Vec<u8> {
 /// The right sides are what `X500Principal.getName` returns.
 #[test]
 fn subjects_are_written_as_java_writes_them() {
+    require!(OPENSSL);
     for (name, printed) in [
         (
             "/C=DE/ST=By/L=Hof/O=Käse, Inc./CN=a",
@@ -46,6 +47,7 @@ fn subjects_are_written_as_java_writes_them() {
 
 #[test]
 fn the_first_rule_that_fits_the_whole_subject_names_the_user() {
+    require!(OPENSSL);
     for (rules, user) in [
         ("DEFAULT", Some("CN=Shop,OU=a/b")),
         (
@@ -95,6 +97,7 @@ fn any_rule_is_refused_or_leaves_the_rest_to_default() {
 
 #[test]
 fn a_damaged_store_is_refused_without_showing_its_key() {
+    require!(OPENSSL);
     let whole = self_signed("/CN=a", "-keyout -");
     let settings = Settings::new(|key| (key == "ssl.keystore.location").then_some("file"));
     let load = |pem: &[u8]| settings.with_files(|_| Ok(pem.to_vec())).unwrap().server();
@@ -112,6 +115,7 @@ fn a_damaged_store_is_refused_without_showing_its_key() {
 /// Up to OpenSSL 3.1 the certificate is of version 1, whose signatures are checked by our own code.
 #[test]
 fn a_certificate_is_of_no_use_without_its_key() {
+    require!(OPENSSL);
     let script = "k=$(openssl genpkey -algorithm ed25519); echo \"$k\"
                   echo \"$k\" | openssl x509 -new -subj /CN=a -key /dev/stdin";
     let made = || {

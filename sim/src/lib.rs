@@ -12,6 +12,15 @@
 //! of groups that are older than they should be or gone. Not simulated yet: several brokers, bit
 //! rot, slow disks.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::disallowed_methods,
+        clippy::disallowed_types
+    )
+)]
+
 mod admin;
 pub mod clock;
 pub mod cluster;

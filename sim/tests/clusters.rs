@@ -1,13 +1,13 @@
 //! Worlds of several brokers by seed, and the proof that a broken rule shows.
 
-#![allow(clippy::unwrap_used)]
-
+use ottla_testkit::tier::quick_or_long;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_sim::cluster::states::{self, Counts};
 use ottla_sim::cluster::{self, Defect, Summary};
 
+/// The long tier runs so many seeds. What they must meet is stated for this number.
 const SEEDS: u64 = 145;
 const STATE_SEEDS: u64 = 12;
 /// A defect must show within so many worlds.
@@ -35,7 +35,8 @@ fn in_parallel(count: u64, work: impl Fn(u64) + Sync) {
 #[test]
 fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
     let (met, failures) = (Mutex::new(Summary::default()), Mutex::new(Vec::new()));
-    in_parallel(SEEDS, |seed| match cluster::run(seed, None) {
+    let seeds = quick_or_long(30, SEEDS);
+    in_parallel(seeds, |seed| match cluster::run(seed, None) {
         Ok(ran) => {
             let mut met = met.lock().unwrap();
             met.acked += ran.acked;
@@ -66,12 +67,13 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
     let failures = failures.into_inner().unwrap();
     assert!(
         failures.is_empty(),
-        "{} of {SEEDS} seeds failed:\n{}",
+        "{} of {seeds} seeds failed:\n{}",
         failures.len(),
         failures.join("\n")
     );
     let met = met.into_inner().unwrap();
     println!("{met:#?}");
+    let share = |of_all: u64| of_all * seeds / SEEDS;
     let counts = [
         met.kills,
         met.stops,
@@ -92,13 +94,25 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
         met.upgrades,
     ];
     assert!(
-        counts.iter().all(|count| *count > 50)
-            && rare.iter().all(|count| *count > 10)
-            && met.acked > 50_000
-            && met.commits > 5_000
-            && met.leaderships > 500,
-        "too seldom in {SEEDS} worlds: {met:#?}"
+        counts.iter().all(|count| u64::from(*count) > share(50))
+            && rare.iter().all(|count| u64::from(*count) > share(10))
+            && met.acked > share(50_000)
+            && met.commits > share(5_000)
+            && met.leaderships > share(500),
+        "too seldom in {seeds} worlds: {met:#?}"
     );
+}
+
+/// Seeds in which the rarer defects show. They only save time: after a change of the simulated
+/// worlds the search goes on from seed 0, and the test prints the seeds to put here.
+fn first_tried(defect: Defect) -> Option<u64> {
+    match defect {
+        Defect::RestartsGoUnnoticed => Some(23),
+        Defect::EmptyDisksVote => Some(54),
+        Defect::FollowersDoNotWaitForTheirDisk => Some(90),
+        Defect::StaleProposalsCount => Some(46),
+        _ => None,
+    }
 }
 
 #[test]
@@ -106,7 +120,8 @@ fn a_rule_that_is_broken_on_purpose_shows() {
     let missed = Mutex::new(Vec::new());
     in_parallel(Defect::ALL.len() as u64, |number| {
         let defect = Defect::ALL[number as usize];
-        let found = (0..FOUND_WITHIN).find(|seed| cluster::run(*seed, Some(defect)).is_err());
+        let mut seeds = first_tried(defect).into_iter().chain(0..FOUND_WITHIN);
+        let found = seeds.find(|seed| cluster::run(*seed, Some(defect)).is_err());
         println!("{defect:?}: world {found:?}");
         if found.is_none() {
             missed.lock().unwrap().push(defect);
@@ -114,6 +129,12 @@ fn a_rule_that_is_broken_on_purpose_shows() {
     });
     let missed = missed.into_inner().unwrap();
     assert!(missed.is_empty(), "not noticed: {missed:?}");
+}
+
+/// Here a follower waited for the flush of records that it had truncated since.
+#[test]
+fn a_seed_that_once_failed_keeps_every_promise() {
+    cluster::run(2_926, None).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
@@ -127,7 +148,8 @@ fn a_seed_repeats_exactly() {
 #[test]
 fn a_state_at_any_cut_equals_a_plain_replay_or_is_refused_rightly() {
     let met = Mutex::new(Counts::new());
-    in_parallel(STATE_SEEDS, |seed| {
+    let seeds = quick_or_long(3, STATE_SEEDS);
+    in_parallel(seeds, |seed| {
         let ran =
             states::run(seed, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
         for (what, count) in ran {
@@ -145,7 +167,9 @@ fn a_state_at_any_cut_equals_a_plain_replay_or_is_refused_rightly() {
         ("changes of leaders", 50),
     ];
     assert!(
-        wanted.iter().all(|(what, least)| met[what] >= *least),
+        wanted
+            .iter()
+            .all(|(what, least)| met[what] >= least * seeds / STATE_SEEDS),
         "too seldom: {met:#?}"
     );
 }

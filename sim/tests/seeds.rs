@@ -1,7 +1,5 @@
 //! A thousand worlds per run of the test suite, and the proof that a seed repeats.
 
-#![allow(clippy::unwrap_used)]
-
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_sim::Summary;

@@ -4,6 +4,15 @@
 //! puts a topic's state together wherever somebody asks; [`question`] is what passes between them.
 //! Deliberately absent: sockets, threads and clocks.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::disallowed_methods,
+        clippy::disallowed_types
+    )
+)]
+
 pub mod archive;
 mod brokers;
 pub mod cluster;

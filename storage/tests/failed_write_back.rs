@@ -3,6 +3,7 @@
 //!
 //! The calls are made to fail with strace, in a process of its own: this test once more.
 
+use ottla_testkit::require;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::disk::{Budget, RealDisk};
 use ottla_storage::log::{AppendAt, Log, LogConfig, Origin};
 
-const TEST: &str = "a_write_back_that_failed_is_not_forgotten_by_the_next_sync";
+const TEST: &str = "failed_write_back::a_write_back_that_failed_is_not_forgotten_by_the_next_sync";
 /// Where the traced process works, and whether its log must be poisoned in the end.
 const ROOT: &str = "OTTLA_TEST_ROOT";
 const POISONED: &str = "OTTLA_TEST_POISONED";
@@ -45,7 +46,7 @@ fn write_back_and_sync(root: &Path) -> Log {
 /// `failure`: as strace takes it. A wait is two calls: the first begins, and the second waits.
 fn traced(failure: &str, poisoned: bool) {
     let root = tempfile::tempdir().unwrap();
-    let status = Command::new("strace")
+    let output = Command::new("strace")
         .args([
             "-f",
             "-qq",
@@ -59,8 +60,11 @@ fn traced(failure: &str, poisoned: bool) {
         .args(["--exact", TEST, "--nocapture"])
         .env(ROOT, root.path())
         .env(POISONED, poisoned.to_string())
-        .status();
-    assert!(status.unwrap().success(), "{failure}");
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    let has_passed = output.status.success() && said.contains(" 1 passed");
+    assert!(has_passed, "{failure}: {output:?}");
 }
 
 #[test]
@@ -72,13 +76,7 @@ fn a_write_back_that_failed_is_not_forgotten_by_the_next_sync() {
         assert_eq!(log.recovery_point() > Offset(0), !poisoned);
         return;
     }
-    let mut tracer = Command::new("strace");
-    tracer.args(["-o", "/dev/null", "true"]);
-    let possible = tracer.output().is_ok_and(|traced| traced.status.success());
-    if !possible {
-        eprintln!("NOT RUN: {TEST} needs strace, and to be allowed to trace");
-        return;
-    }
+    require!(STRACE);
     traced("EIO:when=1", true);
     traced("EIO:when=2", true);
     traced("ENOSPC:when=2", true);

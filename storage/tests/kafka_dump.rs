@@ -1,10 +1,8 @@
 //! Kafka's own `DumpLogSegments` over a directory that we wrote: every file of the layout must be
 //! what Kafka expects, index entries must lead where it looks, snapshots must load.
-//!
-//! Needs Java and Kafka's jars (`scripts/kafka-jars`). Without them it says loudly that nothing was
-//! checked; with `OTTLA_REQUIRE_KAFKA` set that is a failure.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
+use ottla_testkit::process::cache;
+use ottla_testkit::require;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -16,14 +14,6 @@ use ottla_storage::log::compact::{CompactionLimits, CompactionPolicy, LogAccess,
 use ottla_storage::log::{AppendAt, Log, LogConfig, OldFiles, OpenLog, Origin};
 use parking_lot::Mutex;
 use uuid::Uuid;
-
-fn jars() -> Option<PathBuf> {
-    let cache = std::env::var_os("OTTLA_CACHE").map(PathBuf::from);
-    let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache/ottla"));
-    let jars = cache.or_else(home)?.join("kafka/cp");
-    let java = Command::new("java").arg("-version").output();
-    (jars.is_dir() && java.is_ok_and(|o| o.status.success())).then_some(jars)
-}
 
 fn at(leader_epoch: i32, origin: Origin) -> AppendAt {
     AppendAt {
@@ -262,26 +252,13 @@ fn verify_indexes(jars: &Path, indexes: &[PathBuf], to_damage: [PathBuf; 2]) {
     }
 }
 
-fn jars_or_say() -> Option<PathBuf> {
-    let jars = jars();
-    if jars.is_none() {
-        let missing =
-            "NOT CHECKED: Kafka's DumpLogSegments (no Java or no jars: scripts/kafka-jars)";
-        assert!(
-            std::env::var_os("OTTLA_REQUIRE_KAFKA").is_none(),
-            "{missing}"
-        );
-        eprintln!("{missing}");
-    }
-    jars
-}
-
 /// After a crash zeros may lie behind the data, as with Kafka's `preallocate`: its tool shows all
 /// batches and then ends with an exception, its broker cuts them off at the start. A close leaves
 /// none.
 #[test]
 fn kafka_reads_up_to_zeros_that_a_crash_left_and_finds_none_after_a_close() {
-    let Some(jars) = jars_or_say() else { return };
+    require!(JAVA);
+    let jars = cache().join("kafka/cp");
     let root = tempfile::tempdir().unwrap();
     let disk = Arc::new(RealDisk::open(root.path(), &Budget::for_process()).unwrap());
     let config = LogConfig {
@@ -316,7 +293,8 @@ fn kafka_reads_up_to_zeros_that_a_crash_left_and_finds_none_after_a_close() {
 
 /// `segments`: more than so many must have been written.
 fn check_with_kafka(write: fn(Arc<RealDisk>), segments: usize) {
-    let Some(jars) = jars_or_say() else { return };
+    require!(JAVA);
+    let jars = cache().join("kafka/cp");
     let root = tempfile::tempdir().unwrap();
     let disk = Arc::new(RealDisk::open(root.path(), &Budget::for_process()).unwrap());
     write(disk);

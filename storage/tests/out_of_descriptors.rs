@@ -2,6 +2,7 @@
 //! and where that is not enough an error changes nothing.
 //!
 //! One test in a process of its own: the limit is the process's.
+#![allow(clippy::unwrap_used)]
 
 use std::cell::{Cell, RefCell};
 use std::io::IoSlice;

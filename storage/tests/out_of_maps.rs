@@ -1,6 +1,7 @@
 //! The kernel refuses to map a file (ENOMEM: too many maps, or no address space): then it is read.
 //!
 //! One test in a process of its own: the limit is the process's.
+#![allow(clippy::unwrap_used)]
 
 use std::io::IoSlice;
 

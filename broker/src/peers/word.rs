@@ -68,7 +68,7 @@ impl Greeting {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Word {
+pub enum Word {
     Greeting(Box<Greeting>),
     /// The last word to a node that is not wanted.
     Refused {
@@ -89,20 +89,20 @@ pub(super) enum Word {
 
 /// What can still be read of a frame that this release does not know.
 #[derive(Debug, Deserialize)]
-pub(super) enum Unknown {
+pub enum Unknown {
     Command { ticket: u64 },
     Answer { ticket: u64 },
     Other,
 }
 
-pub(super) enum Frame {
+pub enum Frame {
     Raft(Vec<u8>),
     Word(Word),
     Unknown(Unknown),
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum FrameError {
+pub enum FrameError {
     #[error("it does not speak the protocol of controllers")]
     Stranger,
     #[error("it says something that this release does not know: {0}")]
@@ -110,7 +110,7 @@ pub(super) enum FrameError {
 }
 
 impl Word {
-    pub(super) fn frame(&self) -> Bytes {
+    pub fn frame(&self) -> Bytes {
         // Maps have texts as keys, so there is a JSON for everything here.
         frame(WORD, &serde_json::to_vec(self).unwrap_or_default())
     }
@@ -129,10 +129,7 @@ fn frame(kind: u8, body: &[u8]) -> Bytes {
 }
 
 /// Takes the next whole frame out of what has come.
-pub(super) fn next_frame(
-    input: &mut BytesMut,
-    has_greeted: bool,
-) -> Result<Option<Frame>, FrameError> {
+pub fn next_frame(input: &mut BytesMut, has_greeted: bool) -> Result<Option<Frame>, FrameError> {
     let Some(length) = input.first_chunk::<4>() else {
         return Ok(None);
     };

@@ -13,8 +13,8 @@ use ottla_protocol::messages::{
     IncrementalAlterConfigsRequest, MetadataRequest,
 };
 
-use super::client::topic_name;
 use super::*;
+use crate::client::topic_name;
 
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 const TOPIC_ALREADY_EXISTS: i16 = 36;

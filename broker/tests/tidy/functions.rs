@@ -85,7 +85,7 @@ pub(crate) fn parse_list(text: &str) -> BTreeMap<String, usize> {
 pub(crate) fn format_list(long: &BTreeMap<String, usize>) -> String {
     let mut text = String::from(
         "# Functions longer than one screen that were accepted: lines, then file and name.\n\
-         # This list normally only shrinks; `UPDATE=1 cargo test -p ottla-broker --test tidy`\n\
+         # This list normally only shrinks; `UPDATE=1 just tidy`\n\
          # rewrites it, and a new entry is explained in its commit.\n",
     );
     for (name, lines) in long {

@@ -129,6 +129,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "bench",
         &[
+            "ottla-testkit",
             "ottla-security",
             "ottla-protocol",
             "ottla-client",
@@ -137,7 +138,19 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-cluster-client",
         ],
     ),
-    ("compat-tests", &[]),
+    ("testkit", &[]),
+    (
+        "fuzz",
+        &[
+            "ottla-protocol",
+            "ottla-schema",
+            "ottla-archive",
+            "ottla-controller",
+            "ottla-config",
+            "ottla-broker",
+        ],
+    ),
+    ("compat-tests", &["ottla-testkit"]),
     ("rocksdb-sys", &[]),
 ];
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::source::{SourceFile, root};
+use super::source::{SourceFile, root};
 
 /// The text of a page without its code, where brackets mean something else.
 fn prose(page: &str) -> String {

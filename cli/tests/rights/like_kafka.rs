@@ -1,6 +1,7 @@
 //! The same requests under the same ACLs to Ottla and to Apache Kafka. Compared are the refusals,
 //! the authorized operations, and which names an answer tells.
 
+use ottla_testkit::require;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::LazyLock;
@@ -279,6 +280,7 @@ fn of_the_cluster(asking: &mut Asking<'_>) {
 
 #[test]
 fn every_api_refuses_what_apache_kafka_refuses() {
+    require!(JAVA);
     let users = users();
     let names = Vec::from_iter(users.iter().map(|(name, _)| name.as_str()));
     let servers = [false, true].map(|is_kafka| Server::begin(is_kafka, &names, ""));

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
-use ottla_compat_tests::process::{cache, wait};
 use ottla_compat_tests::rust_client::{self as client, value_record};
+use ottla_testkit::process::{cache, wait};
 
 /// Flink's version, the chaining and the strategy.
 const CASES: [&str; 8] = [

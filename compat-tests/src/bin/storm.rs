@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::hosts::{self, Hosts};
-use ottla_compat_tests::process::{self, cache};
 use ottla_compat_tests::rust_client::{self as client, Producer};
+use ottla_testkit::process::{self, cache};
 
 const INSIDE: &str = "OTTLA_STORM_INSIDE";
 const PARTITIONS: i32 = 3;

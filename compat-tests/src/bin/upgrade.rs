@@ -1,19 +1,21 @@
-//! `upgrade OLD_BINARY`: runs the last release and the built binary together. Three brokers are
+//! `upgrade LAST FIRST`: runs the last release and the built binary together. Three brokers are
 //! upgraded one by one under load while no send may fail, a mixed set of voters founds a cluster,
-//! and a single broker goes back and forth. `scripts/upgrade-test` provides the old binary.
+//! and a single broker goes back and forth. The first release had no clusters: its broker is
+//! upgraded alone. `scripts/upgrade-test` provides the binaries of both.
 
+use ottla_testkit::wait::until_true;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_compat_tests::broker::{Broker, Settings};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
 use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_compat_tests::upgrade::{
     check_file_levels, expect_refusal, expect_status, ottla, ottla_ok,
 };
+use ottla_testkit::broker::{Broker, Settings};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
@@ -24,24 +26,16 @@ const TRANSACTIONS: &str = "transactions";
 const WAIT_MAX: Duration = Duration::from_secs(90);
 
 fn main() -> Result<()> {
-    let old = std::env::args_os().nth(1).context("upgrade OLD_BINARY")?;
-    let old = PathBuf::from(old);
+    let binary = |at| std::env::args_os().nth(at).context("upgrade LAST FIRST");
+    let (old, first) = (PathBuf::from(binary(1)?), PathBuf::from(binary(2)?));
+    first_release(&first).context("a broker of the first release")?;
     rolling_upgrade(&old).context("the rolling upgrade")?;
     mixed_founders(&old).context("a cluster of mixed founders")?;
     single_broker(&old).context("a single broker")
 }
 
-fn wait_until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Result<()> {
-    let give_up_at = Instant::now() + WAIT_MAX;
-    while !holds()? {
-        ensure!(Instant::now() < give_up_at, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    Ok(())
-}
-
 fn succeeds(bootstrap: &str, arguments: &str) -> Result<()> {
-    wait_until(&format!("`ottla {arguments}` succeeds"), || {
+    until_true(&format!("`ottla {arguments}` succeeds"), || {
         Ok(ottla(bootstrap, arguments)?.status.success())
     })
 }
@@ -78,7 +72,7 @@ fn change_metadata(cluster: &Cluster) -> Result<()> {
 }
 
 fn expect_locked_out(cluster: &Cluster, node: i32) -> Result<()> {
-    wait_until("the old binary logs why it is refused", || {
+    until_true("the old binary logs why it is refused", || {
         let log = cluster.settings(node).log_text();
         Ok(log.contains("finalised ottla.version 1"))
     })
@@ -115,7 +109,7 @@ fn upgrade_nodes(cluster: &mut Cluster, old: &Path) -> Result<()> {
 
 /// Repeats a call of the transactional API for as long as librdkafka calls its error retriable.
 fn retry(call: impl Fn() -> KafkaResult<()>) -> Result<()> {
-    wait_until("a transactional call ends", || match call() {
+    until_true("a transactional call ends", || match call() {
         Err(KafkaError::Transaction(error)) if error.is_retriable() => Ok(false),
         other => Ok(other.map(|()| true)?),
     })
@@ -182,7 +176,7 @@ fn rolling_upgrade(old: &Path) -> Result<()> {
     println!("{sent} sent, {acknowledged} acknowledged, {stored} stored; {committed} transactions");
     ensure!(sent > 0 && acknowledged == sent && stored == sent && committed > 0);
     let expected: Vec<_> = (0..committed).map(|n| n.to_string().into_bytes()).collect();
-    wait_until("every transaction is read once", || {
+    until_true("every transaction is read once", || {
         let records = client::read_to_end(&bootstrap, TRANSACTIONS, 0, &[])?;
         let values = records.iter().filter_map(|record| record.value.as_ref());
         Ok(values.eq(&expected))
@@ -250,5 +244,43 @@ fn single_broker(old: &Path) -> Result<()> {
     settings.binary = None;
     expect_status(Broker::start(settings)?.bootstrap(), 1, &[READY])?;
     println!("a single broker goes back and forth until it is finalised");
+    Ok(())
+}
+
+/// The first release is killed under the load of an idempotent producer, which goes on with the
+/// built binary.
+fn first_release(first: &Path) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut settings = Settings::new(folder.path())?;
+    settings.binary = Some(first.to_path_buf());
+    let old = Broker::start(settings)?;
+    let bootstrap = old.bootstrap().to_owned();
+    client::create_topic(&bootstrap, TOPIC, PARTITIONS, &[])?;
+    let producer = Producer::patient(&bootstrap)?;
+    let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let write_more = || {
+        let wanted = producer.deliveries.len() + 1_000;
+        until_true("more is written", || Ok(producer.deliveries.len() > wanted))
+    };
+    let upgrade = || -> Result<Broker> {
+        write_more()?;
+        let mut settings = old.kill()?;
+        settings.binary = None;
+        let new = Broker::start(settings)?;
+        write_more().map(|()| new)
+    };
+    let _new = std::thread::scope(|scope| {
+        let sender = scope.spawn(|| send(&producer, &next, &stop));
+        let new = upgrade();
+        stop.store(true, Ordering::Relaxed);
+        sender.join().expect("the sender does not panic").and(new)
+    })?;
+    producer.flush(WAIT_MAX)?;
+    let stored = numbers::read(&bootstrap)?;
+    let acknowledged = numbers::check(&producer.deliveries.all(), &stored)?;
+    let stored: usize = stored.iter().map(Vec::len).sum();
+    ensure!(acknowledged == stored && stored as u64 == next.load(Ordering::Relaxed));
+    ottla_ok(&bootstrap, "cluster upgrade --finalize")?;
+    println!("from the first release: {stored} records sent, acknowledged and stored");
     Ok(())
 }

@@ -4,19 +4,14 @@
 //! they failed, so what they print is checked, too.
 
 use super::{Target, transactions};
-use crate::process::{Output, cache, is_installed, run, run_ok};
 use crate::scenario::Scenario;
 use anyhow::{Result, ensure};
+use ottla_testkit::process::{Output, cache, run, run_ok};
 use std::path::PathBuf;
 use std::process::Command;
 
 fn jars() -> PathBuf {
     cache().join("kafka/cp")
-}
-
-pub(super) fn missing() -> Option<String> {
-    let there = is_installed("java") && jars().is_dir();
-    (!there).then(|| "no java or no jars: scripts/clients".to_owned())
 }
 
 pub(super) fn run_scenario(scenario: Scenario, target: &Target<'_>) -> Result<()> {

@@ -3,15 +3,11 @@
 //! It has no admin calls, so its topics are made by the Rust client.
 
 use super::Target;
-use crate::process::{Output, is_installed, run, run_ok};
 use crate::rust_client::{self as client, create_topic, delete_topic};
 use crate::scenario::Scenario;
 use anyhow::{Result, bail, ensure};
+use ottla_testkit::process::{Output, run, run_ok};
 use std::process::Command;
-
-pub(super) fn missing() -> Option<String> {
-    (!is_installed("kcat")).then(|| "no kcat: scripts/setup --all".to_owned())
-}
 
 fn scenario_topic(target: &Target<'_>, partitions: i32) -> Result<String> {
     let topic = target.topic("kcat");

@@ -1,10 +1,10 @@
 //! Clients that are driven by a script of ours in their own language (`compat-tests/clients/`).
 
 use super::{Target, transactions};
-use crate::process::{cache, is_installed, root, run_ok};
 use crate::rust_client;
 use crate::scenario::Scenario;
 use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::process::{cache, root, run_ok};
 use serde::Deserialize;
 use std::path::PathBuf;
 use std::process::Command;
@@ -21,14 +21,6 @@ fn node_modules() -> PathBuf {
     cache().join("clients/node/node_modules")
 }
 
-pub(crate) fn python_missing(module: &str) -> Option<String> {
-    let mut import = Command::new(python());
-    import.arg("-c").arg(format!("import {module}"));
-    run_ok(&mut import, b"")
-        .err()
-        .map(|_| format!("no Python module {module}: scripts/clients"))
-}
-
 pub(super) fn run_python(name: &str, scenario: Scenario, target: &Target<'_>) -> Result<()> {
     let mut command = Command::new(python());
     command
@@ -39,11 +31,6 @@ pub(super) fn run_python(name: &str, scenario: Scenario, target: &Target<'_>) ->
     }
     run_ok(&mut command, b"")?;
     Ok(())
-}
-
-pub(crate) fn node_missing(package: &str) -> Option<String> {
-    let there = is_installed("node") && node_modules().join(package).is_dir();
-    (!there).then(|| format!("no node or no {package}: scripts/clients"))
 }
 
 /// What the script says must be found in partition 0 of a topic.

@@ -8,9 +8,9 @@
 
 use super::Target;
 use crate::groups::clients::{GROUP_CLIENTS, GroupClient};
-use crate::process::run_ok;
 use crate::rust_client::{self as client, value_record};
 use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::process::run_ok;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -91,10 +91,6 @@ pub(super) fn run_program(target: &Target<'_>, program: &mut Command) -> Result<
 fn member(name: &str) -> &'static GroupClient {
     let found = GROUP_CLIENTS.iter().find(|client| client.name == name);
     found.expect("the names in this folder are those of group members")
-}
-
-pub(super) fn member_missing(name: &str) -> Option<String> {
-    (member(name).missing)()
 }
 
 /// The scenario with the program of a group member: the option `output` makes it copy.

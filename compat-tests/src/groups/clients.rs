@@ -1,8 +1,10 @@
 //! The clients as group members: the rows of the second matrix, and how each is started.
 
 use super::scenarios::GroupScenario::{self, *};
-use crate::clients::{node_missing, python_missing};
-use crate::process::{cache, is_installed, root};
+use ottla_testkit::needs::{
+    GO_CLIENTS, JAVA, JAVA_2_8, KCAT, NODE_20, NODE_CLIENTS, Need, PYTHON_CLIENTS,
+};
+use ottla_testkit::process::{cache, root};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,8 +20,7 @@ pub struct GroupClient {
     /// How it is run, for the page.
     pub how: &'static str,
     pub scenarios: &'static [GroupScenario],
-    /// Why it cannot be run here, if it cannot.
-    pub missing: fn() -> Option<String>,
+    pub needs: &'static [Need],
     pub command: fn(&Options<'_>) -> Command,
     /// Options that every member of this row has.
     pub options: &'static [(&'static str, &'static str)],
@@ -48,7 +49,7 @@ const USUAL: GroupClient = GroupClient {
     title: "",
     how: "",
     scenarios: &GroupScenario::ALL,
-    missing: || None,
+    needs: &[],
     command: |_| unreachable!("each client has its own"),
     options: &[],
     closes_by_signal: false,
@@ -82,7 +83,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
             Deleted,
             View,
         ],
-        missing: || (!is_installed("kcat")).then(|| "no kcat: scripts/setup --all".to_owned()),
+        needs: &[KCAT],
         command: kcat,
         closes_by_signal: true,
         commits_when_told: false,
@@ -100,7 +101,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         name: "confluent-kafka",
         title: "confluent-kafka for Python 2.16.1 (librdkafka 2.16)",
         how: "from PyPI; `compat-tests/clients/confluent_group.py`",
-        missing: || python_missing("confluent_kafka"),
+        needs: &[PYTHON_CLIENTS],
         command: |options| python("confluent_group.py", options),
         ..USUAL
     },
@@ -108,7 +109,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         name: "confluent-consumer",
         title: "confluent-kafka for Python 2.16.1, `group.protocol=consumer`",
         how: "the same program with the new protocol",
-        missing: || python_missing("confluent_kafka"),
+        needs: &[PYTHON_CLIENTS],
         command: |options| python("confluent_group.py", options),
         options: NEW_PROTOCOL,
         ..USUAL
@@ -117,7 +118,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         name: "java",
         title: "Apache Kafka's Java consumer 4.4.0",
         how: "from Maven Central; `compat-tests/clients/GroupMember.java`",
-        missing: || java_missing("java"),
+        needs: &[JAVA],
         command: |options| java("java", &cache().join("kafka/cp"), options),
         ..USUAL
     },
@@ -126,7 +127,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         title: "Apache Kafka's Java consumer 4.4.0, `group.protocol=consumer`",
         how: "the same program with the new protocol (KIP-848); a static member is closed, not \
               killed, because it must leave its name free",
-        missing: || java_missing("java"),
+        needs: &[JAVA],
         command: |options| java("java", &cache().join("kafka/cp"), options),
         options: NEW_PROTOCOL,
         ..USUAL
@@ -135,7 +136,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         name: "java-2.8",
         title: "Apache Kafka's Java consumer 2.8.2",
         how: "the same program, compiled against and run with the client of 2021",
-        missing: || java_missing("java-2.8"),
+        needs: &[JAVA_2_8],
         command: |options| java("java-2.8", &compiled("java-2.8"), options),
         ..USUAL
     },
@@ -156,7 +157,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
             Killed,
             Deleted,
         ],
-        missing: || python_missing("kafka"),
+        needs: &[PYTHON_CLIENTS],
         command: |options| python("kafka_python_group.py", options),
         quiet_leader: false,
         ..USUAL
@@ -166,7 +167,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         title: "aiokafka 0.14.0",
         how: "from PyPI; `compat-tests/clients/aiokafka_group.py`",
         scenarios: EAGER,
-        missing: || python_missing("aiokafka"),
+        needs: &[PYTHON_CLIENTS],
         command: |options| python("aiokafka_group.py", options),
         reads_notes: false,
         deletes_groups: false,
@@ -179,7 +180,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         scenarios: &[
             Start, Resume, Metadata, SeekTime, Rebalance, Killed, Deleted, View,
         ],
-        missing: || node_missing("kafkajs"),
+        needs: &[NODE_CLIENTS],
         command: |options| node("kafkajs_group.mjs", options),
         has_none: false,
         ..USUAL
@@ -193,7 +194,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         scenarios: &[
             Start, Resume, SeekTime, Rebalance, Static, Killed, Deleted, View,
         ],
-        missing: || node_missing("@platformatic/kafka"),
+        needs: &[NODE_CLIENTS, NODE_20],
         command: |options| node("platformatic_group.mjs", options),
         strict: false,
         ..USUAL
@@ -203,7 +204,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         title: "@platformatic/kafka 1.35.0, `groupProtocol: 'consumer'`",
         how: "the same program with the new protocol",
         scenarios: &[Start, Resume, SeekTime, Rebalance, Killed, Deleted, View],
-        missing: || node_missing("@platformatic/kafka"),
+        needs: &[NODE_CLIENTS, NODE_20],
         command: |options| node("platformatic_group.mjs", options),
         options: NEW_PROTOCOL,
         strict: false,
@@ -213,7 +214,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         name: "franz-go",
         title: "franz-go 1.22.3",
         how: "a Go module; `compat-tests/clients/go/franz/main.go`",
-        missing: || go_missing("franz"),
+        needs: &[GO_CLIENTS],
         command: |options| program(&go_program("franz"), options),
         // `NoResetOffset` means an offset out of range only.
         has_none: false,
@@ -235,7 +236,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
             Deleted,
             View,
         ],
-        missing: || go_missing("franz"),
+        needs: &[GO_CLIENTS],
         command: |options| program(&go_program("franz"), options),
         options: NEW_PROTOCOL,
         has_none: false,
@@ -246,7 +247,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         title: "sarama 1.61.1",
         how: "a Go module; `compat-tests/clients/go/sarama/main.go`",
         scenarios: EAGER,
-        missing: || go_missing("sarama"),
+        needs: &[GO_CLIENTS],
         command: |options| program(&go_program("sarama"), options),
         has_none: false,
         ..USUAL
@@ -258,7 +259,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
               rebalance it may read again what was committed, with Apache Kafka, too; that nothing \
               is lost is checked",
         scenarios: &[Start, Resume, Rebalance, Killed, Deleted, View],
-        missing: || go_missing("segmentio"),
+        needs: &[GO_CLIENTS],
         command: |options| program(&go_program("segmentio"), options),
         strict: false,
         has_none: false,
@@ -318,11 +319,6 @@ fn compiled(name: &str) -> PathBuf {
     cache().join("clients").join(name)
 }
 
-fn java_missing(name: &str) -> Option<String> {
-    let there = is_installed("java") && compiled(name).join("GroupMember.class").is_file();
-    (!there).then(|| "no java, no javac or no jars: scripts/clients".to_owned())
-}
-
 fn java(name: &str, jars: &Path, options: &Options<'_>) -> Command {
     let mut command = Command::new("java");
     // Small and quick to start; a member lives for seconds.
@@ -337,10 +333,6 @@ fn java(name: &str, jars: &Path, options: &Options<'_>) -> Command {
 
 fn go_program(name: &str) -> PathBuf {
     compiled("go").join(name)
-}
-
-fn go_missing(name: &str) -> Option<String> {
-    (!go_program(name).is_file()).then(|| "no Go that is new enough: scripts/clients".to_owned())
 }
 
 /// kcat has no program around it: its own arguments, and its own words for what happens.

@@ -3,8 +3,8 @@
 use super::clients::GROUP_CLIENTS;
 use super::log::{Kind, at_least_once, of, records};
 use super::{Load, Stage};
-use crate::broker::Broker;
 use anyhow::{Result, ensure};
+use ottla_testkit::broker::Broker;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, Record};
 use ottla_compat_tests::upgrade::{check_file_levels, expect_refusal, expect_status, ottla_ok};
+use ottla_testkit::require;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -91,6 +92,7 @@ fn observe(cluster: &Cluster, what: &str) -> Result<Value> {
 
 #[test]
 fn a_cluster_of_46b5426_is_served_and_is_finalised_only_with_all_its_nodes() -> Result<()> {
+    require!(XZ);
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::planned(folder.path(), 3)?;
     unpack("46b5426", "cluster", folder.path())?;

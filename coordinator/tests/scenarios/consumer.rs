@@ -13,8 +13,8 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::TopicId;
 use uuid::Uuid;
 
-use crate::show::{code, text};
-use crate::words::Words;
+use crate::scenarios::show::{code, text};
+use crate::scenarios::words::Words;
 
 #[derive(Default)]
 pub(crate) struct Cluster {

@@ -100,7 +100,9 @@ pub(crate) fn record(record: &GroupRecord) -> String {
             None => format!("group {group} gone"),
             Some(value) => format!("group {group} {}", generation(value)),
         },
-        GroupRecord::Consumer { group, record } => crate::consumer::record(group, record),
+        GroupRecord::Consumer { group, record } => {
+            crate::scenarios::consumer::record(group, record)
+        }
     }
 }
 

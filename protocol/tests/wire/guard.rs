@@ -150,7 +150,7 @@ pub(crate) fn damage(body: &mut Vec<u8>, rng: &mut StdRng) {
     }
 }
 
-/// How often each version is damaged; `protocol/fuzz/run` tells how to do it for longer.
+/// How often each version is damaged, unless `OTTLA_FUZZ_ROUNDS` says otherwise.
 fn rounds() -> u32 {
     let rounds = std::env::var("OTTLA_FUZZ_ROUNDS");
     rounds.map_or(300, |rounds| {

@@ -1,7 +1,7 @@
 //! The requests of every API the broker serves: the corpus that fuzzing left is replayed, and
-//! mutated for as long as `OTTLA_FUZZ_SECONDS` says (`protocol/fuzz/run` sets it).
+//! mutated for as long as `OTTLA_FUZZ_SECONDS` says.
 //!
-//! `protocol/fuzz/apis.txt` is the list of targets. It is generated from the broker's table of
+//! `fuzz/apis.txt` is the list of targets. It is generated from the broker's table of
 //! APIs, and a test of the broker keeps the two equal.
 
 use std::time::{Duration, Instant};
@@ -35,7 +35,7 @@ struct Target {
 
 fn targets() -> Vec<Target> {
     let only = std::env::var("OTTLA_FUZZ_API").ok();
-    let mut targets: Vec<Target> = lines_of("fuzz", "apis.txt")
+    let mut targets: Vec<Target> = lines_of("../fuzz", "apis.txt")
         .iter()
         .map(|line| target(line))
         .filter(|target| only.as_deref().is_none_or(|only| only == target.facts.name))

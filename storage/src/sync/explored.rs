@@ -8,6 +8,7 @@
 //! includes this file, too.
 
 #![allow(dead_code, unreachable_pub)] // each crate uses what it needs
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)] // only tests use it
 
 use std::fmt::{self, Debug, Display, Formatter};
 use std::ops::{Deref, DerefMut};

@@ -38,8 +38,6 @@ const READERS: u64 = 3;
 /// So large that many a read is of enough bytes to be mapped.
 const VALUE_BYTES: usize = 2_400;
 const KEYS: i64 = 23;
-/// How long each kind of log is read, unless `SECONDS=n` says otherwise.
-const SECONDS: u64 = 4;
 
 /// A log behind a lock, and what was committed to it.
 struct Shared {
@@ -85,7 +83,21 @@ fn readers_beside_compactions_and_truncations_get_what_was_committed() {
     race(true);
 }
 
+/// A machine that did too little in the time gets twice as long, until every way has been used.
 fn race(compacted: bool) {
+    let seconds = ottla_testkit::tier::quick_or_long(2, 4);
+    let mut outcome = Ok(());
+    for doubled in 0..6 {
+        outcome = race_for(compacted, Duration::from_secs(seconds << doubled));
+        if outcome.is_ok() {
+            break;
+        }
+    }
+    outcome.unwrap();
+}
+
+/// Panics if a reader gets a wrong record. An error says what happened too seldom.
+fn race_for(compacted: bool, time: Duration) -> Result<(), String> {
     let root = tempfile::tempdir().unwrap();
     let disk = RealDisk::open(root.path(), &Budget::new(4, 3)).unwrap();
     let config = LogConfig {
@@ -104,9 +116,8 @@ fn race(compacted: bool) {
         truncations: AtomicU64::new(0),
         stop: AtomicBool::new(false),
     };
-    let seconds = std::env::var("SECONDS").map_or(SECONDS, |text| text.parse().unwrap());
-    let until = Instant::now() + Duration::from_secs(seconds);
-    let ways = std::thread::scope(|scope| {
+    let until = Instant::now() + time;
+    let (ways, rounds) = std::thread::scope(|scope| {
         let shared = &shared;
         let readers: Vec<_> = (0..READERS)
             .map(|seed| scope.spawn(move || Reader::new(seed).run(shared, compacted)))
@@ -117,18 +128,19 @@ fn race(compacted: bool) {
         write(shared, until);
         shared.stop.store(true, Ordering::Relaxed);
         let rounds = worker.join().unwrap();
-        assert!(rounds > 2, "{rounds} rounds");
         let mut all = replica.join().unwrap();
         for reader in readers {
             all.add(&reader.join().unwrap());
         }
-        all
+        (all, rounds)
     });
     let end = shared.committed_end().0 as u64;
-    assert!(end > 500 && ways.records > end, "{end} written, {ways:?}");
     let least = ways.tail.min(ways.read).min(ways.viewed).min(ways.sent);
-    assert!(least > 20, "a way to the bytes is hardly used: {ways:?}");
-    assert!(ways.refused > 0 || compacted, "{ways:?}");
+    let is_read = ways.records > end && least > 20 && (ways.refused > 0 || compacted);
+    match rounds > 2 && end > 500 && is_read {
+        true => Ok(()),
+        false => Err(format!("{end} written, {rounds} rounds, {ways:?}")),
+    }
 }
 
 /// Appends, commits, and now and then cuts off what is not committed and writes something else.

@@ -618,7 +618,7 @@ impl World {
     /// A second log over nothing but the segments' bytes must come to the same state.
     fn verify_rebuild(&self, context: &str) {
         let log = self.log.as_ref().unwrap();
-        let copy = crate::seeds::segments_alone(&self.disk, DIR);
+        let copy = crate::log::seeds::segments_alone(&self.disk, DIR);
         let open = OpenLog {
             clean: false,
             synced: false,

@@ -110,7 +110,7 @@ fn nothing_of_what_is_forgotten_is_in_memory() {
         })
     };
     if !is_forgotten(0) {
-        eprintln!("NOT CHECKED: this file system keeps everything in memory");
+        ottla_testkit::needs::not_checked("temporary files are in memory (set TMPDIR to a disk)");
         return;
     }
     for position in [1, 4_095, 4_097, 500_001, (1 << 20) - 1] {

@@ -9,7 +9,7 @@ use ottla_protocol::types::Offset;
 use ottla_storage::log::{Log, LogConfig, OpenLog, ProducerEntry};
 
 use super::world::{DELETE_RETENTION_MS, DIR, Entry, Fate, World};
-use crate::world::read_all;
+use crate::log::world::read_all;
 
 impl World {
     pub(super) fn compact_and_check(&mut self, context: &str) {
@@ -199,7 +199,7 @@ impl World {
         if self.saved.log_start_offset > Offset(0) {
             return;
         }
-        let copy = crate::seeds::segments_alone(&self.disk, DIR);
+        let copy = crate::log::seeds::segments_alone(&self.disk, DIR);
         let open = OpenLog {
             clean: false,
             synced: false,

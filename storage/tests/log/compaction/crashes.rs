@@ -6,7 +6,7 @@ use ottla_storage::disk::memory::{Crash, InjectedError, Injection, Operation};
 use ottla_storage::log::Log;
 
 use super::world::{DIR, World};
-use crate::world::read_all;
+use crate::log::world::read_all;
 
 /// A log with something to do for a round, all of it checkpointed.
 pub(super) fn prepared(seed: u64) -> World {

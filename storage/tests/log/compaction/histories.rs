@@ -8,7 +8,7 @@ use ottla_protocol::types::LeaderEpoch;
 use rand::Rng;
 
 use super::world::{DELETE_RETENTION_MS, World};
-use crate::seeds::{any_crash, seeds};
+use crate::log::seeds::{any_crash, seeds};
 
 #[test]
 fn random_histories_with_compactions_truncations_retention_and_crashes_match_the_model() {

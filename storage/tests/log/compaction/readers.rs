@@ -15,7 +15,7 @@ use rand::{Rng, SeedableRng};
 
 use super::checks::batches_of;
 use super::world::{DIR, Shared};
-use crate::world::{bytes_of, read_all};
+use crate::log::world::{bytes_of, read_all};
 
 /// Readers and a writer on a real disk while rounds, deletions and checkpoints go on.
 #[test]
@@ -37,9 +37,7 @@ fn readers_beside_rounds_never_see_torn_reordered_or_returning_records() {
             scope.spawn(move || read_until(log, stop, reader));
         }
         scope.spawn(|| write_until(&log, &stop));
-        let mut rounds = 0;
-        let started = std::time::Instant::now();
-        while rounds < 60 && started.elapsed().as_secs() < 20 {
+        for _ in 0..ottla_testkit::tier::quick_or_long(20, 60) {
             let flush = log.with_log(|log| log.begin_checkpoint()).unwrap();
             let result = flush.run();
             log.with_log(|log| log.finish_flush(flush, result));
@@ -68,10 +66,8 @@ fn readers_beside_rounds_never_see_torn_reordered_or_returning_records() {
                 &mut remove,
             )
             .unwrap();
-            rounds += 1;
         }
         stop.store(true, Ordering::Relaxed);
-        assert!(rounds > 5, "{rounds}");
     });
     let log = log.0.lock().take().unwrap();
     let bytes = read_all(&log);

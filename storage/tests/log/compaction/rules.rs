@@ -11,7 +11,7 @@ use ottla_storage::log::{Log, LogConfig, Origin};
 
 use super::crashes::prepared;
 use super::world::{DELETE_RETENTION_MS, DIR, Entry, World};
-use crate::world::read_all;
+use crate::log::world::read_all;
 
 #[test]
 fn a_batch_with_a_wrong_checksum_ends_rounds_for_good_and_costs_nothing() {

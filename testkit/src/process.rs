@@ -103,6 +103,21 @@ pub fn wait(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
     }
 }
 
+/// The process that traces a process or thread, if one does.
+pub fn tracer_of(thread: u32) -> Result<Option<u32>> {
+    let status = std::fs::read_to_string(format!("/proc/{thread}/status"))?;
+    let line = status.lines().find_map(|it| it.strip_prefix("TracerPid:"));
+    let tracer: u32 = line.context("no TracerPid")?.trim().parse()?;
+    Ok((tracer != 0).then_some(tracer))
+}
+
+/// The ids of the threads of a process.
+pub fn threads_of(pid: u32) -> Result<Vec<u32>> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))?;
+    let ids = threads.map(|thread| Ok(thread?.file_name().to_string_lossy().parse()?));
+    ids.collect()
+}
+
 /// Asks a process of ours to end, as Ctrl-C or a service manager would.
 pub fn terminate(child: &Child) -> Result<()> {
     run_ok(

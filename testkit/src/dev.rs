@@ -1,30 +1,18 @@
 //! A fresh `ottla dev` on ports of its own, and the binary run against it.
 
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 
-pub(crate) const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
+use crate::broker::ottla_binary;
 
-/// A port that the kernel gives to nobody by itself, for what must be known before or come back.
-#[allow(dead_code, reason = "most tests take any port")]
-pub(crate) fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 10_000 + u16::try_from(std::process::id() % 20_000).unwrap();
-    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    let mut ports = (0..1_000).map(|_| first + NEXT.fetch_add(1, Ordering::Relaxed) % 1_000);
-    ports.find(is_free).unwrap()
-}
-
-pub(crate) struct Broker {
-    pub(crate) process: Child,
+/// The process is killed when this is dropped.
+pub struct Broker {
+    pub process: Child,
     /// Of the Kafka listener.
-    pub(crate) address: String,
+    pub address: String,
     /// Of the HTTP listener.
-    #[allow(dead_code, reason = "not every test asks over HTTP")]
-    pub(crate) http: String,
+    pub http: String,
 }
 
 impl Drop for Broker {
@@ -34,32 +22,33 @@ impl Drop for Broker {
     }
 }
 
+fn binary() -> PathBuf {
+    ottla_binary().expect("the binary is built")
+}
+
 impl Broker {
     /// On free ports; the banner says which.
-    #[allow(dead_code, reason = "one test wants a port of its own")]
-    pub(crate) fn start(data: &Path) -> Broker {
+    pub fn start(data: &Path) -> Broker {
         Broker::start_with(data, 0)
     }
 
     /// With HTTP on a port that is known before, as others learn it from the configuration.
-    pub(crate) fn start_with(data: &Path, http_port: u16) -> Broker {
-        Broker::start_program(Path::new(OTTLA), data, "0", http_port)
+    pub fn start_with(data: &Path, http_port: u16) -> Broker {
+        Broker::start_program(&binary(), data, "0", http_port)
     }
 
     /// With the Kafka listener on this port, as when a broker comes back.
-    #[allow(dead_code, reason = "one test starts it again")]
-    pub(crate) fn start_on(data: &Path, port: &str, http_port: u16) -> Broker {
-        Broker::start_program(Path::new(OTTLA), data, port, http_port)
+    pub fn start_on(data: &Path, port: &str, http_port: u16) -> Broker {
+        Broker::start_program(&binary(), data, port, http_port)
     }
 
     /// With these keys set, each as `key=value`.
-    #[allow(dead_code, reason = "one test wants limits of its own")]
-    pub(crate) fn start_set(data: &Path, settings: &[&str]) -> Broker {
-        Broker::start_all(Path::new(OTTLA), data, "0", 0, settings)
+    pub fn start_set(data: &Path, settings: &[&str]) -> Broker {
+        Broker::start_all(&binary(), data, "0", 0, settings)
     }
 
     /// Another copy of the binary.
-    pub(crate) fn start_program(program: &Path, data: &Path, port: &str, http_port: u16) -> Broker {
+    pub fn start_program(program: &Path, data: &Path, port: &str, http_port: u16) -> Broker {
         Broker::start_all(program, data, port, http_port, &[])
     }
 
@@ -77,15 +66,15 @@ impl Broker {
             .args(settings.iter().flat_map(|setting| ["--override", setting]))
             .stderr(Stdio::piped())
             .spawn()
-            .unwrap();
-        let banner = BufReader::new(process.stderr.take().unwrap());
+            .expect("the binary starts");
+        let banner = BufReader::new(process.stderr.take().expect("it is piped"));
         let mut lines = banner.lines().map_while(Result::ok);
         let mut last_word_of = |name: &str| {
             let line = lines.find(|line| line.trim_start().starts_with(name));
             line.expect("a banner")
                 .split_whitespace()
                 .nth(1)
-                .unwrap()
+                .expect("an address")
                 .to_owned()
         };
         let address = last_word_of("Kafka");
@@ -100,12 +89,11 @@ impl Broker {
     }
 
     /// Runs `ottla` with these arguments.
-    #[allow(dead_code, reason = "the tour runs a shell instead")]
-    pub(crate) fn ottla(&self, arguments: &[&str]) -> Output {
-        Command::new(OTTLA)
+    pub fn ottla(&self, arguments: &[&str]) -> Output {
+        Command::new(binary())
             .args(arguments)
             .env("OTTLA_BOOTSTRAP", &self.address)
             .output()
-            .unwrap()
+            .expect("the binary starts")
     }
 }

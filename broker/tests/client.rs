@@ -1,5 +1,4 @@
 //! A client of one connection for tests that run a broker in their own process.
-#![allow(clippy::unwrap_used, dead_code)]
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

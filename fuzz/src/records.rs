@@ -1,11 +1,10 @@
-//! Any record batch. Length, magic and CRC are corrected first, or nothing would get past them.
-#![no_main]
+//! Any record batch. Length and magic are corrected first, and the CRC may be wrong.
 
-use libfuzzer_sys::fuzz_target;
 use ottla_protocol::RecordBatchView;
+use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::record::{RecordLimits, Records};
 
-fuzz_target!(|data: &[u8]| {
+pub(crate) fn run(data: &[u8]) {
     let mut bytes = data.to_vec();
     if bytes.len() >= 61 {
         let len = bytes.len() as i32 - 12;
@@ -35,4 +34,15 @@ fuzz_target!(|data: &[u8]| {
         }
     }
     assert!(count <= view.header().record_count);
-});
+}
+
+/// A batch of two records in each codec.
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
+    let batch = |codec| {
+        let mut batch = BatchBuilder::new().compression(Compression::from_attributes(codec).ok()?);
+        batch.append(1, Some(b"key"), Some(b"value value value"), &[]);
+        batch.append(2, None, None, &[]);
+        Some(batch.build().ok()?.bytes().to_vec())
+    };
+    (0..5).filter_map(batch).collect()
+}

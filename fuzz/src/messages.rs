@@ -1,18 +1,17 @@
 //! Any body of any API the broker serves (`apis.txt`): what the guard accepts, the codec decodes.
 //! The first three bytes choose API, side and version; `OTTLA_FUZZ_API=Metadata` keeps to one API.
-#![no_main]
 
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use libfuzzer_sys::fuzz_target;
 use ottla_protocol::DecodeError;
 use ottla_protocol::api::{self, ApiFacts};
 use ottla_protocol::fetch_view::FetchRequest;
 use ottla_protocol::guard::{Budget, check_request};
 use ottla_protocol::produce_view::ProduceView;
 
-#[path = "../../tests/wire/any.rs"]
+#[path = "../../protocol/tests/wire/any.rs"]
+#[allow(dead_code, reason = "the tests of the protocol use the rest")]
 mod any;
 
 fn chosen() -> &'static [&'static ApiFacts] {
@@ -21,9 +20,9 @@ fn chosen() -> &'static [&'static ApiFacts] {
         let only = std::env::var("OTTLA_FUZZ_API").ok();
         let wanted = |facts: &&ApiFacts| only.as_deref().is_none_or(|only| only == facts.name);
         let served = include_str!("../apis.txt").lines().skip(1);
-        let key = |line: &str| line.split(' ').next().unwrap().parse().unwrap();
+        let key = |line: &str| line.split(' ').next()?.parse().ok();
         let chosen: Vec<_> = served
-            .map(|line| api::facts(key(line)).unwrap())
+            .map(|line| key(line).and_then(api::facts).expect("a known key"))
             .filter(wanted)
             .collect();
         assert!(!chosen.is_empty(), "OTTLA_FUZZ_API names no API");
@@ -31,7 +30,7 @@ fn chosen() -> &'static [&'static ApiFacts] {
     })
 }
 
-fuzz_target!(|data: &[u8]| {
+pub(crate) fn run(data: &[u8]) {
     let [choice, side, version, body @ ..] = data else {
         return;
     };
@@ -56,4 +55,12 @@ fuzz_target!(|data: &[u8]| {
         // The two count memory differently, so only large bodies may tell them apart.
         assert!(guarded == ours || body.len() > 1024, "{body:02x?}");
     }
-});
+}
+
+/// An empty request of each API.
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
+    let choices = (0u8..).take(chosen().len());
+    choices
+        .map(|choice| [&[choice][..], &[0; 16]].concat())
+        .collect()
+}

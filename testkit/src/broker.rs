@@ -3,12 +3,13 @@
 //! A broker that was started here is killed when its value is dropped. Its log goes to a file in
 //! its folder, and the end of it is part of every error.
 
+use crate::ports::free_port;
 use crate::process::{self, root};
+use crate::wait::PATIENCE;
 use anyhow::{Context as _, Result, bail};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -16,14 +17,17 @@ use std::time::{Duration, Instant};
 /// Names another broker to test: `host:port`, or `kafka` for Apache Kafka from its jars.
 pub const OTHER_BROKER: &str = "OTTLA_COMPAT_BROKER";
 
-/// A debug build on a busy machine is slow to start; a healthy one needs a fraction of this.
-const START_LIMIT: Duration = Duration::from_secs(60);
+/// The `host:port` of the Apache Kafka that `scripts/test` starts.
+const SHARED_KAFKA: &str = "OTTLA_SHARED_KAFKA";
 
-/// The built binary: `OTTLA_BIN`, or what cargo builds now.
+const QUICK_JVM: &str = "-XX:TieredStopAtLevel=1 -XX:-BytecodeVerificationRemote";
+
+/// The built binary: `OTTLA_BIN`, what cargo has built for this test, or what it builds now.
 pub fn ottla_binary() -> Result<PathBuf> {
     static BUILT: std::sync::OnceLock<std::result::Result<PathBuf, String>> =
         std::sync::OnceLock::new();
-    if let Some(binary) = std::env::var_os("OTTLA_BIN") {
+    let named = ["OTTLA_BIN", "CARGO_BIN_EXE_ottla"].map(std::env::var_os);
+    if let Some(binary) = named.into_iter().flatten().next() {
         return Ok(PathBuf::from(binary));
     }
     let built = BUILT.get_or_init(|| build_ottla().map_err(|error| format!("{error:#}")));
@@ -47,21 +51,6 @@ fn build_ottla() -> Result<PathBuf> {
         .and_then(Path::parent)
         .context("the test has a folder")?;
     Ok(deps.join("ottla"))
-}
-
-/// A port that is free and that the kernel gives to nobody by itself. A port of its own choosing
-/// (`bind` to 0) may go to some client's connection before the broker, which starts for seconds if
-/// it is Apache Kafka, has bound it.
-pub fn free_port() -> Result<u16> {
-    let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")?;
-    let lowest = range.split_whitespace().next().context("a range")?;
-    // A machine that gives away nearly all of them leaves nothing better than chance.
-    let end = Some(lowest.parse::<u16>()?).filter(|lowest| *lowest > 11_000);
-    let mut rng = StdRng::from_os_rng();
-    (0..1_000)
-        .map(|_| rng.random_range(10_000..end.unwrap_or(u16::MAX)))
-        .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
-        .context("no free port")
 }
 
 /// How a broker is to be started.
@@ -197,17 +186,37 @@ impl Broker {
     /// The broker that the environment asks for; by default ours, fresh, with changed settings.
     pub fn from_environment(change: impl FnOnce(Settings) -> Settings) -> Result<Broker> {
         match std::env::var(OTHER_BROKER) {
-            Ok(bootstrap) if bootstrap != "kafka" => {
-                let settings = Settings::new(Path::new("/nonexistent"))?;
-                Ok(Broker {
-                    settings,
-                    child: None,
-                    bootstrap,
-                    _folder: None,
-                })
-            }
+            Ok(bootstrap) if bootstrap != "kafka" => Broker::external(bootstrap),
             _ => Broker::start_fresh(change),
         }
+    }
+
+    fn external(bootstrap: String) -> Result<Broker> {
+        Ok(Broker {
+            settings: Settings::new(Path::new("/nonexistent"))?,
+            child: None,
+            bootstrap,
+            _folder: None,
+        })
+    }
+
+    /// Apache Kafka with its default configuration, which other tests of the run use as well. The
+    /// caller uses topic names of its own and changes nothing that affects them.
+    pub fn shared_apache_kafka() -> Result<Broker> {
+        let Ok(bootstrap) = std::env::var(SHARED_KAFKA) else {
+            return Broker::start_apache_kafka(&[]);
+        };
+        let mut broker = Broker::external(bootstrap)?;
+        broker.wait_until(|broker| broker.ping().is_ok())?;
+        Ok(broker)
+    }
+
+    /// Sends an ApiVersions request and waits for the first bytes of the answer.
+    fn ping(&self) -> std::io::Result<()> {
+        let mut stream = TcpStream::connect(&self.bootstrap)?;
+        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0])?;
+        stream.read_exact(&mut [0; 8])
     }
 
     /// Ours, in a new temporary folder (or Apache Kafka with the same properties, to check the test
@@ -278,6 +287,8 @@ impl Broker {
             .append(true)
             .open(settings.log_path())?;
         let mut command = Command::new(root().join("scripts/kafka-server"));
+        // It lives for seconds: the optimising compiler and verification would double its CPU time.
+        command.env("JAVA_TOOL_OPTIONS", QUICK_JVM);
         command.arg(&settings.folder).arg(settings.port.to_string());
         command.arg(settings.http_port.to_string());
         command.args(
@@ -297,7 +308,7 @@ impl Broker {
             bootstrap,
             _folder: None,
         };
-        broker.wait_until(|broker| crate::wire::api_versions(&broker.bootstrap).is_ok())?;
+        broker.wait_until(|broker| broker.ping().is_ok())?;
         Ok(broker)
     }
 
@@ -314,14 +325,14 @@ impl Broker {
     }
 
     fn wait_until(&mut self, ready: impl Fn(&Broker) -> bool) -> Result<()> {
-        let deadline = Instant::now() + START_LIMIT;
+        let deadline = Instant::now() + PATIENCE;
         while !ready(self) {
             if let Some(status) = self.exit_status() {
                 bail!("the broker ended ({status}):\n{}", self.settings.log_tail());
             }
             if Instant::now() > deadline {
                 bail!(
-                    "not ready after {START_LIMIT:?}:\n{}",
+                    "not ready after {PATIENCE:?}:\n{}",
                     self.settings.log_tail()
                 );
             }
@@ -361,12 +372,12 @@ impl Broker {
             .take()
             .context("only a broker of ours is stopped")?;
         process::terminate(&child)?;
-        match process::wait(&mut child, Duration::from_secs(30)) {
+        match process::wait(&mut child, PATIENCE) {
             Some(status) if status.success() => Ok(self.settings.clone()),
             Some(status) => bail!("shut down with {status}:\n{}", self.settings.log_tail()),
             None => {
                 child.kill()?;
-                bail!("did not shut down in 30 s:\n{}", self.settings.log_tail())
+                bail!("it did not shut down:\n{}", self.settings.log_tail())
             }
         }
     }
@@ -383,19 +394,11 @@ impl Broker {
 
     /// The status and body of a GET on the HTTP listener.
     pub fn http_get(&self, path: &str) -> Result<(u16, String)> {
-        let mut stream = TcpStream::connect((&*self.settings.host, self.settings.http_port))?;
-        stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-        write!(
-            stream,
-            "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
-        )?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        let status = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
-        let body = answer
-            .split_once("\r\n\r\n")
-            .map(|(_, body)| body.to_owned());
-        Ok((status.context("no HTTP status")?, body.unwrap_or_default()))
+        crate::http::get(&self.http_address(), path)
+    }
+
+    pub fn http_address(&self) -> String {
+        format!("{}:{}", self.settings.host, self.settings.http_port)
     }
 }
 

@@ -5,8 +5,6 @@
 //! Each line is `at MILLIS COMMAND ...`; time passes up to there first. After every line the
 //! invariants are checked, and that a coordinator loaded from the bytes of the log is equal.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
-
 mod consumer;
 mod show;
 mod words;

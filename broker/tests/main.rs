@@ -1,0 +1,13 @@
+//! The integration tests of this crate, as one binary. Each file of this folder is a module.
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    clippy::disallowed_types
+)]
+
+mod apis_like_kafka;
+mod boot;
+mod client;
+mod docs;
+mod log_dirs;
+mod tidy;

@@ -1,0 +1,40 @@
+//! The integration tests of this crate, as one binary. Each file of this folder is a module.
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    clippy::disallowed_types
+)]
+
+mod archived_state;
+mod backup;
+mod cluster;
+mod completion;
+mod group;
+mod http;
+mod http_login;
+mod image;
+mod leaders;
+mod messages;
+mod mirror;
+mod operate;
+mod package;
+mod quotas;
+mod reference;
+mod registry;
+mod restore;
+mod rights;
+mod schema;
+mod server;
+mod state;
+mod storage;
+mod talk;
+mod topic;
+mod tour;
+mod transactions;
+mod tree;
+
+const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
+
+fn free_port() -> u16 {
+    ottla_testkit::ports::free_port().unwrap()
+}

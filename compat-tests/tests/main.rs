@@ -1,0 +1,42 @@
+//! The integration tests of this crate, as one binary. Each file of this folder is a module.
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    clippy::disallowed_types
+)]
+
+mod admin_tools;
+mod adopt;
+mod archive;
+mod bombs;
+mod command_line;
+mod crowd;
+mod data_folder;
+mod density;
+mod descriptors;
+mod group_tool;
+mod health;
+mod hostile;
+mod hostile_groups;
+mod http;
+mod hung_disk;
+mod kill;
+mod kill_groups;
+mod known_clients;
+mod link;
+mod log_dir_tools;
+mod login;
+mod lost_disks;
+mod monitoring;
+mod pipelines;
+mod power;
+mod recompression;
+mod released;
+mod restarts;
+mod security_tools;
+mod serializers;
+mod start;
+mod three_brokers;
+mod tls;
+mod transactions;
+mod views;

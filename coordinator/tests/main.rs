@@ -1,0 +1,13 @@
+//! The integration tests of this crate, as one binary. Each file of this folder is a module.
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    clippy::disallowed_types
+)]
+
+mod foreign_records;
+mod pending_offsets;
+mod random;
+mod random_consumers;
+mod scale;
+mod scenarios;

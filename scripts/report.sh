@@ -1,0 +1,18 @@
+# shellcheck shell=bash
+# Sourced by scripts/test and the scripts that it calls: what was not checked.
+
+# not_checked WHAT WHY: the shell's side of testkit/src/needs.rs. Fails if CI is set.
+not_checked() {
+    echo "NOT CHECKED: $1: $2" >&2
+    [ -z "${OTTLA_NOT_CHECKED:-}" ] || printf '%s\t%s\n' "$2" "$1" >>"$OTTLA_NOT_CHECKED"
+    [ "${CI:-false}" = false ]
+}
+
+# with PROGRAM WHAT COMMAND...: runs the command if the program is installed.
+with() {
+    if command -v "$1" >/dev/null; then
+        "${@:3}"
+    else
+        not_checked "$2" "$1 is not installed (scripts/setup --all, as root)"
+    fi
+}

@@ -1,0 +1,11 @@
+//! The integration tests of this crate, as one binary. Each file of this folder is a module.
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    clippy::disallowed_types
+)]
+
+mod decision;
+mod quota;
+mod sasl;
+mod tls;

@@ -1,0 +1,222 @@
+//! Tools and privileges that a test may lack, and the report of what was not checked.
+//!
+//! A test begins with `require!(KCAT, JAVA);`. If one of them is missing, the test returns, and
+//! `scripts/test` lists it at the end. With `CI` set the test fails.
+
+use crate::process::{cache, is_installed};
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::process::Command;
+
+/// Something that a test needs of the machine.
+#[derive(Clone, Copy)]
+pub struct Need {
+    /// The reason in the report, with what to do about it.
+    pub if_missing: &'static str,
+    pub is_met: fn() -> bool,
+}
+
+macro_rules! programs {
+    ($($name:ident = $program:literal;)*) => {
+        $(pub const $name: Need = Need {
+            if_missing: concat!($program, " is not installed (scripts/setup --all, as root)"),
+            is_met: || is_installed($program),
+        };)*
+    };
+}
+
+programs! {
+    CURL = "curl";
+    DPKG = "dpkg-shlibdeps";
+    JQ = "jq";
+    KCAT = "kcat";
+    OPENSSL = "openssl";
+    PYTHON3 = "python3";
+    SQLITE = "sqlite3";
+    VALGRIND = "valgrind";
+    XZ = "xz";
+}
+
+pub const JAVA: Need = Need {
+    if_missing: "Apache Kafka's jars are not installed (scripts/clients, with a JDK and Maven)",
+    is_met: || is_installed("java") && is_cached("clients/java/installed"),
+};
+pub const JAVA_2_8: Need = Need {
+    if_missing: "the Java client 2.8 is not installed (scripts/clients, with a JDK and Maven)",
+    is_met: || is_installed("java") && is_cached("clients/java-2.8/installed"),
+};
+pub const MIRROR_MAKER: Need = Need {
+    if_missing: "MirrorMaker is not installed (scripts/clients, with a JDK and Maven)",
+    is_met: || is_installed("java") && is_cached("kafka/mirror"),
+};
+pub const PYTHON_CLIENTS: Need = Need {
+    if_missing: "the Python clients are not installed (scripts/clients, with python3-venv)",
+    is_met: || is_cached("clients/python.installed"),
+};
+pub const NODE_CLIENTS: Need = Need {
+    if_missing: "the Node clients are not installed (scripts/clients, with npm)",
+    is_met: || is_installed("node") && is_cached("clients/node.installed"),
+};
+pub const NODE_20: Need = Need {
+    if_missing: "Node.js 20.19 or later is not installed",
+    is_met: || {
+        let check = "const [major, minor] = process.versions.node.split('.').map(Number);
+                     process.exit(major * 100 + minor >= 2019 ? 0 : 1)";
+        succeeds("node", &["-e", check])
+    },
+};
+pub const GO_CLIENTS: Need = Need {
+    if_missing: "the Go clients are not installed (scripts/clients, with Go 1.21 or later)",
+    is_met: || is_cached("clients/go.installed"),
+};
+pub const SCHEMATHESIS: Need = Need {
+    if_missing: "schemathesis is not installed (scripts/clients, with python3-venv)",
+    is_met: || is_cached("clients/schemathesis.installed"),
+};
+pub const S3_SERVER: Need = Need {
+    if_missing: "SeaweedFS is not installed (scripts/clients, with micromamba or weed)",
+    is_met: || is_cached("seaweedfs/bin/weed"),
+};
+pub const PROMETHEUS: Need = Need {
+    if_missing: "Prometheus is not installed (scripts/setup --all)",
+    is_met: || is_cached("prometheus/usr/bin/promtool"),
+};
+pub const BROWSER: Need = Need {
+    if_missing: "Chromium or npm is not installed (scripts/setup --all, as root)",
+    is_met: || {
+        let has_chromium = is_installed("chromium") || std::env::var_os("CHROMIUM").is_some();
+        has_chromium && is_installed("npm")
+    },
+};
+pub const FAKETIME: Need = Need {
+    if_missing: "libfaketime is not installed (scripts/setup --all, as root)",
+    is_met: || faketime_library().is_some(),
+};
+pub const STRACE: Need = Need {
+    if_missing: "strace is not installed (scripts/setup --all, as root), or may not trace",
+    is_met: || succeeds("strace", &["-o", "/dev/null", "true"]),
+};
+/// Yama lets only root trace a process that is not the tracer's own child.
+pub const STRACE_ATTACH: Need = Need {
+    if_missing: "strace is not installed, or may not attach to a process (run as root)",
+    is_met: || {
+        let attach = "strace -qq -o /dev/null -p $$ & \
+                      while kill -0 $! && grep -q 'TracerPid:.0$' /proc/$$/status; do :; done; \
+                      ! grep -q 'TracerPid:.0$' /proc/$$/status";
+        succeeds("sh", &["-c", attach])
+    },
+};
+pub const NAMESPACES: Need = Need {
+    if_missing: "this user may not create namespaces (run as root)",
+    is_met: || succeeds("unshare", &["--mount", "--net", "--pid", "--fork", "true"]),
+};
+
+fn is_cached(path: &str) -> bool {
+    cache().join(path).exists()
+}
+
+fn succeeds(program: &str, arguments: &[&str]) -> bool {
+    let output = Command::new(program).args(arguments).output();
+    output.is_ok_and(|output| output.status.success())
+}
+
+/// The library that makes the clocks of a process jump.
+pub fn faketime_library() -> Option<PathBuf> {
+    let folders = std::fs::read_dir("/usr/lib").ok()?.flatten();
+    let mut paths = folders.map(|folder| folder.path().join("faketime/libfaketime.so.1"));
+    paths.find(|path| path.is_file())
+}
+
+/// Whether all needs are met. Reports the calling test as not checked if one is not.
+pub fn have(needs: &[Need]) -> bool {
+    have_for(&test_name(), needs)
+}
+
+/// The same for a test whose thread does not have its name.
+pub fn have_for(test: &str, needs: &[Need]) -> bool {
+    let missing = needs.iter().filter(|need| !(need.is_met)());
+    missing.map(|need| report(test, need.if_missing)).count() == 0
+}
+
+/// Reports that the calling test, or a part of it, did not run.
+pub fn not_checked(why: &str) {
+    report(&test_name(), why);
+}
+
+fn test_name() -> String {
+    let thread = std::thread::current();
+    let name = std::env::var("NEXTEST_TEST_NAME");
+    name.unwrap_or_else(|_| thread.name().unwrap_or("a test").to_owned())
+}
+
+/// Adds a line to the file that `scripts/test` names, and panics if `CI` is set.
+fn report(test: &str, why: &str) {
+    // The test harness would capture what `eprintln!` prints.
+    let _ = writeln!(std::io::stderr(), "NOT CHECKED: {test}: {why}");
+    if let Some(list) = std::env::var_os("OTTLA_NOT_CHECKED") {
+        let file = std::fs::File::options().append(true).open(list);
+        let line = format!("{}\t{test}\n", why.replace('\n', " "));
+        file.and_then(|mut file| file.write_all(line.as_bytes()))
+            .expect("OTTLA_NOT_CHECKED names a file that can be written");
+    }
+    let is_ci = std::env::var_os("CI").is_some_and(|ci| !ci.is_empty() && ci != "false");
+    assert!(!is_ci, "CI is set, so every test must run: {why}");
+}
+
+/// What a test returns when it did not run.
+pub trait Skipped {
+    fn skipped() -> Self;
+}
+
+impl Skipped for () {
+    fn skipped() {}
+}
+
+impl<E> Skipped for Result<(), E> {
+    fn skipped() -> Self {
+        Ok(())
+    }
+}
+
+/// Returns from the test unless these needs are met. The constants of [`crate::needs`] are in
+/// scope in the arguments.
+#[macro_export]
+macro_rules! require {
+    ($($need:expr),+) => {{
+        use $crate::needs::*;
+        if !have(&[$($need),+]) {
+            return Skipped::skipped();
+        }
+    }};
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ABSENT: Need = Need {
+        if_missing: "it is absent",
+        is_met: || false,
+    };
+
+    #[test]
+    fn a_missing_need_is_listed_and_fails_only_in_ci() {
+        if std::env::var_os("OTTLA_CHILD").is_some() {
+            require!(ABSENT);
+            panic!("the test went on");
+        }
+        let name = test_name();
+        for (ci, passes) in [("", true), ("false", true), ("true", false)] {
+            let list = tempfile::NamedTempFile::new().unwrap();
+            let output = Command::new(std::env::current_exe().unwrap())
+                .args(["--exact", &name])
+                .envs([("OTTLA_CHILD", "1"), ("CI", ci)])
+                .env("OTTLA_NOT_CHECKED", list.path())
+                .output()
+                .unwrap();
+            assert_eq!(output.status.success(), passes, "CI={ci}");
+            let listed = std::fs::read_to_string(list.path()).unwrap();
+            assert_eq!(listed, format!("it is absent\t{name}\n"));
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Ports for servers that a test starts later, or starts again on the same port.
+
+use anyhow::{Context as _, Result};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use std::collections::VecDeque;
+use std::net::{TcpListener, UdpSocket};
+use std::sync::{Mutex, PoisonError};
+
+/// `scripts/test` uses ports below this one.
+const LOWEST: u16 = 10_000;
+/// A reservation holds a descriptor, and `cargo test` runs many tests in one process.
+const RESERVED_MAX: usize = 256;
+
+/// A free TCP port that no other test gets while this process lives.
+///
+/// The port is below the range from which the kernel gives ports to clients. A UDP socket with the
+/// same number reserves it against other test processes while no server listens on it.
+pub fn free_port() -> Result<u16> {
+    static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
+    let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")?;
+    let ephemeral = range.split_whitespace().next().context("a range")?;
+    // If the kernel may give away nearly all ports, any port is as good as another.
+    let end = Some(ephemeral.parse::<u16>()?).filter(|first| *first > LOWEST + 1_000);
+    let mut rng = StdRng::from_os_rng();
+    let (port, reservation) = (0..1_000)
+        .map(|_| rng.random_range(LOWEST..end.unwrap_or(u16::MAX)))
+        .find_map(|port| Some((port, reserve(port)?)))
+        .context("no free port")?;
+    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    if reserved.len() == RESERVED_MAX {
+        reserved.pop_front();
+    }
+    reserved.push_back(reservation);
+    Ok(port)
+}
+
+fn reserve(port: u16) -> Option<UdpSocket> {
+    let reservation = UdpSocket::bind(("127.0.0.1", port)).ok()?;
+    TcpListener::bind(("127.0.0.1", port)).ok()?;
+    Some(reservation)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_cannot_be_reserved_twice_and_a_server_can_listen_on_it() {
+        let port = free_port().unwrap();
+        assert!(reserve(port).is_none());
+        TcpListener::bind(("127.0.0.1", port)).unwrap();
+    }
+}
