@@ -1,5 +1,6 @@
 //! HTTP and the console of a secured broker: the users, ACLs and quotas of the Kafka listeners.
 
+use ottla_testkit::needs::{BROWSER, have};
 use ottla_testkit::require;
 use std::process::Command;
 
@@ -10,12 +11,13 @@ const SCRIPT: &str = include_str!("http_login.sh");
 
 #[test]
 fn every_route_has_the_rights_of_its_user() {
-    require!(BROWSER, CURL, JQ, OPENSSL);
+    require!(CURL, JQ, OPENSSL);
     let folder = tempfile::tempdir().unwrap();
     let output = Command::new("timeout")
         .args(["180", "bash", "-c", SCRIPT])
         .envs([
             ("OTTLA", OTTLA),
+            ("HAS_BROWSER", &have(&[BROWSER]).to_string()),
             ("ROOT", concat!(env!("CARGO_MANIFEST_DIR"), "/..")),
         ])
         .envs(["KAFKA", "HTTP", "HTTPS", "SCHEMAS"].map(|name| (name, free_port().to_string())))

@@ -149,7 +149,7 @@ has hidden
 is 200 reader '/api/v1/topics/shop-cli/records?decode'
 lacks hidden
 
-"$ROOT/scripts/console" login "http://127.0.0.1:$HTTP"
+if "$HAS_BROWSER"; then "$ROOT/scripts/console" login "http://127.0.0.1:$HTTP"; fi
 
 jq -c 'select(.allowed | not) | [.principal, .host, .operation // .mechanism]' audit.log >body
 has '"User:writer","127.0.0.2","DESCRIBE"'

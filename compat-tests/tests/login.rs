@@ -110,7 +110,14 @@ fn client(name: &str) -> Command {
 
 #[test]
 fn every_client_logs_in_with_every_mechanism_and_understands_a_refusal() -> Result<()> {
-    require!(GO_CLIENTS, JAVA, NODE_CLIENTS, OPENSSL, PYTHON_CLIENTS);
+    require!(
+        GO_CLIENTS,
+        JAVA,
+        NODE_CLIENTS,
+        NODE_20,
+        OPENSSL,
+        PYTHON_CLIENTS
+    );
     let (broker, issuer) = start()?;
     let bootstrap = broker.bootstrap();
     succeeded(ottla(

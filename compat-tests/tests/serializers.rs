@@ -19,7 +19,14 @@ fn printed(program: impl Into<PathBuf>, arguments: &str) -> Result<String> {
 
 #[test]
 fn serializers_of_every_language_understand_each_other() -> Result<()> {
-    require!(CURL, GO_CLIENTS, NODE_CLIENTS, PYTHON_CLIENTS);
+    require!(
+        CURL,
+        GO_CLIENTS,
+        NODE_CLIENTS,
+        NODE_20,
+        PROTO_IMPORTS,
+        PYTHON_CLIENTS
+    );
     let folder = tempfile::tempdir()?;
     let cluster = Cluster::start(folder.path(), 3)?;
     let bootstrap = format!("127.0.0.1:{}", cluster.settings(1).port);

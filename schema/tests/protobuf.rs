@@ -1,6 +1,7 @@
 //! Protobuf through the crate's door. protoc is the judge of the printer; the verdicts on pairs of
 //! schemas are in `pairs.rs`.
 
+use ottla_testkit::require;
 use std::path::Path;
 use std::process::Command;
 
@@ -162,6 +163,7 @@ fn protoc(folder: &Path, texts: &[String]) -> Vec<FileDescriptor> {
 
 #[test]
 fn protoc_makes_the_same_of_a_file_and_of_its_print_and_its_descriptor_prints_alike() {
+    require!(PROTO_IMPORTS);
     let (folder, mut runner) = (tempfile::tempdir().unwrap(), TestRunner::deterministic());
     let mut file = || files().new_tree(&mut runner).unwrap().current();
     let texts: Vec<_> = (0..40)

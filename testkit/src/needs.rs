@@ -82,11 +82,15 @@ pub const PROMETHEUS: Need = Need {
     is_met: || is_cached("prometheus/usr/bin/promtool"),
 };
 pub const BROWSER: Need = Need {
-    if_missing: "Chromium or npm is not installed (scripts/setup --all, as root)",
+    if_missing: "Chromium, or Node.js 20 with npm, is not installed",
     is_met: || {
         let has_chromium = is_installed("chromium") || std::env::var_os("CHROMIUM").is_some();
-        has_chromium && is_installed("npm")
+        has_chromium && is_installed("npm") && (NODE_20.is_met)()
     },
+};
+pub const PROTO_IMPORTS: Need = Need {
+    if_missing: "libprotobuf-dev is not installed (scripts/setup --all, as root)",
+    is_met: || PathBuf::from("/usr/include/google/protobuf/timestamp.proto").exists(),
 };
 pub const FAKETIME: Need = Need {
     if_missing: "libfaketime is not installed (scripts/setup --all, as root)",
