@@ -20,8 +20,6 @@ pub const OTHER_BROKER: &str = "OTTLA_COMPAT_BROKER";
 /// The `host:port` of the Apache Kafka that `scripts/test` starts.
 const SHARED_KAFKA: &str = "OTTLA_SHARED_KAFKA";
 
-const QUICK_JVM: &str = "-XX:TieredStopAtLevel=1 -XX:-BytecodeVerificationRemote";
-
 /// The built binary: `OTTLA_BIN`, what cargo has built for this test, or what it builds now.
 pub fn ottla_binary() -> Result<PathBuf> {
     static BUILT: std::sync::OnceLock<std::result::Result<PathBuf, String>> =
@@ -287,8 +285,8 @@ impl Broker {
             .append(true)
             .open(settings.log_path())?;
         let mut command = Command::new(root().join("scripts/kafka-server"));
-        // It lives for seconds: the optimising compiler and verification would double its CPU time.
-        command.env("JAVA_TOOL_OPTIONS", QUICK_JVM);
+        // It lives for seconds: the optimising compiler would cost more than it saves.
+        command.env("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1");
         command.arg(&settings.folder).arg(settings.port.to_string());
         command.arg(settings.http_port.to_string());
         command.args(
