@@ -17,6 +17,8 @@ use ottla_config::Config;
 /// Descriptors that are neither segment files nor clients: listeners, HTTP, the metadata log, the
 /// image of groups, event queues, and opens that are over in a moment.
 const OTHER: u64 = 512;
+/// An idle broker holds about 24 of those, however low its limit is.
+const OTHER_MIN: u64 = 32;
 /// Without clients, segment files may take this share of the descriptors, and at most so many ...
 const FILES_SHARE: u64 = 2;
 const FILES_MAX: u64 = 16_384;
@@ -58,7 +60,7 @@ impl Descriptors {
     pub(super) fn connections_max(&self) -> u32 {
         let held = self.budget.as_ref().map_or(0, |budget| budget.open_files());
         let files = self.files_kept.max(held as u64);
-        let left = self.limit.saturating_sub(self.other() + files).max(1);
+        let left = self.limit.saturating_sub(other(self.limit) + files).max(1);
         u32::try_from(left).unwrap_or(u32::MAX)
     }
 
@@ -68,15 +70,15 @@ impl Descriptors {
         let Some(budget) = &self.budget else {
             return;
         };
-        let taken = self.other() + u64::from(connections);
+        let taken = other(self.limit) + u64::from(connections);
         let files = self.limit.saturating_sub(taken);
         budget.set_open_files_max(files.clamp(self.files_kept, self.files_max) as usize);
     }
+}
 
-    /// A process with few descriptors cannot keep so many aside.
-    fn other(&self) -> u64 {
-        OTHER.min(self.limit / 4)
-    }
+/// A process with few descriptors cannot keep so many aside.
+fn other(limit: u64) -> u64 {
+    (limit / 4).clamp(OTHER_MIN, OTHER).min(limit / 2)
 }
 
 /// Most segment files at a time.
@@ -86,7 +88,10 @@ pub(super) fn files_max(config: &Config) -> usize {
 
 fn files_max_of(limit: u64, files_wanted: u64) -> u64 {
     match files_wanted {
-        0 => (limit / FILES_SHARE).min(FILES_MAX),
+        // A quarter is always left for clients.
+        0 => (limit / FILES_SHARE)
+            .min(FILES_MAX)
+            .min(limit - other(limit) - limit / 4),
         wanted => wanted,
     }
 }
@@ -113,7 +118,8 @@ mod tests {
         let descriptors = Descriptors::new(20_000, 0, None);
         assert_eq!(descriptors.connections_max(), 20_000 - 512 - 625);
         assert!(Descriptors::new(1024, 0, None).connections_max() > 700);
-        assert_eq!(Descriptors::new(2, 0, None).connections_max(), 2);
+        assert_eq!(Descriptors::new(64, 0, None).connections_max(), 64 - 32 - 2);
+        assert_eq!(Descriptors::new(2, 0, None).connections_max(), 1);
     }
 
     #[test]
