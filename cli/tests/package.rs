@@ -1,5 +1,6 @@
 //! What `scripts/package` builds is installed and started, with the binary of this test inside.
 
+use ottla_testkit::needs::{SYSTEMD, have};
 use ottla_testkit::require;
 use std::ffi::OsStr;
 use std::fs;
@@ -84,6 +85,8 @@ fn the_debian_package_serves_as_its_user(package: &Path, folder: &Path) {
     fs::create_dir(&copy).unwrap();
     let own = ["--mount", "--net", "--pid", "--fork", "--kill-child"];
     require!(NAMESPACES);
+    // The script verifies the unit file if it can.
+    have(&[SYSTEMD]);
     let script = root().join("cli/tests/package/install.sh");
     let mut unshare = Command::new("unshare");
     done(unshare.args(own).arg(script).arg(package).arg(&copy));

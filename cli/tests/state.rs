@@ -142,6 +142,7 @@ fn keys_that_two_clients_place_differently_have_one_value_and_are_put_back_for_e
 
 #[test]
 fn a_revert_is_all_or_nothing_and_names_what_others_wrote_meanwhile() {
+    require!(JQ);
     let sh = Shell::new();
     sh.run("create t -p 1; put t a=1; printf 'big=%02000000d' 0 | put t -z gzip; put t a=2 big=");
     sh.tells(1, "ottla state revert t --at 0:2 -y", "key \"big\"");
@@ -167,6 +168,7 @@ fn a_revert_is_all_or_nothing_and_names_what_others_wrote_meanwhile() {
 
 #[test]
 fn a_copy_keeps_its_records_and_follows_a_transaction_that_was_open_at_the_cut_once() {
+    require!(JQ);
     let sh = Shell::new();
     sh.run(
         r"create t -p 2 -c cleanup.policy=compact
@@ -264,6 +266,7 @@ changed,h,headers,"",by=me"#;
 
 #[test]
 fn a_file_has_one_digest_however_it_was_saved_and_what_is_wrong_with_it_is_named() {
+    require!(JQ);
     let sh = Shell::new();
     sh.run(
         r#"create t -p 2; put t ü=1 '7={"a": 1}' -H by=me

@@ -63,7 +63,7 @@ int main(int count, char **words) {
 
 /// What a test with a [`Disk`] needs.
 pub const MOUNTS: Need = Need {
-    if_missing: "this user may not mount file system images (run as root)",
+    if_missing: "file system images cannot be mounted (this needs root, loop devices and mkfs.ext4)",
     is_met: || try_a_power_cut().is_ok(),
 };
 

@@ -7,7 +7,7 @@ use ottla_compat_tests::rust_client::{self as client, Producer, Record};
 use ottla_compat_tests::s3::proxy::{Mishap, Proxy};
 use ottla_compat_tests::s3::{ACCESS_KEY, BUCKET, S3, SECRET};
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
-use ottla_testkit::process::{Output, run, run_ok};
+use ottla_testkit::process::{Output, run};
 use ottla_testkit::require;
 use ottla_testkit::wait::until_true;
 use std::path::Path;
@@ -67,12 +67,10 @@ fn says(broker: &Settings, words: &str) -> Result<()> {
 
 /// The sum over its labels.
 fn metric(broker: &Settings, name: &str) -> Result<f64> {
-    let url = format!("http://127.0.0.1:{}/metrics", broker.http_port);
-    let page = run_ok(
-        Command::new("curl").args(["-sSf", "--noproxy", "*", &url]),
-        b"",
-    )?;
-    let lines = page.stdout.lines().filter(|line| line.starts_with(name));
+    let (status, page) =
+        ottla_testkit::http::get(&format!("127.0.0.1:{}", broker.http_port), "/metrics")?;
+    ensure!(status == 200, "{page}");
+    let lines = page.lines().filter(|line| line.starts_with(name));
     Ok(lines
         .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
         .sum())

@@ -284,6 +284,7 @@ fn a_stop_ends_streams_and_memberships_and_events_go_on_where_they_were() -> Res
 #[test]
 fn any_broker_serves_the_cluster_and_a_leader_that_freezes_or_dies_costs_no_request() -> Result<()>
 {
+    require!(CURL);
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::start(folder.path(), 3)?;
     let [one, two] = [1, 2].map(|number| Http(cluster.settings(number).http_port));

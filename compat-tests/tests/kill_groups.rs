@@ -40,6 +40,11 @@ fn raise(to: &Mutex<BTreeMap<Key, i64>>, key: &Key, offset: i64) {
 }
 
 impl Promises {
+    fn of_team(&self) -> i64 {
+        let all = self.acknowledged().into_iter();
+        all.filter(|(key, _)| key.0 == TEAM).map(|it| it.1).sum()
+    }
+
     fn acknowledged(&self) -> BTreeMap<Key, i64> {
         let known = self.acknowledged.lock();
         known.expect("no test panics while it holds this").clone()
@@ -250,7 +255,13 @@ fn rounds(mut broker: Broker, promises: &Promises) -> Result<Broker> {
     let seed = StdRng::from_os_rng().random::<u64>();
     println!("seed {seed}");
     let mut rng = StdRng::seed_from_u64(seed);
-    for round in 0..quick_or_long(16, 50) {
+    for round in 0..200 {
+        // A slow machine needs more rounds until the group has committed and images were used.
+        let is_covered =
+            promises.of_team() > 0 && starts_with_images(&broker.settings().log_text()) > 2;
+        if round >= quick_or_long(16, 50) && is_covered {
+            break;
+        }
         // Now and then it lives long enough for its image to follow.
         let longest_ms = if round % 4 == 0 { 1_800 } else { 200 };
         let run_for = Duration::from_millis(rng.random_range(longest_ms / 2..longest_ms));
@@ -314,13 +325,7 @@ fn kills_lose_no_committed_offset_and_move_none_back() -> Result<()> {
         }
         broker
     })?;
-    let teams = promises.acknowledged();
-    let team: i64 = teams
-        .iter()
-        .filter(|((g, _), _)| g == TEAM)
-        .map(|(_, o)| o)
-        .sum();
-    ensure!(team > 0, "the group never committed");
+    ensure!(promises.of_team() > 0, "the group never committed");
     // After a clean shutdown the image alone knows everything.
     let settings = broker.stop()?;
     let broker = Broker::start(settings)?;

@@ -306,6 +306,7 @@ fn missing(broker: &Broker, surface: &Surface) -> Result<Vec<String>> {
 #[test]
 fn a_released_versions_clean_directory_is_served_and_all_that_it_offered_is_offered() -> Result<()>
 {
+    require!(XZ);
     let folder = tempfile::tempdir()?;
     let broker = open("c884998", "clean", folder.path())?;
     check_data(&broker, "c884998", "clean")?;

@@ -33,6 +33,7 @@ programs! {
     OPENSSL = "openssl";
     PYTHON3 = "python3";
     SQLITE = "sqlite3";
+    SYSTEMD = "systemd-analyze";
     VALGRIND = "valgrind";
     XZ = "xz";
 }
