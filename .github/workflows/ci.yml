@@ -22,8 +22,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:
-      # scripts/setup is made for Debian. The instruction guard needs the compiler of its record.
-      image: rust:1.95.0-bookworm
+      # scripts/setup is made for Debian.
+      image: rust:1.95-bookworm
       # Tests mount file systems that lose their power, and make networks of their own.
       options: --privileged --init
     steps:
