@@ -84,7 +84,11 @@ fn a_node_that_is_restored_from_an_older_copy_rejoins_and_never_leads_with_it() 
         stop(&mut cluster, brokers)?;
         std::fs::remove_dir_all(&data)?;
         copy(&old, &data)?;
-        start(&mut cluster, brokers)?;
+        // Node 3 stopped first and lacks metadata too. With node 1 it would be a majority that
+        // has forgotten committed entries: see `docs/durability.md`.
+        let (late, first): (Vec<i32>, Vec<i32>) = brokers.iter().partition(|id| **id == 3);
+        start(&mut cluster, &first)?;
+        start(&mut cluster, &late)?;
         cluster.wait_until_whole(TOPIC)?;
         let read = records(&cluster.bootstrap)?;
         ensure!(read == "a=1 b=2", "{read}\n{}", cluster.log_tails());

@@ -369,6 +369,10 @@ impl Broker {
             .child
             .take()
             .context("only a broker of ours is stopped")?;
+        // A broker answers `/ready` a moment before it begins to handle the signal.
+        crate::wait::until_true("the broker handles SIGTERM", || {
+            Ok(child.try_wait()?.is_some() || process::handles_sigterm(child.id())?)
+        })?;
         process::terminate(&child)?;
         match process::wait(&mut child, PATIENCE) {
             Some(status) if status.success() => Ok(self.settings.clone()),

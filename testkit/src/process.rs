@@ -111,6 +111,13 @@ pub fn tracer_of(thread: u32) -> Result<Option<u32>> {
     Ok((tracer != 0).then_some(tracer))
 }
 
+/// Whether a process has a handler for SIGTERM, which is signal 15.
+pub fn handles_sigterm(pid: u32) -> Result<bool> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let caught = status.lines().find_map(|it| it.strip_prefix("SigCgt:"));
+    Ok(u64::from_str_radix(caught.context("no SigCgt")?.trim(), 16)? & (1 << 14) != 0)
+}
+
 /// The ids of the threads of a process.
 pub fn threads_of(pid: u32) -> Result<Vec<u32>> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task"))?;
