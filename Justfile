@@ -73,7 +73,7 @@ tsan *ARGS:
 compat *ARGS:
     scripts/compat {{ARGS}}
 
-# Benchmarks: just bench scenarios S1 --scale 0.2, just bench floors
+# Benchmarks: just bench defaults, just bench scenarios S1 --scale 0.2, just bench floors
 bench *ARGS:
     scripts/bench {{ARGS}}
 

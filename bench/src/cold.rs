@@ -8,38 +8,11 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::options::Common;
 use crate::report::Report;
-use crate::target::{Durability, Target};
+use crate::target::Target;
 use crate::{drain, paced, process, replay, stored};
 
-#[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
-    #[command(flatten)]
-    common: Common,
-    #[arg(long, default_value_t = 3)]
-    pairs: u32,
-    /// What the consumer catches up on
-    #[arg(long, default_value_t = 2.0)]
-    gigabytes: f64,
-    /// What the producer writes meanwhile
-    #[arg(long, default_value_t = 20.0)]
-    megabytes_per_second: f64,
-    /// Of both sides
-    #[arg(long, default_value = "memory")]
-    durability: Durability,
-}
-
 const BATCH_BYTES: usize = 262_144;
-
-pub fn run(plan: &Plan) -> Result<()> {
-    let live = (plan.megabytes_per_second * 1e6, Duration::from_secs(6));
-    let bytes = (plan.gigabytes * 1e9) as u64;
-    plan.common
-        .loading(plan.pairs, &[], plan.durability, |target, report| {
-            measure(target, bytes, live, report)
-        })
-}
 
 /// `live` is the producer's bytes a second, and how long it is measured alone.
 pub fn measure(

@@ -1,6 +1,6 @@
 //! Offset commits: OffsetCommit requests, pipelined over many connections.
 //!
-//! Each connection speaks for a group of its own (or shares one) and commits growing offsets.
+//! Each connection speaks for a group of its own and commits growing offsets.
 //! The request is encoded once; only its numbers change, so that the generator costs little.
 //! At the end the broker is asked what it has, which must be what it acknowledged last.
 
@@ -13,11 +13,9 @@ use std::net::TcpStream;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use crate::options::Common;
-use crate::peer::{Kind, Peer};
 use crate::process;
 use crate::report::Report;
-use crate::target::{Durability, Target};
+use crate::target::Target;
 use crate::wire::Client;
 
 /// OffsetCommit v7 names topics and is not flexible: short, and served since Kafka 2.3.
@@ -28,8 +26,7 @@ const OFFSET_COMMIT_VERSION: i16 = 7;
 #[derive(Clone, Debug)]
 pub struct Load {
     pub bootstrap: String,
-    pub connections: usize,
-    /// Connection i commits for group i modulo their number.
+    /// Each has a connection.
     pub groups: Vec<String>,
     pub topic: String,
     /// In each request.
@@ -53,12 +50,8 @@ pub struct Outcome {
 
 impl Load {
     /// A topic, and groups whose first commit has worked; one offset in each request.
-    pub fn prepare(target: &Target, connections: usize, groups: usize) -> Result<Load> {
-        ensure!(
-            connections > 0 && groups > 0,
-            "it takes a connection and a group at least"
-        );
-        let topic = target.topic(connections.div_ceil(groups).max(10) as i32, &[])?;
+    pub fn prepare(target: &Target, groups: usize) -> Result<Load> {
+        let topic = target.topic(10, &[])?;
         let groups: Vec<_> = (0..groups).map(|_| target.group()).collect();
         let mut client = target.client()?;
         for group in &groups {
@@ -67,7 +60,6 @@ impl Load {
         }
         Ok(Load {
             bootstrap: target.bootstrap.clone(),
-            connections,
             groups,
             topic,
             partitions: 1,
@@ -75,15 +67,6 @@ impl Load {
             commits: 0,
             first_offset: 1,
         })
-    }
-
-    /// Connections that share a group have partitions of their own.
-    fn of_connection(&self, index: usize) -> (&str, Range<i32>) {
-        let first = (index / self.groups.len()) as i32 * self.partitions;
-        (
-            &self.groups[index % self.groups.len()],
-            first..first + self.partitions,
-        )
     }
 
     /// Sends so many commits that do not count; returns how many were taken in a second.
@@ -190,7 +173,7 @@ impl Sender {
         let stream = TcpStream::connect(&load.bootstrap)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(60)))?;
-        let (group, partitions) = load.of_connection(index);
+        let (group, partitions) = (&load.groups[index], 0..load.partitions);
         Ok(Sender {
             stream,
             template: Template::new(group, &load.topic, partitions),
@@ -229,8 +212,8 @@ impl Sender {
 
 /// Sends the whole load and waits for every answer.
 fn send(load: &Load) -> Result<Outcome> {
-    let each = load.commits.div_ceil(load.connections as u64).max(1);
-    let senders = (0..load.connections).map(|index| Sender::connect(load, index));
+    let each = load.commits.div_ceil(load.groups.len() as u64).max(1);
+    let senders = (0..load.groups.len()).map(|index| Sender::connect(load, index));
     let senders = senders.collect::<Result<Vec<_>>>()?;
     let started = Instant::now();
     let latencies = std::thread::scope(|scope| {
@@ -246,7 +229,7 @@ fn send(load: &Load) -> Result<Outcome> {
     for latency in latencies {
         latency_us.add(latency)?;
     }
-    let commits = each * load.connections as u64;
+    let commits = each * load.groups.len() as u64;
     Ok(Outcome {
         commits,
         elapsed,
@@ -256,7 +239,7 @@ fn send(load: &Load) -> Result<Outcome> {
 
 /// Commits one offset for each of so many groups, pipelined over one connection.
 pub fn one_each(target: &Target, groups: usize) -> Result<()> {
-    let topic = Load::prepare(target, 1, 1)?.topic;
+    let topic = Load::prepare(target, 1)?.topic;
     let mut stream = TcpStream::connect(&target.bootstrap)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(Duration::from_secs(60)))?;
@@ -282,9 +265,8 @@ pub fn one_each(target: &Target, groups: usize) -> Result<()> {
 /// Every group has what was acknowledged to it last.
 fn check(load: &Load, last: i64) -> Result<()> {
     let mut client = Client::connect(&load.bootstrap)?;
-    for index in 0..load.connections {
-        let (group, partitions) = load.of_connection(index);
-        for partition in partitions {
+    for group in &load.groups {
+        for partition in 0..load.partitions {
             let committed = client.committed(group, &load.topic, partition)?;
             ensure!(
                 committed == last,
@@ -295,77 +277,13 @@ fn check(load: &Load, last: i64) -> Result<()> {
     Ok(())
 }
 
-#[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
-    #[command(flatten)]
-    common: Common,
-    #[arg(long, default_value_t = 3)]
-    pairs: u32,
-    #[arg(long, default_value_t = 32)]
-    connections: usize,
-    /// Groups that the connections speak for, in turns [default: one each]
-    #[arg(long)]
-    groups: Option<usize>,
-    /// Requests on the way per connection
-    #[arg(long, default_value_t = 32)]
-    in_flight: usize,
-    /// Requests of one offset each
-    #[arg(long, default_value_t = 1_000_000)]
-    commits: u64,
-    /// commit: fsync before the answer on both; memory: what Kafka promises by default; default:
-    /// each as it comes
-    #[arg(long, default_value = "default", value_parser = ["default", "memory", "commit"])]
-    durability: String,
-    /// Load a broker that runs already instead
-    #[arg(long)]
-    bootstrap: Option<String>,
-    /// The running broker's process, to count its CPU time
-    #[arg(long, requires = "bootstrap")]
-    pid: Option<u32>,
-}
-
-pub fn run(plan: &Plan) -> Result<()> {
-    let turn = |target: &Target, settings: &[(String, String)], report: &mut Report| {
-        let groups = plan.groups.unwrap_or(plan.connections);
-        let mut load = Load::prepare(target, plan.connections, groups)?;
-        (load.in_flight, load.commits) = (plan.in_flight, plan.commits);
-        target.client()?.set_topic("__consumer_offsets", settings)?;
-        load.warm_up(plan.commits / 2)?;
-        measure(target, &load, report)?;
-        for pid in &target.pids {
-            let resident = process::resident_bytes(*pid)? as f64 / 1e6;
-            report.add(target.kind, "resident after it, MB", resident);
-        }
-        Ok(())
-    };
-    if let Some(bootstrap) = &plan.bootstrap {
-        let kind = Client::connect(bootstrap)?.kind()?;
-        let target = Target::running(kind, bootstrap, plan.pid.as_slice(), Durability::Memory);
-        return plan.common.print(|_| {
-            let mut report = Report::default();
-            target.cleaned_after(turn(&target, &[], &mut report))?;
-            Ok(report)
-        });
-    }
-    println!("durability: {}", plan.durability);
-    plan.common.in_turns(plan.pairs, |kind, places, report| {
-        let settings = match (kind, plan.durability.as_str()) {
-            (Kind::Ottla, "memory") => Durability::Memory.of_topic(kind),
-            (Kind::ApacheKafka, "commit") => Durability::Commit.of_topic(kind),
-            _ => Vec::new(),
-        };
-        let peer = Peer::start(kind, places)?;
-        turn(&Target::of(&peer, Durability::Memory), &settings, report)
-    })
-}
-
 pub fn measure(target: &Target, load: &Load, report: &mut Report) -> Result<()> {
     let own = process::Meter::start(&[std::process::id()])?;
     let (done, cpu) = target.cpu_of(|| send(load))?;
     let own = own.seconds()?;
     check(
         load,
-        load.first_offset + (done.commits / load.connections as u64) as i64 - 1,
+        load.first_offset + (done.commits / load.groups.len() as u64) as i64 - 1,
     )?;
     let millions = done.commits as f64 / 1e6;
     let mut row = |name: &str, value: f64| report.add(target.kind, name, value);

@@ -4,39 +4,14 @@
 //! The broker writes its checkpoints every few seconds here, on both sides, so that the idle
 //! figures are those of a broker that was left alone for minutes.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use std::time::{Duration, Instant};
 
-use crate::options::Common;
 use crate::peer::{Kind, Peer, Places};
 use crate::report::Report;
 use crate::spread::{self, Topics};
 use crate::target::Durability;
-use crate::watcher::Watcher;
 use crate::{process, replay, stored};
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
-    #[command(flatten)]
-    common: Common,
-    #[arg(long, default_value_t = 100)]
-    topics: i32,
-    /// Of each topic
-    #[arg(long, default_value_t = 100)]
-    partitions: i32,
-    /// Writes to each partition after the first
-    #[arg(long, default_value_t = 2)]
-    rounds: u32,
-    /// Seconds that a broker is left alone before it is looked at
-    #[arg(long, default_value_t = 45)]
-    settle: u64,
-    /// Seconds of idleness that are counted, without and with a consumer
-    #[arg(long, default_value_t = 20)]
-    idle: u64,
-    /// Of both sides
-    #[arg(long, default_value = "memory")]
-    durability: Durability,
-}
 
 /// What one broker is put through.
 pub struct Load {
@@ -48,32 +23,11 @@ pub struct Load {
     /// How long its idle CPU time is counted.
     pub idle: Duration,
     pub durability: Durability,
-    /// Also a consumer of all partitions and a `kill -9`, which take Kafka minutes.
-    pub thorough: bool,
 }
 
 const RECORD_BYTES: usize = 100;
 const SETTINGS: [&str; 1] = ["log.flush.offset.checkpoint.interval.ms=10000"];
 const MB: f64 = 1e6;
-
-pub fn run(plan: &Plan) -> Result<()> {
-    let load = Load {
-        topics: Topics {
-            name: "many".to_owned(),
-            topics: plan.topics,
-            partitions: plan.partitions,
-        },
-        rounds: plan.rounds,
-        settle: Duration::from_secs(plan.settle),
-        idle: Duration::from_secs(plan.idle),
-        durability: plan.durability,
-        thorough: true,
-    };
-    plan.common.say(plan.durability);
-    plan.common.in_turns(1, |kind, places, report| {
-        turn(&load, kind, places, report).map(drop)
-    })
-}
 
 /// What one broker is asked for, and the figures of it.
 struct Turn<'a> {
@@ -98,12 +52,7 @@ pub fn turn(load: &Load, kind: Kind, places: &Places, report: &mut Report) -> Re
     turn.create()?;
     turn.write()?;
     turn.idle(base)?;
-    // The restarts are worth having, whatever comes of this.
-    let watched = load.thorough.then(|| turn.watched());
     turn.clean_restart()?;
-    if load.thorough {
-        turn.killed()?;
-    }
     let records = turn.written as u64 * load.topics.partitions as u64;
     // All ends were checked. To read every partition would take Kafka another minute or more.
     let step = if kind == Kind::Ottla { 1 } else { 10 };
@@ -111,7 +60,6 @@ pub fn turn(load: &Load, kind: Kind, places: &Places, report: &mut Report) -> Re
         stored::check(&turn.peer.bootstrap, &topic, records)?;
     }
     turn.peer.kill()?;
-    watched.transpose()?;
     Ok(turn.peer)
 }
 
@@ -200,46 +148,17 @@ impl Turn<'_> {
         Ok(())
     }
 
-    fn watched(&mut self) -> Result<()> {
-        let span = self.load.idle;
-        let percent = 100.0 / span.as_secs_f64();
-        let watcher = Watcher::open(&self.peer.bootstrap, &self.load.topics, self.written);
-        let mut watcher = watcher.context("no fetch session over all partitions")?;
-        let until = Instant::now() + span;
-        let (polls, cpu, _) = self.peer.cpu_of(|| {
-            let mut polls = 0;
-            while Instant::now() < until {
-                watcher.poll()?;
-                polls += 1;
-            }
-            Ok(polls)
-        })?;
-        ensure!(
-            f64::from(polls) <= span.as_secs_f64() * 2.0 + 2.0,
-            "polls found something"
-        );
-        self.add("idle, one consumer of all: CPU, % of a core", cpu * percent);
-        Ok(())
-    }
-
     fn clean_restart(&mut self) -> Result<()> {
         let stopped = self.peer.stop()?.as_secs_f64();
         self.add("clean stop, s", stopped);
-        self.start_again("after a clean stop")?;
+        self.start_again()?;
         let resident = self.resident()?;
         self.add("after a clean stop: resident, MB", resident);
         Ok(())
     }
 
-    /// `kill -9` right after one more write to each.
-    fn killed(&mut self) -> Result<()> {
-        self.pass()?;
-        self.peer.kill()?;
-        self.start_again("after kill -9")
-    }
-
     /// Until every partition is served; each must have all of its records.
-    fn start_again(&mut self, when: &str) -> Result<()> {
+    fn start_again(&mut self) -> Result<()> {
         let began = Instant::now();
         let ready = self.peer.start_again()?.as_secs_f64();
         let mut client = self.peer.client()?;
@@ -248,13 +167,13 @@ impl Turn<'_> {
         for topic in &names {
             ends.push(client.wait_for_ends(topic, partitions)?);
         }
-        self.add(&format!("{when}: ready again, s"), ready);
+        self.add("after a clean stop: ready again, s", ready);
         self.add(
-            &format!("{when}: every partition is served, s"),
+            "after a clean stop: every partition is served, s",
             began.elapsed().as_secs_f64(),
         );
         let cpu = process::cpu_seconds(self.peer.pid())?;
-        self.add(&format!("{when}: broker CPU until then, s"), cpu);
+        self.add("after a clean stop: broker CPU until then, s", cpu);
         for (topic, ends) in names.iter().zip(ends) {
             let lost = ends.iter().position(|end| *end != self.written);
             ensure!(

@@ -20,66 +20,20 @@ pub struct Plan {
     common: Common,
     #[arg(long, default_value_t = 3)]
     pairs: u32,
-    #[arg(long, default_value_t = 1000)]
-    members: usize,
-    #[arg(long, default_value_t = 1000)]
-    partitions: i32,
-    /// How often members ask whether they must rejoin
-    #[arg(long, default_value_t = 500)]
-    heartbeat_ms: u64,
     /// Groups with one committed offset each
     #[arg(long, default_value_t = 100_000)]
     groups: usize,
 }
 
-/// What Kafka waits by default for more members of a new group.
-const SETTINGS: &[&str] = &["group.initial.rebalance.delay.ms=3000"];
 /// Kafka's listen queue holds 50.
 const CONNECTING: usize = 32;
 /// A rebalance that takes longer than this does not end.
 const LIMIT: Duration = Duration::from_secs(180);
 
 pub fn run(plan: &Plan) -> Result<()> {
-    process::allow_all_descriptors()?;
-    plan.common.loading(
-        plan.pairs,
-        SETTINGS,
-        Durability::Memory,
-        |target, report| {
-            let topic = target.topic(plan.partitions, &[])?;
-            // A JVM compiles while it warms up: a first group is not counted.
-            large_group(
-                plan,
-                target,
-                &topic,
-                plan.members / 5,
-                &mut Report::default(),
-            )?;
-            large_group(plan, target, &topic, plan.members, report)?;
-            many_groups(plan, target, report)
-        },
-    )
-}
-
-fn large_group(
-    plan: &Plan,
-    target: &Target,
-    topic: &str,
-    members: usize,
-    report: &mut Report,
-) -> Result<()> {
-    let members = members.max(2);
-    let mut crowd = Crowd::connect(target, topic, plan.partitions, members)?;
-    crowd.membership.heartbeat_every = Duration::from_millis(plan.heartbeat_ms);
-    let ((all, fewer), cpu) = target.cpu_of(|| {
-        let all = crowd.join(members).stable()?;
-        Ok((all, crowd.end(members.div_ceil(10), Wish::Leave).stable()?))
-    })?;
-    let mut row = |name: &str, value: f64| report.add(target.kind, name, value);
-    row(&format!("{members} members until stable, s"), all.seconds);
-    row("a tenth leaves, until stable, s", fewer.seconds);
-    row("broker CPU-s of both", cpu);
-    crowd.disperse()
+    let load = |target: &Target, report: &mut Report| many_groups(plan, target, report);
+    plan.common
+        .loading(plan.pairs, &[], Durability::Memory, load)
 }
 
 /// The members of one group, oldest first.
@@ -210,9 +164,6 @@ impl Crowd {
 
 /// One offset for each of many groups, and then all of them are listed.
 fn many_groups(plan: &Plan, target: &Target, report: &mut Report) -> Result<()> {
-    if plan.groups == 0 {
-        return Ok(());
-    }
     let before = process::resident_bytes(target.pids[0])?;
     commits::one_each(target, plan.groups)?;
     let after = process::resident_bytes(target.pids[0])?;

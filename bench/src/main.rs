@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 use ottla_bench::options::Common;
 use ottla_bench::{
-    backup, cold, commits, compaction, density, fsync, groups, http, recovery, replicas, schemas,
-    side_by_side, single, sync, tls, transactions, views,
+    backup, compaction, fsync, groups, http, replicas, schemas, side_by_side, single, sync, tls,
+    views,
 };
 use std::path::PathBuf;
 
@@ -19,6 +19,9 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Ottla and Apache Kafka with their defaults, at 1 to 1,000 partitions, into the first tables
+    #[cfg(feature = "librdkafka")]
+    Defaults(ottla_bench::defaults::Plan),
     /// The scenarios S1 to S16, beside Apache Kafka or another build, or on a running broker
     #[cfg(feature = "librdkafka")]
     Scenarios(ottla_bench::scenarios::Plan),
@@ -29,20 +32,14 @@ enum Command {
     SideBySide(side_by_side::Plan),
     /// Produce and fetch over TLS, beside Apache Kafka and beside plain text
     Tls(tls::Plan),
-    /// Measure a clean restart with many partitions and one after kill -9
-    Recovery(recovery::Plan),
     /// Three brokers that copy everything, beside three of Apache Kafka
     Replicas(replicas::Plan),
-    /// Create, write to, hold and start again with very many partitions
-    Density(density::Plan),
     /// Many producers of small records, each synced before its acknowledgement
     Fsync(fsync::Plan),
     /// What a sync costs on this disk, after appends to files that grow or were written before
     Sync(Sync),
     /// What it costs to look at a file in memory, mapped and copied
     Views(Views),
-    /// A consumer catches up on data that is not in memory while a producer goes on
-    Cold(cold::Plan),
     /// Single records over HTTP, the console and scrapes; needs wrk and chromium
     Http(Http),
     /// Lookups in the schema registry on one core; needs wrk
@@ -75,16 +72,10 @@ enum Command {
     StateScaling(Common),
     /// Compact a log while a producer writes to another
     Compaction(compaction::Plan),
-    /// Commit offsets of many groups and compare what that costs
-    Commits(commits::Plan),
-    /// Transactions of several producers
-    Transactions(transactions::Plan),
-    /// A large group until it is stable, and many small ones
+    /// What many groups with one offset each cost
     Groups(groups::Plan),
     /// Send pre-encoded batches to a running broker
     Produce(single::Produce),
-    /// Fetch and throw away what `produce` has written
-    Fetch(single::Fetch),
 }
 
 #[derive(Args)]
@@ -118,14 +109,14 @@ struct Http {
 fn main() -> Result<()> {
     match Cli::parse().command {
         #[cfg(feature = "librdkafka")]
+        Command::Defaults(plan) => ottla_bench::defaults::run(&plan),
+        #[cfg(feature = "librdkafka")]
         Command::Scenarios(plan) => ottla_bench::scenarios::run(&plan),
         #[cfg(feature = "librdkafka")]
         Command::Floors(plan) => ottla_bench::scenarios::floors::run(plan),
         Command::SideBySide(plan) => side_by_side::run(&plan),
-        Command::Recovery(plan) => recovery::run(&plan),
         Command::Tls(plan) => tls::run(&plan),
         Command::Replicas(plan) => replicas::run(&plan),
-        Command::Density(plan) => density::run(&plan),
         Command::Fsync(plan) => fsync::run(&plan),
         Command::Sync(arguments) => sync::run(&arguments.data, arguments.rounds),
         Command::Views(arguments) => views::run(&arguments.data, arguments.mebibytes),
@@ -141,12 +132,8 @@ fn main() -> Result<()> {
         Command::StateScaling(common) => common.print(ottla_bench::scaling::run),
         Command::Schemas(common) => common.print(schemas::run),
         Command::Scale(common) => ottla_bench::scale::run(&common.places()?),
-        Command::Cold(plan) => cold::run(&plan),
         Command::Compaction(plan) => compaction::run(&plan),
-        Command::Commits(plan) => commits::run(&plan),
-        Command::Transactions(plan) => transactions::run(&plan),
         Command::Groups(plan) => groups::run(&plan),
         Command::Produce(arguments) => single::produce(&arguments),
-        Command::Fetch(arguments) => single::fetch(&arguments),
     }
 }

@@ -37,6 +37,7 @@ impl Common {
             ottla: or_beside(&self.ottla, "ottla"),
             kafka_server: in_clone("scripts/kafka-server"),
             data: or_beside(&self.data, "bench-data"),
+            sync_delay: std::time::Duration::ZERO,
         })
     }
 

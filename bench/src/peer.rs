@@ -38,6 +38,8 @@ pub struct Places {
     pub kafka_server: PathBuf,
     /// Folders of the brokers are made here; it should be on a real disk.
     pub data: PathBuf,
+    /// How much longer each sync of Ottla takes. Unless it is zero, Ottla runs under `strace`.
+    pub sync_delay: Duration,
 }
 
 impl Places {
@@ -239,6 +241,23 @@ impl Drop for Peer {
     }
 }
 
+/// With `-D` the broker stays the child, and the tracer ends with it.
+fn ottla_command(places: &Places) -> Command {
+    const SYNCS: &str = "fdatasync,fsync,syncfs";
+    if places.sync_delay.is_zero() {
+        return Command::new(&places.ottla);
+    }
+    let delay_us = places.sync_delay.as_micros();
+    let mut command = Command::new("strace");
+    command.args(["-D", "-f", "--seccomp-bpf", "-qq", "-o", "/dev/null"]);
+    // strace stops a new thread at every system call until it has made one that is traced, which
+    // a network thread never would. Each thread of glibc begins with `set_robust_list`.
+    command.arg(format!("--trace={SYNCS},set_robust_list"));
+    command.arg(format!("--inject={SYNCS}:delay_exit={delay_us}"));
+    command.arg(&places.ottla);
+    command
+}
+
 fn spawn(
     kind: Kind,
     places: &Places,
@@ -259,7 +278,7 @@ fn spawn(
                 settings.join("\n"),
             );
             fs::write(&config, text)?;
-            let mut command = Command::new(&places.ottla);
+            let mut command = ottla_command(places);
             command.args(["server", "--config"]).arg(config);
             command
         }

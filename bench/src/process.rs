@@ -53,8 +53,13 @@ impl Meter {
 
     /// Not a number without a process.
     pub fn seconds(&self) -> Result<f64> {
+        Ok(self.working_and_compiling()?.0)
+    }
+
+    /// Those seconds, and the ones of the compiler threads.
+    pub fn working_and_compiling(&self) -> Result<(f64, f64)> {
         if self.pids.is_empty() {
-            return Ok(f64::NAN);
+            return Ok((f64::NAN, f64::NAN));
         }
         let now = Meter::start(&self.pids)?;
         let since = |(thread, seconds)| seconds - self.by_thread.get(thread).unwrap_or(&0.0);
@@ -72,7 +77,8 @@ impl Meter {
             fs::read(thread.join("comm")).is_ok_and(|name| name.ends_with(b" CompilerThre\n"))
         };
         let compilers = now.by_thread.iter().filter(|(thread, _)| compiles(thread));
-        Ok(all - compilers.map(since).sum::<f64>())
+        let compiling: f64 = compilers.map(since).sum();
+        Ok((all - compiling, compiling))
     }
 }
 
@@ -187,15 +193,20 @@ pub fn allocated_bytes(folder: &Path) -> Result<u64> {
     Ok(sum)
 }
 
+/// The times of all CPUs: user, nice, system, idle, waiting for a disk, two of interrupts, stolen.
+pub fn machine_ticks() -> Vec<f64> {
+    let text = fs::read_to_string("/proc/stat").unwrap_or_default();
+    let columns = text.split_whitespace().skip(1).take(8);
+    columns.filter_map(|ticks| ticks.parse().ok()).collect()
+}
+
 /// How much of this machine's CPU time its host gives to others, from now on. Beyond a few percent
 /// the 99th percentile of a latency is the host's.
 pub struct Steal([f64; 2]);
 
 impl Steal {
     pub fn begin() -> Steal {
-        let text = fs::read_to_string("/proc/stat").unwrap_or_default();
-        let columns = text.split_whitespace().skip(1).take(8);
-        let ticks: Vec<f64> = columns.filter_map(|ticks| ticks.parse().ok()).collect();
+        let ticks = machine_ticks();
         let stolen = ticks.get(7).copied().unwrap_or(f64::NAN);
         Steal([stolen, ticks.iter().sum()])
     }

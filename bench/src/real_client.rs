@@ -32,11 +32,6 @@ impl ProducerContext for Counts {
     }
 }
 
-/// Produces `messages` of `bytes` each to partition 0 and returns how long that took.
-pub fn produce(bootstrap: &str, topic: &str, messages: u64, bytes: usize) -> Result<Duration> {
-    produce_keys(bootstrap, topic, (0..messages).map(|_| None), bytes)
-}
-
 /// A message for each key; one without goes to partition 0.
 pub fn produce_keys(
     bootstrap: &str,

@@ -1,45 +1,13 @@
-//! How long a broker is away: a first start, a clean restart with many partitions, and one after
-//! `kill -9`.
+//! How long a broker is away: at a first start, and after `kill -9`.
 
-use crate::options::Common;
 use crate::peer::{Kind, Peer, Places};
 use crate::report::Report;
 use crate::target::{Durability, Target};
 use crate::{replay, stored};
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use std::time::Instant;
 
-#[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
-    #[command(flatten)]
-    common: Common,
-    #[arg(long, default_value_t = 1)]
-    pairs: u32,
-    #[arg(long, default_value_t = 1000)]
-    partitions: i32,
-    #[arg(long, default_value_t = 4.0)]
-    gigabytes: f64,
-}
-
 const KILLED_PARTITIONS: i32 = 20;
-
-pub fn run(plan: &Plan) -> Result<()> {
-    println!("each as it comes: Ottla syncs before it answers, Kafka does not");
-    plan.common.in_turns(plan.pairs, |kind, places, report| {
-        let durability = match kind {
-            Kind::Ottla => Durability::Commit,
-            Kind::ApacheKafka => Durability::Memory,
-        };
-        let peer = first_start(kind, places, durability, report)?;
-        clean_restart(peer, plan.partitions, report)?;
-        killed(
-            Peer::start(kind, places)?,
-            durability,
-            plan.gigabytes,
-            report,
-        )
-    })
-}
 
 fn load(peer: &Peer, topic: &str, partitions: i32, total_bytes: u64, batch: usize) -> replay::Load {
     replay::Load {
@@ -68,29 +36,6 @@ pub fn first_start(
     );
     stored::check(&peer.bootstrap, &topic, written.records)?;
     Ok(peer)
-}
-
-fn clean_restart(mut peer: Peer, partitions: i32, report: &mut Report) -> Result<()> {
-    let kind = peer.kind;
-    let create = Instant::now();
-    peer.client()?.create_topic("many", partitions, &[])?;
-    let seconds = create.elapsed().as_secs_f64();
-    report.add(kind, &format!("create {partitions} partitions, s"), seconds);
-    let first = Instant::now();
-    replay::run(&load(&peer, "many", partitions, 1, 2000))?;
-    let seconds = first.elapsed().as_secs_f64();
-    report.add(kind, "first batch into each of them, s", seconds);
-    let stopped = peer.stop()?.as_secs_f64();
-    report.add(kind, "clean shutdown with them, s", stopped);
-    let ready = peer.start_again()?.as_secs_f64();
-    report.add(kind, "start again with them, s", ready);
-    let resident = crate::process::resident_bytes(peer.pid())? as f64 / 1e6;
-    report.add(kind, "resident memory with them, MB", resident);
-    let ends = peer.client()?.wait_for_ends("many", partitions)?;
-    let empty = ends.iter().filter(|end| **end == 0).count();
-    ensure!(empty == 0, "{empty} partitions are empty after the restart");
-    peer.stop()?;
-    Ok(())
 }
 
 pub fn killed(

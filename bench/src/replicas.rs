@@ -34,7 +34,7 @@ const LOADS: [(&str, usize, usize, f64); 3] = [
 pub fn run(plan: &Plan) -> Result<()> {
     plan.common.say(plan.durability);
     plan.common.in_turns(plan.pairs, |kind, places, report| {
-        let peers = start(kind, places)?;
+        let peers = start(kind, places, &[])?;
         measure(plan, &Target::of_all(&peers, plan.durability), report)
     })
 }
@@ -73,11 +73,13 @@ fn settings(kind: Kind) -> Result<Vec<Settings>> {
     Ok(settings.collect())
 }
 
-/// A cluster of three, from nothing.
-pub fn start(kind: Kind, places: &Places) -> Result<Vec<Peer>> {
+/// A cluster of three, from nothing, with further lines of `server.properties`.
+pub fn start(kind: Kind, places: &Places, further: &[String]) -> Result<Vec<Peer>> {
     // None is ready before a majority runs.
     std::thread::scope(|scope| {
-        let start = |(ports, lines)| Peer::start_at(kind, places, ports, lines);
+        let start = |(ports, lines): Settings| {
+            Peer::start_at(kind, places, ports, [&lines, further].concat())
+        };
         let starting = settings(kind)?.into_iter();
         let starting: Vec<_> = starting
             .map(|one| scope.spawn(move || start(one)))

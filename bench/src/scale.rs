@@ -14,6 +14,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::options::in_clone;
+use crate::pages::{head, with_part};
 use crate::peer::{Kind, Peer, Places};
 use crate::process;
 use work::Step;
@@ -41,15 +42,7 @@ pub fn run(places: &Places) -> Result<()> {
         println!("{measured}");
         text = with_part(&text, name, &measured)?;
     }
-    Ok(fs::write(page, text)?)
-}
-
-fn with_part(page: &str, name: &str, part: &str) -> Result<String> {
-    let (begin, end) = (format!("<!-- {name} -->"), format!("<!-- /{name} -->"));
-    let lacks = || format!("the page lacks {begin} or {end}");
-    let (before, rest) = page.split_once(&begin).with_context(lacks)?;
-    let (_, after) = rest.split_once(&end).with_context(lacks)?;
-    Ok(format!("{before}{begin}\n\n{part}\n{end}{after}"))
+    crate::pages::write(&page, &text)
 }
 
 fn machine() -> Result<String> {
@@ -57,14 +50,6 @@ fn machine() -> Result<String> {
     Ok(format!(
         "Measured on {machine}; load average before the run: {load:.1}.\n"
     ))
-}
-
-/// The first two lines of a Markdown table; `titles` are parted by `|`.
-fn head(titles: &str) -> String {
-    format!(
-        "| {titles} |\n|{}\n",
-        "---|".repeat(titles.split('|').count())
-    )
 }
 
 /// A broker with so many network threads, and one coordinator for all groups.

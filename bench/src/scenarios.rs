@@ -262,14 +262,12 @@ impl Plan {
                 continue;
             }
             let measured = self.measure(scenario, &mut sides)?;
-            println!("{}", measured.section(scenario));
+            println!("{}", measured.section(book, scenario));
             if common.json {
                 println!("{}", serde_json::to_string(&measured)?);
             }
             let mut wrong = measured.failures.clone();
-            if book.binding {
-                wrong.extend(measured.missed(scenario));
-            }
+            wrong.extend(measured.beyond_limits(book, scenario));
             failures.extend(wrong.iter().map(|what| format!("{}: {what}", scenario.id)));
             results.replace(scenario, measured)?;
             eprintln!("-- saved in {}", results.path("md").display());

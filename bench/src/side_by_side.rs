@@ -32,9 +32,6 @@ pub struct Plan {
     /// Of both sides
     #[arg(long, default_value = "memory")]
     pub durability: Durability,
-    /// Messages of 100 bytes through librdkafka
-    #[arg(long, default_value_t = 2_000_000)]
-    pub messages: u64,
 }
 
 /// A listener of the broker.
@@ -121,7 +118,6 @@ fn turn(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Result
     report.add(kind, "CPU when idle, % of a core", cpu / 5.0 * 100.0);
     both_sizes(plan, (&peer, &Way::plain(&peer)), report)?;
     compressed(plan, &peer, report)?;
-    messages(plan, &peer, report)?;
     let peak = process::peak_resident_bytes(peer.pid())? as f64 / 1e6;
     report.add(kind, "most resident memory, MB", peak);
     peer.stop()?;
@@ -246,37 +242,4 @@ fn fetch(
         end_offset: peer.client()?.end_offset(topic, 0)?,
     };
     drain::run_with(&load, &way.access)
-}
-
-#[cfg(feature = "librdkafka")]
-fn messages(plan: &Plan, peer: &Peer, report: &mut Report) -> Result<()> {
-    use crate::real_client;
-    create(plan, peer, "messages")?;
-    real_client::produce(&peer.bootstrap, "messages", plan.messages / 2, 100)?;
-    let (elapsed, cpu, own) =
-        peer.cpu_of(|| real_client::produce(&peer.bootstrap, "messages", plan.messages, 100))?;
-    let millions = plan.messages as f64 / 1e6;
-    let rate = plan.messages as f64 / elapsed.as_secs_f64();
-    report.add(peer.kind, "librdkafka 100 B: messages/s", rate);
-    report.add(
-        peer.kind,
-        "librdkafka 100 B: broker CPU-s/M messages",
-        cpu / millions,
-    );
-    report.add(
-        peer.kind,
-        "librdkafka 100 B: client CPU-s/M messages",
-        own / millions,
-    );
-    report.add(
-        peer.kind,
-        "librdkafka 100 B: messages/s per broker core",
-        1e6 / (cpu / millions),
-    );
-    Ok(())
-}
-
-#[cfg(not(feature = "librdkafka"))]
-fn messages(_: &Plan, _: &Peer, _: &mut Report) -> Result<()> {
-    Ok(())
 }

@@ -1,10 +1,10 @@
-//! The replayer and the drain by themselves, on a broker that runs: the load for a profile.
+//! The replayer by itself, on a broker that runs: the load for a profile.
 
 use anyhow::{Context as _, Result};
 use ottla_protocol::batch::Compression;
 
 use crate::process::Meter;
-use crate::{drain, replay, wire};
+use crate::{replay, wire};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Produce {
@@ -35,28 +35,6 @@ pub struct Produce {
     #[arg(long)]
     software: Option<String>,
     /// The broker's process, to count its CPU time
-    #[arg(long)]
-    pid: Option<u32>,
-}
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct Fetch {
-    #[arg(long, default_value = "127.0.0.1:9092")]
-    bootstrap: String,
-    #[arg(long, default_value = "bench")]
-    topic: String,
-    #[arg(long, default_value_t = 0)]
-    partition: i32,
-    /// As it was given to `produce`
-    #[arg(long, default_value_t = 16_384)]
-    batch_bytes: usize,
-    /// As it was given to `produce`
-    #[arg(long, default_value_t = 1000)]
-    record_bytes: usize,
-    #[arg(long, default_value_t = 4 << 20)]
-    fetch_bytes: i32,
-    #[arg(long, default_value_t = 1.0)]
-    gigabytes: f64,
     #[arg(long)]
     pid: Option<u32>,
 }
@@ -115,24 +93,5 @@ pub fn produce(arguments: &Produce) -> Result<()> {
             micros as f64 / 1000.0
         );
     }
-    Ok(())
-}
-
-pub fn fetch(arguments: &Fetch) -> Result<()> {
-    let (batch, batch_records) = replay::batch(arguments.batch_bytes, arguments.record_bytes)?;
-    let mut client = wire::Client::connect(&arguments.bootstrap)?;
-    let end_offset = client.end_offset(&arguments.topic, arguments.partition)?;
-    let meters = meters(arguments.pid)?;
-    let outcome = drain::run(&drain::Load {
-        bootstrap: arguments.bootstrap.clone(),
-        topic: arguments.topic.clone(),
-        partition: arguments.partition,
-        fetch_bytes: arguments.fetch_bytes,
-        total_bytes: (arguments.gigabytes * 1e9) as u64,
-        batch_bytes: batch.len(),
-        batch_records,
-        end_offset,
-    })?;
-    print_rates(outcome.bytes, outcome.elapsed.as_secs_f64(), meters)?;
     Ok(())
 }

@@ -6,7 +6,7 @@ use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 use std::collections::BTreeSet;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::time::Instant;
 
 use crate::wire::{Client, EARLIEST, LATEST, LIMIT, patiently, text};
@@ -70,6 +70,16 @@ pub fn agree(bootstrap: &str, topic: &str, acknowledged: u64, read: u64) -> Resu
     ensure!(
         acknowledged == ends && ends == read,
         "{topic} is incomplete: {acknowledged} acknowledged, {ends} by end offsets, {read} read"
+    );
+    Ok(())
+}
+
+/// The same after a load that was cut off: records without an answer may be stored or not.
+pub fn between(bootstrap: &str, topic: &str, sent: RangeInclusive<u64>, read: u64) -> Result<()> {
+    let ends = ends(bootstrap, topic)?;
+    ensure!(
+        sent.contains(&read) && sent.contains(&ends) && read <= ends,
+        "{topic} is incomplete: {sent:?} acknowledged or sent, {ends} by end offsets, {read} read"
     );
     Ok(())
 }

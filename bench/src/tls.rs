@@ -31,7 +31,6 @@ pub fn run(plan: &Plan) -> Result<()> {
         gigabytes: plan.gigabytes,
         warm_up: plan.gigabytes,
         durability: Durability::Memory,
-        messages: 0,
     };
     plan.common.say(plan.durability);
     let folder = tempfile::tempdir()?;

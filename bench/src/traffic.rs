@@ -2,7 +2,8 @@
 //!
 //! With a rate the loop is open: record n is due n / rate after the start, and is late from then
 //! on, whenever it could be sent. A first record to each partition makes the connections, before
-//! any clock runs. A run fails unless all that was sent is acknowledged, stored and read.
+//! any clock runs. A run fails unless all that was sent is acknowledged, stored and read;
+//! only a load with a [`Load::cutoff`] may end without some answers.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use hdrhistogram::Histogram;
@@ -16,10 +17,10 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use crate::process::Meter;
+use crate::gauge::{Gauge, Usage};
 use crate::replay::histogram;
 use crate::target::Target;
-use crate::wire::LIMIT;
+use crate::wire::{LIMIT, patiently};
 use crate::{joined, real_client, stored};
 
 /// The number of the records that make the connections.
@@ -35,6 +36,10 @@ pub struct Load<'a> {
     pub record_bytes: usize,
     /// Records a second over all producers; without it, as many as are taken.
     pub rate: Option<f64>,
+    /// Only for [`append`], and without consumers.
+    pub cutoff: Option<Cutoff>,
+    /// At most so many partitions get a first record.
+    pub first_partitions: i32,
     /// Without keys, records go to the partitions in turns.
     pub keyed: bool,
     /// Values are JSON, not random bytes.
@@ -47,6 +52,15 @@ pub struct Load<'a> {
     pub settings: &'a [(&'a str, &'a str)],
 }
 
+/// Ends a load that a broker does not keep up with. Both times count from its start.
+#[derive(Clone, Copy, Debug)]
+pub struct Cutoff {
+    /// No record is sent later.
+    pub sending: Duration,
+    /// No answer counts later. A record of an open loop without one is as late as it is by then.
+    pub waiting: Duration,
+}
+
 impl Load<'_> {
     pub const PLAIN: Load<'static> = Load {
         partitions: 1,
@@ -55,6 +69,8 @@ impl Load<'_> {
         records: 0,
         record_bytes: 1000,
         rate: None,
+        cutoff: None,
+        first_partitions: i32::MAX,
         keyed: false,
         json: false,
         expires: false,
@@ -76,8 +92,9 @@ impl Load<'_> {
         self.records * self.record_bytes as u64
     }
 
-    fn first_records(&self) -> u64 {
-        self.producers as u64 * self.partitions as u64
+    /// Those that make the connections.
+    pub fn first_records(&self) -> u64 {
+        self.producers as u64 * self.partitions.min(self.first_partitions) as u64
     }
 
     /// What the topic has in the end.
@@ -87,8 +104,13 @@ impl Load<'_> {
 }
 
 pub struct Outcome {
-    pub seconds: f64,
-    pub cpu_seconds: f64,
+    /// From the first record until all have arrived.
+    pub used: Usage,
+    /// The first records included.
+    pub acknowledged: u64,
+    /// Those that were sent and had no answer at the cutoff. They may be stored.
+    pub unanswered: u64,
+    /// Nothing after [`append`].
     pub stored: stored::Count,
     /// From when a record was due to its acknowledgement.
     pub produce_us: Histogram<u64>,
@@ -102,12 +124,14 @@ pub struct Outcome {
 struct Arrivals {
     count: AtomicU64,
     late_us: Mutex<Histogram<u64>>,
+    /// Zero until the record has come.
     each_late_us: Vec<AtomicU64>,
 }
 
 impl Arrivals {
     fn new(load: &Load<'_>) -> Result<Arrivals> {
-        let kept = if load.lag { load.records } else { 0 };
+        let keeps = load.lag || (load.cutoff.is_some() && load.rate.is_some());
+        let kept = if keeps { load.records } else { 0 };
         Ok(Arrivals {
             count: AtomicU64::new(0),
             late_us: Mutex::new(histogram()?),
@@ -123,6 +147,7 @@ impl Arrivals {
 /// What the threads of a run share.
 struct Run {
     rate: Option<f64>,
+    cutoff: Option<Cutoff>,
     began: OnceLock<Instant>,
     /// The first one ends all threads.
     failure: OnceLock<String>,
@@ -141,10 +166,30 @@ impl Run {
             let late_us = due.elapsed().as_micros() as u64;
             at.late_us().saturating_record(late_us);
             if let Some(slot) = at.each_late_us.get(number) {
-                slot.store(late_us, SeqCst);
+                slot.store(late_us.max(1), SeqCst);
             }
         }
         at.count.fetch_add(1, SeqCst);
+    }
+
+    fn is_past(&self, time: fn(Cutoff) -> Duration) -> bool {
+        let both = self.began.get().zip(self.cutoff);
+        both.is_some_and(|(began, cutoff)| began.elapsed() >= time(cutoff))
+    }
+
+    fn has_given_up(&self) -> bool {
+        self.is_past(|cutoff| cutoff.waiting)
+    }
+
+    /// Records that have no answer, also those that were never sent, are late until now.
+    fn count_the_unanswered(&self) {
+        let at = &self.acknowledged;
+        for (number, slot) in at.each_late_us.iter().enumerate() {
+            if let Some(due) = self.due(number).filter(|_| slot.load(SeqCst) == 0) {
+                at.late_us()
+                    .saturating_record(due.elapsed().as_micros() as u64);
+            }
+        }
     }
 
     fn fail(&self, error: &impl std::fmt::Display) {
@@ -159,7 +204,7 @@ impl Run {
         let deadline = Instant::now() + 2 * LIMIT;
         let consumed = self.consumed.iter().map(|one| ("read", one));
         for (what, at) in std::iter::once(("acknowledged", &self.acknowledged)).chain(consumed) {
-            while at.count.load(SeqCst) < records {
+            while at.count.load(SeqCst) < records && !self.has_given_up() {
                 self.goes_on()?;
                 ensure!(
                     Instant::now() < deadline,
@@ -182,6 +227,7 @@ impl ProducerContext for Deliveries {
 
     fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
         match result {
+            _ if self.0.has_given_up() => {}
             Ok(_) => self.0.arrived(&self.0.acknowledged, number),
             Err((error, _)) => self.0.fail(error),
         }
@@ -207,25 +253,46 @@ pub fn run_on(
     load: &Load<'_>,
     meanwhile: impl FnOnce() -> Result<()>,
 ) -> Result<Outcome> {
+    let mut done = append(target, topic, load, meanwhile)?;
+    done.stored = stored::count(&target.bootstrap, topic)?;
+    let read = done.stored.records + if load.expires { done.stored.deleted } else { 0 };
+    stored::agree(&target.bootstrap, topic, done.acknowledged, read)?;
+    Ok(done)
+}
+
+/// The same without a look at what is stored, which is left to the caller. A load without
+/// consumers may so go to a topic that has records.
+pub fn append(
+    target: &Target,
+    topic: &str,
+    load: &Load<'_>,
+    meanwhile: impl FnOnce() -> Result<()>,
+) -> Result<Outcome> {
     let consumed = (0..load.consumers).map(|_| Arrivals::new(load));
     let run = &Arc::new(Run {
         rate: load.rate,
+        cutoff: load.cutoff,
         began: OnceLock::new(),
         failure: OnceLock::new(),
         acknowledged: Arrivals::new(load)?,
         consumed: consumed.collect::<Result<_>>()?,
     });
     let bootstrap = &target.bootstrap;
-    let (seconds, cpu_seconds) = std::thread::scope(|scope| {
+    let (used, sent) = std::thread::scope(|scope| {
         for at in &run.consumed {
             scope.spawn(move || consume(bootstrap, topic, load, run, at).map_err(|e| run.fail(&e)));
         }
         produce(target, topic, load, run, meanwhile).inspect_err(|error| run.fail(error))
     })?;
     run.goes_on()?;
-    let stored = stored::count(bootstrap, topic)?;
-    let read = stored.records + if load.expires { stored.deleted } else { 0 };
-    stored::agree(bootstrap, topic, run.acknowledged.count.load(SeqCst), read)?;
+    let acknowledged = run.acknowledged.count.load(SeqCst);
+    if acknowledged < sent {
+        // A producer sends on until its polling thread has dropped it.
+        patiently(|| {
+            ensure!(Arc::strong_count(run) == 1, "a producer does not end");
+            Ok(())
+        })?;
+    }
     let (mut end_to_end_us, mut lag_us) = (histogram()?, histogram()?);
     for at in &run.consumed {
         end_to_end_us.add(&*at.late_us())?;
@@ -235,41 +302,44 @@ pub fn run_on(
     }
     let produce_us = run.acknowledged.late_us().clone();
     Ok(Outcome {
-        seconds,
-        cpu_seconds,
-        stored,
+        used,
+        acknowledged,
+        unanswered: sent - acknowledged,
+        stored: stored::Count::default(),
         produce_us,
         end_to_end_us,
         lag_us,
     })
 }
 
-/// Seconds until everything has arrived, and the brokers' CPU-seconds.
+/// What was used until everything had arrived, and how many records were sent.
 fn produce(
     target: &Target,
     topic: &str,
     load: &Load<'_>,
     run: &Arc<Run>,
     meanwhile: impl FnOnce() -> Result<()>,
-) -> Result<(f64, f64)> {
+) -> Result<(Usage, u64)> {
     let producers = (0..load.producers).map(|_| producer(&target.bootstrap, topic, load, run));
     let producers = producers.collect::<Result<Vec<_>>>()?;
     run.wait_for(load.first_records())?;
     let values = &values(load);
     // Keys and the frames of records take room, too.
     target.writing(load.bytes() + load.records * 20, || {
-        let meter = Meter::start(&target.pids)?;
-        let began = run.began.get_or_init(Instant::now);
-        std::thread::scope(|scope| {
+        let gauge = Gauge::start(target)?;
+        run.began.get_or_init(Instant::now);
+        let sent = std::thread::scope(|scope| {
             let senders = producers.iter().enumerate().map(|(index, producer)| {
                 scope.spawn(move || send((index, producer), topic, load, values, run))
             });
             let senders: Vec<_> = senders.collect();
             meanwhile()?;
-            senders.into_iter().try_for_each(joined)
+            senders.into_iter().map(joined).sum::<Result<u64>>()
         })?;
-        run.wait_for(load.all_records())?;
-        Ok((began.elapsed().as_secs_f64(), meter.seconds()?))
+        let sent = load.first_records() + sent;
+        run.wait_for(sent)?;
+        run.count_the_unanswered();
+        Ok((gauge.read()?, sent))
     })
 }
 
@@ -304,7 +374,7 @@ fn producer(
         }
     });
     let value = FIRST.to_be_bytes();
-    for partition in 0..load.partitions {
+    for partition in 0..load.partitions.min(load.first_partitions) {
         let record = BaseRecord::<[u8], [u8], _>::with_opaque_to(topic, FIRST);
         let sent = producer.send(record.partition(partition).payload(&value));
         sent.map_err(|(error, _)| error)?;
@@ -333,16 +403,21 @@ fn values(load: &Load<'_>) -> Vec<Vec<u8>> {
     (0..251).map(value).collect()
 }
 
+/// Returns how many records it has sent.
 fn send(
     (index, producer): (usize, &Producer),
     topic: &str,
     load: &Load<'_>,
     values: &[Vec<u8>],
     run: &Run,
-) -> Result<()> {
-    let mut value = Vec::new();
+) -> Result<u64> {
+    let (mut value, mut sent) = (Vec::new(), 0);
+    let is_over = || run.is_past(|cutoff| cutoff.sending);
     for number in (index..load.records as usize).step_by(load.producers) {
         run.goes_on()?;
+        if is_over() {
+            break;
+        }
         let key = number.to_be_bytes();
         value.clone_from(&values[number % values.len()]);
         if load.consumers > 0 {
@@ -361,11 +436,15 @@ fn send(
                 error.rdkafka_error_code() == Some(RDKafkaErrorCode::QueueFull),
                 error
             );
+            if is_over() {
+                return Ok(sent);
+            }
             record = back;
             std::thread::sleep(Duration::from_millis(2));
         }
+        sent += 1;
     }
-    Ok(())
+    Ok(sent)
 }
 
 fn consume(bootstrap: &str, topic: &str, load: &Load<'_>, run: &Run, at: &Arrivals) -> Result<()> {

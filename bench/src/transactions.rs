@@ -18,10 +18,9 @@ use ottla_protocol::messages::{
 use ottla_protocol::types::ProducerId;
 use std::time::{Duration, Instant};
 
-use crate::options::Common;
 use crate::report::Report;
 use crate::stored;
-use crate::target::{Durability, Target, unique_name};
+use crate::target::{Target, unique_name};
 use crate::wire::{LIMIT, patiently, text};
 
 /// Of the transactions in the topic that is read, one in so many is aborted.
@@ -157,30 +156,6 @@ fn commit_for(
         }
         Ok(all)
     })
-}
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
-    #[command(flatten)]
-    common: Common,
-    #[arg(long, default_value_t = 3)]
-    pairs: u32,
-    #[arg(long, default_value_t = 8)]
-    producers: usize,
-    /// How long each turn is measured
-    #[arg(long, default_value_t = 10)]
-    seconds: u64,
-    /// Of the records, on both sides
-    #[arg(long, default_value = "memory")]
-    durability: Durability,
-}
-
-pub fn run(plan: &Plan) -> Result<()> {
-    let span = Duration::from_secs(plan.seconds);
-    plan.common
-        .loading(plan.pairs, &[], plan.durability, |target, report| {
-            measure(target, plan.producers, span, 3_000, report)
-        })
 }
 
 /// Commits for so long; then a log of `to_read` transactions is read.

@@ -20,6 +20,7 @@ fn places() -> Places {
         ottla: env::var_os("OTTLA_BIN").map_or_else(beside, PathBuf::from),
         kafka_server: PathBuf::new(),
         data: env!("CARGO_TARGET_TMPDIR").into(),
+        sync_delay: Default::default(),
     }
 }
 

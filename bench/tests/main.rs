@@ -5,5 +5,6 @@
     clippy::disallowed_types
 )]
 
+mod defaults;
 mod instructions;
 mod scenarios;

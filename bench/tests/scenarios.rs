@@ -21,6 +21,7 @@ fn broker(folder: &Path, settings: &[&str]) -> (Peer, Client) {
         ottla: named.map_or_else(|| Path::new(BENCH).with_file_name("ottla"), Into::into),
         kafka_server: Default::default(),
         data: folder.to_owned(),
+        sync_delay: Duration::ZERO,
     };
     let peer = Peer::start_with(Kind::Ottla, &places, settings).unwrap();
     let client = Client::connect(&peer.bootstrap, "test", Duration::from_secs(60)).unwrap();
@@ -59,10 +60,7 @@ fn a_failed_turn_is_named_and_takes_no_other_figures_with_it() {
     assert!(said.contains("S13 is left out: it must start"), "{said}");
     assert!(page.contains("failed: produce: error 10**"), "{page}");
     assert!(page.contains("| acks=all: end to end p99, ms |"), "{page}");
-    assert!(
-        !page.contains("Not measured") && !page.contains("its defaults"),
-        "{page}"
-    );
+    assert!(!page.contains("its defaults"), "{page}");
     assert!(page.ends_with(&earlier[earlier.find("## S13").unwrap()..]));
     let all = client
         .call(4, &MetadataRequest::default().with_topics(None))
@@ -75,19 +73,26 @@ fn a_failed_turn_is_named_and_takes_no_other_figures_with_it() {
 }
 
 #[test]
-fn ratios_are_those_of_whole_pairs_and_missed_aims_are_bold() {
+fn ratios_are_those_of_whole_pairs_and_a_starved_kafka_is_marked_and_not_plotted() {
     let folder = tempfile::tempdir().unwrap();
     let saved = r#"{"S2b": {"sides": ["Ottla", "Apache Kafka"], "durability": [], "machine": "",
         "load_average": 0, "scale": 1, "turns": 3, "failures": [], "figures": [
         {"name": "produce: CPU-s/GB", "samples": [[1, 2, 3], [null, 4, 4]]},
-        {"name": "produce: MB/s", "samples": [[6, 6, 6], [2, 2, 2]]}]}}"#;
+        {"name": "produce: MB/s", "samples": [[6, 6, 6], [2, 2, 2]]}]},
+        "S3": {"sides": ["Ottla", "Apache Kafka"], "durability": [], "machine": "",
+        "load_average": 0, "scale": 1, "turns": 1, "failures": [], "figures": [
+        {"name": "acks=all: produce p50, ms", "samples": [[101], [101]]}]}}"#;
     std::fs::write(folder.path().join("scenarios.json"), saved).unwrap();
     let (_, page) = scenarios(folder.path(), "--render --only ottla", true);
-    let missed = "| 2 (1–3) | 4 | 0.62 (0.50–0.75) | **≤ 0.3× missed** |";
-    assert!(page.contains(missed), "{page}");
-    assert!(page.contains("| 6 | 2 | 3 | ≥ 2× met |"), "{page}");
+    assert!(
+        page.contains("| 2 (1–3) | 4 | 0.62 (0.50–0.75) |"),
+        "{page}"
+    );
+    assert!(page.contains("| 6 | 2 | 3 |"), "{page}");
+    assert!(page.contains("| 101 | 101 † | 1 † |"), "{page}");
     let plot = std::fs::read_to_string(folder.path().join("scenarios.svg")).unwrap();
     assert!(plot.contains(">1.6×<") && plot.contains(">3.0×<"), "{plot}");
+    assert!(!plot.contains(">S3<"), "{plot}");
 }
 
 #[test]
@@ -100,6 +105,9 @@ fn one_record_too_few_or_too_many_is_incomplete() {
     let check = |acknowledged| stored::check(&peer.bootstrap, &topic, acknowledged);
     check(10).unwrap();
     assert!(check(9).is_err() && check(11).is_err());
+    let between = |sent| stored::between(&peer.bootstrap, &topic, sent, 10);
+    between(9..=11).unwrap();
+    assert!(between(8..=9).is_err() && between(11..=12).is_err());
     let first = DeleteRecordsTopic::default()
         .with_name(TopicName(topic.clone().into()))
         .with_partitions(vec![DeleteRecordsPartition::default().with_offset(1)]);

@@ -15,7 +15,7 @@ const PARTITIONS: i32 = 12;
 pub(super) const RATE: f64 = 5000.0;
 
 pub(super) fn replicated(turn: &mut Turn<'_>) -> Result<()> {
-    let mut peers = replicas::start(turn.kind, turn.places)?;
+    let mut peers = replicas::start(turn.kind, turn.places, &[])?;
     let target = Target::of_all(&peers, turn.durability);
     let steady = |turn: &mut Turn<'_>| {
         let load = Load {
@@ -25,7 +25,12 @@ pub(super) fn replicated(turn: &mut Turn<'_>) -> Result<()> {
             ..Load::PLAIN
         };
         let done = traffic::run(&target, &load)?;
-        turn.moved("peak", load.bytes(), done.seconds, done.cpu_seconds);
+        turn.moved(
+            "peak",
+            load.bytes(),
+            done.used.seconds,
+            done.used.cpu_seconds,
+        );
         target.clean()?;
         open_loop(turn, &target, ("", RATE), turn.span(60.0))
     };

@@ -1,10 +1,10 @@
-//! The least that every release must reach, as scenarios of Ottla alone whose aims bind.
+//! The least that every release must reach, as scenarios of Ottla alone that have limits.
 
 use anyhow::{Result, ensure};
 use std::time::Duration;
 
 use super::sized::{self, resident_megabytes};
-use super::table::Aim::{AtLeast, AtMost};
+use super::table::Limit::{self, AtLeast, AtMost};
 use super::table::Work::{Loads, Starts};
 use super::table::{Book, Needs, Scenario, Syncs};
 use super::{Choice, Turn, cluster, records};
@@ -42,13 +42,40 @@ pub fn run(Plan { choice, sustain }: Plan) -> Result<()> {
 
 const FLOORS: Book = Book {
     name: "floors",
-    preface: "# Floors\n\nThe least that every release must reach, in the default durability \
-              class. A missed floor is bold and fails the command.\nClients are librdkafka on the \
-              same machine; latency counts from when a record was due. Sizes are those of \
+    preface: "# Floors\n\nEvery release must keep these limits in the default durability class. A \
+              figure beyond its limit is bold and fails the command.\nClients are librdkafka on \
+              the same machine; latency counts from when a record was due. Sizes are those of \
               scale 1.\n",
-    binding: true,
+    limits: LIMITS,
     scenarios: TABLE,
 };
+
+const LIMITS: &[(&str, &str, Limit)] = &[
+    ("F1", "one partition, 100 B: records/s", AtLeast(100_000.0)),
+    (
+        "F1",
+        "16 partitions, 100 B, encoded once: records/s",
+        AtLeast(1_000_000.0),
+    ),
+    ("F1", "16 partitions, 1 KB: MB/s", AtLeast(120.0)),
+    ("F1", "consume one partition, 1 KB: MB/s", AtLeast(100.0)),
+    ("F2", "consumers that got records", AtLeast(100.0)),
+    ("F3", "written and read: MB/s", AtLeast(10.0)),
+    ("F3", "CPU, % of a core", AtMost(20.0)),
+    ("F4", "acks=1: produce p50, ms", AtMost(5.0)),
+    ("F4", "acks=1: produce p95, ms", AtMost(10.0)),
+    ("F4", "acks=all: produce p95, ms", AtMost(25.0)),
+    ("F4", "acks=all: produce p99, ms", AtMost(50.0)),
+    ("F4", "acks=all: end to end p95, ms", AtMost(10.0)),
+    ("F4", "follower lag p95, ms", AtMost(20.0)),
+    ("F5", "idle: CPU, % of a core", AtMost(5.0)),
+    ("F5", "resident with the first GB, MB", AtMost(50.0)),
+    ("F5", "for each further GB, MB", AtMost(1.0)),
+    ("F6", "topics", AtLeast(1_000.0)),
+    ("F6", "partitions", AtLeast(10_000.0)),
+    ("F6", "idle: resident beyond the base, MB", AtMost(64.0)),
+    ("F6", "idle: CPU, % of a core", AtMost(5.0)),
+];
 
 const TABLE: &[Scenario] = &[
     Scenario {
@@ -59,15 +86,6 @@ const TABLE: &[Scenario] = &[
                for itself, so that floor is measured with batches of 16 KB that are encoded once.",
         syncs: Syncs::Always,
         work: Loads(Needs::Address, throughput),
-        aims: &[
-            ("one partition, 100 B: records/s", AtLeast(100_000.0)),
-            (
-                "16 partitions, 100 B, encoded once: records/s",
-                AtLeast(1_000_000.0),
-            ),
-            ("16 partitions, 1 KB: MB/s", AtLeast(120.0)),
-            ("consume one partition, 1 KB: MB/s", AtLeast(100.0)),
-        ],
     },
     Scenario {
         id: "F2",
@@ -75,7 +93,6 @@ const TABLE: &[Scenario] = &[
         what: "100 consumers share 100 partitions and read each record once.",
         syncs: Syncs::Always,
         work: Loads(Needs::Address, group),
-        aims: &[("consumers that got records", AtLeast(100.0))],
     },
     Scenario {
         id: "F3",
@@ -84,10 +101,6 @@ const TABLE: &[Scenario] = &[
                a consumer at the tail. The floor is meant for hours: `--sustain 4h`.",
         syncs: Syncs::Always,
         work: Starts(sustained),
-        aims: &[
-            ("written and read: MB/s", AtLeast(10.0)),
-            ("CPU, % of a core", AtMost(20.0)),
-        ],
     },
     Scenario {
         id: "F4",
@@ -96,17 +109,9 @@ const TABLE: &[Scenario] = &[
                replicas, 10 s with asynchronous replication (`acks=1`) and 10 s with \
                synchronous. Follower lag is the time from an answer with `acks=1` until a \
                consumer has the record, which it gets only once all replicas do. The same at 5,000 \
-               has no floor: it asks the one disk of all three for up to 15,000 syncs a second.",
+               has no floor, because all three brokers share one disk and its syncs.",
         syncs: Syncs::Always,
         work: Starts(latency),
-        aims: &[
-            ("acks=1: produce p50, ms", AtMost(5.0)),
-            ("acks=1: produce p95, ms", AtMost(10.0)),
-            ("acks=all: produce p95, ms", AtMost(25.0)),
-            ("acks=all: produce p99, ms", AtMost(50.0)),
-            ("acks=all: end to end p95, ms", AtMost(10.0)),
-            ("follower lag p95, ms", AtMost(20.0)),
-        ],
     },
     Scenario {
         id: "F5",
@@ -114,11 +119,6 @@ const TABLE: &[Scenario] = &[
         what: "A fresh broker is given 1 GB in encoded batches of 16 KB, then 4 GB more.",
         syncs: Syncs::Always,
         work: Starts(footprint),
-        aims: &[
-            ("idle: CPU, % of a core", AtMost(5.0)),
-            ("resident with the first GB, MB", AtMost(50.0)),
-            ("for each further GB, MB", AtMost(1.0)),
-        ],
     },
     Scenario {
         id: "F6",
@@ -126,12 +126,6 @@ const TABLE: &[Scenario] = &[
         what: "Each partition is written to, and read after a restart.",
         syncs: Syncs::Always,
         work: Starts(partitions),
-        aims: &[
-            ("topics", AtLeast(1_000.0)),
-            ("partitions", AtLeast(10_000.0)),
-            ("idle: resident beyond the base, MB", AtMost(64.0)),
-            ("idle: CPU, % of a core", AtMost(5.0)),
-        ],
     },
 ];
 
@@ -158,9 +152,9 @@ fn throughput(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
         let done = traffic::run(target, &load)?;
         turn.add(
             &format!("{row}: records/s"),
-            load.records as f64 / done.seconds,
+            load.records as f64 / done.used.seconds,
         );
-        turn.moved(row, load.bytes(), done.seconds, done.cpu_seconds);
+        turn.moved(row, load.bytes(), done.used.seconds, done.used.cpu_seconds);
     }
     let small = replay::Load {
         topic: target.topic(16, &[])?,
@@ -212,14 +206,17 @@ fn sustained(turn: &mut Turn<'_>) -> Result<()> {
         ..Load::paced(11_000.0, turn.sustain)
     };
     let done = traffic::run_on(&target, &topic, &load, || Ok(()))?;
-    turn.add("lasted, s", done.seconds);
+    turn.add("lasted, s", done.used.seconds);
     turn.moved(
         "written and read",
         load.bytes(),
-        done.seconds,
-        done.cpu_seconds,
+        done.used.seconds,
+        done.used.cpu_seconds,
     );
-    turn.add("CPU, % of a core", done.cpu_seconds * 100.0 / done.seconds);
+    turn.add(
+        "CPU, % of a core",
+        done.used.cpu_seconds * 100.0 / done.used.seconds,
+    );
     turn.latency("end to end", &done.end_to_end_us, &[50.0, 99.0]);
     turn.add("resident in the end, MB", resident_megabytes(&peer)?);
     Ok(())
@@ -248,7 +245,7 @@ fn footprint(turn: &mut Turn<'_>) -> Result<()> {
 }
 
 fn latency(turn: &mut Turn<'_>) -> Result<()> {
-    let peers = replicas::start(turn.kind, turn.places)?;
+    let peers = replicas::start(turn.kind, turn.places, &[])?;
     let target = Target::of_all(&peers, turn.durability);
     cluster::open_loop(turn, &target, ("", 1000.0), turn.span(10.0))?;
     cluster::open_loop(

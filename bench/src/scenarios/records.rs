@@ -58,7 +58,7 @@ pub(super) fn one_partition(turn: &mut Turn<'_>, target: &Target) -> Result<()> 
             ..Load::PLAIN
         };
         let done = traffic::run(target, &load)?;
-        let cost = turn.moved(row, load.bytes(), done.seconds, done.cpu_seconds);
+        let cost = turn.moved(row, load.bytes(), done.used.seconds, done.used.cpu_seconds);
         if record_bytes == 1000 {
             let bare = |folder: &Path| control::produce(folder, batch_bytes, load.bytes());
             turn.control(target, (row, cost), bare)?;
@@ -94,9 +94,9 @@ pub(super) fn many_partitions(turn: &mut Turn<'_>, target: &Target) -> Result<()
         let mut add = |figure: &str, value| turn.add(&format!("{row}: {figure}"), value);
         add(
             "CPU-s per million records",
-            done.cpu_seconds * 1e6 / records,
+            done.used.cpu_seconds * 1e6 / records,
         );
-        add("records/s", records / done.seconds);
+        add("records/s", records / done.used.seconds);
         match load.expires {
             true => add("deleted, %", stored.deleted as f64 * 100.0 / records),
             false => add("records in a batch", records / stored.batches as f64),
@@ -197,8 +197,16 @@ pub(super) fn fan_out(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
     let load = fan_out_load(turn);
     let done = traffic::run(target, &load)?;
     let delivered = load.bytes() * load.consumers as u64;
-    turn.moved("delivered", delivered, done.seconds, done.cpu_seconds);
-    turn.add("CPU, % of a core", done.cpu_seconds * 100.0 / done.seconds);
+    turn.moved(
+        "delivered",
+        delivered,
+        done.used.seconds,
+        done.used.cpu_seconds,
+    );
+    turn.add(
+        "CPU, % of a core",
+        done.used.cpu_seconds * 100.0 / done.used.seconds,
+    );
     turn.latency("end to end", &done.end_to_end_us, &[50.0, 99.0]);
     Ok(())
 }
@@ -215,8 +223,12 @@ pub(super) fn compressed(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
         let topic = target.topic(1, &[])?;
         let done = traffic::run_on(target, &topic, &load, || Ok(()))?;
         let (produce, read) = (format!("{name}, produce"), format!("{name}, consume"));
-        let cost = turn.moved(&produce, load.bytes(), done.seconds, done.cpu_seconds)
-            + consume(turn, target, &read, (&topic, load.all_records()))?;
+        let cost = turn.moved(
+            &produce,
+            load.bytes(),
+            done.used.seconds,
+            done.used.cpu_seconds,
+        ) + consume(turn, target, &read, (&topic, load.all_records()))?;
         turn.add(&format!("{name}, both: CPU-s/GB"), cost);
         let unknown = replay::Load {
             codec,

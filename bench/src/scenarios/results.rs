@@ -1,5 +1,5 @@
 //! Every sample of the last run of each scenario, in a file, and the page that follows from it.
-//! Aims and descriptions are not saved: they are the table's.
+//! Limits and descriptions are not saved: they are the table's.
 
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
@@ -7,11 +7,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::table::{Aim, Book, Scenario, Syncs};
+use super::table::{Book, Scenario, Syncs};
 use super::{Plan, Side, plot};
 use crate::peer::Kind;
-use crate::process;
 use crate::report::{Report, median, short};
+use crate::{pages, process};
+
+/// With a longer median in an open loop, a broker does not keep up with it.
+const QUEUED_MS: f64 = 100.0;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Measured {
@@ -97,39 +100,84 @@ impl Measured {
         }
     }
 
-    /// The aims that apply, each with the samples it is about. Ratios are aims beside Kafka only.
-    fn aims(&self, scenario: &Scenario) -> Vec<(&'static str, Aim, Vec<f64>)> {
-        let beside_kafka = self
-            .sides
+    fn figure(&self, name: &str) -> Option<&Figure> {
+        self.figures.iter().find(|figure| figure.name == name)
+    }
+
+    fn is_beside_kafka(&self) -> bool {
+        self.sides
             .get(1)
-            .is_some_and(|name| name == Kind::ApacheKafka.name());
-        let aims = scenario
-            .aims
+            .is_some_and(|name| name == Kind::ApacheKafka.name())
+    }
+
+    /// Only the medians of open loops have names that end so.
+    fn kafka_was_starved(&self) -> bool {
+        let mut medians = self
+            .figures
             .iter()
-            .filter(|(_, aim)| beside_kafka || !aim.is_ratio());
-        let with_samples = |&(name, aim): &(&'static str, Aim)| {
-            let samples = match self.figures.iter().find(|figure| figure.name == name) {
-                Some(figure) if aim.is_ratio() => figure.ratios(),
-                Some(figure) => figure.of(0),
-                None => Vec::new(),
-            };
-            (name, aim, samples)
-        };
-        aims.map(with_samples).collect()
+            .filter(|one| one.name.ends_with(" p50, ms"));
+        self.is_beside_kafka() && medians.any(|one| median(&one.of(1)) > Some(QUEUED_MS))
     }
 
     /// What was not measured is not met.
-    pub(super) fn missed(&self, scenario: &Scenario) -> Vec<String> {
-        let missed = self
-            .aims(scenario)
-            .into_iter()
-            .filter(|(_, aim, samples)| !aim.is_met(samples));
-        missed
-            .map(|(name, aim, _)| format!("not met: {name} {aim}"))
-            .collect()
+    pub(super) fn beyond_limits(&self, book: &Book, scenario: &Scenario) -> Vec<String> {
+        let mut limits = book.limits_of(scenario);
+        limits.retain(|(name, limit)| {
+            !self
+                .figure(name)
+                .is_some_and(|one| limit.is_met(&one.of(0)))
+        });
+        let told = |(name, limit)| format!("not met: {name} {limit}");
+        limits.into_iter().map(told).collect()
     }
 
-    pub(super) fn section(&self, scenario: &Scenario) -> String {
+    /// What it adds to the plot.
+    fn plotted(&self, scenario: &Scenario) -> Vec<plot::Row> {
+        if !self.is_beside_kafka() || self.kafka_was_starved() {
+            return Vec::new();
+        }
+        let own = plot::FIGURES.iter().filter(|(id, _)| *id == scenario.id);
+        let row = |&(id, name)| {
+            let ratios = spread(&self.figure(name)?.ratios())?;
+            Some(plot::Row { id, name, ratios })
+        };
+        own.filter_map(row).collect()
+    }
+
+    fn table(&self, book: &Book, scenario: &Scenario) -> String {
+        let (paired, limits) = (self.sides.len() == 2, book.limits_of(scenario));
+        let ratio = if paired { " | ratio" } else { "" };
+        let limit = if limits.is_empty() { "" } else { " | limit" };
+        let mut text = pages::head(&format!(
+            "figure | {}{ratio}{limit}",
+            self.sides.join(" | ")
+        ));
+        let starved = self.kafka_was_starved();
+        for figure in &self.figures {
+            let mut cells = vec![figure.name.clone(), cell(&figure.of(0))];
+            if paired {
+                let marked = starved && !figure.name.starts_with("the bare loop's ack");
+                let mark = if marked { " †" } else { "" };
+                cells.extend([cell(&figure.of(1)) + mark, cell(&figure.ratios()) + mark]);
+            }
+            if !limits.is_empty() {
+                let own = limits.iter().find(|(name, _)| *name == figure.name);
+                cells.push(match own {
+                    Some((_, limit)) if limit.is_met(&figure.of(0)) => limit.to_string(),
+                    Some((_, limit)) => format!("**{limit}**"),
+                    None => String::new(),
+                });
+            }
+            text += &format!("| {} |\n", cells.join(" | "));
+        }
+        if starved {
+            text += "\n† Kafka was starved here: it did not keep up with the open loop. These \
+                     figures do not show what it does with enough CPUs and a warm JVM.\n";
+        }
+        text
+    }
+
+    pub(super) fn section(&self, book: &Book, scenario: &Scenario) -> String {
         let Scenario {
             id, title, what, ..
         } = scenario;
@@ -149,30 +197,7 @@ impl Measured {
             self.load_average,
             steal.unwrap_or_default(),
         );
-        let paired = self.sides.len() == 2;
-        let ratio = if paired { " | ratio" } else { "" };
-        text += &format!("| figure | {}{ratio} | aim |\n", self.sides.join(" | "));
-        text += &format!("{}|\n", "|---".repeat(if paired { 5 } else { 3 }));
-        let aims = self.aims(scenario);
-        for figure in &self.figures {
-            let mut cells = vec![figure.name.clone(), cell(&figure.of(0))];
-            if paired {
-                cells.extend([cell(&figure.of(1)), cell(&figure.ratios())]);
-            }
-            let own = aims.iter().filter(|(name, ..)| *name == figure.name);
-            let verdicts = own.map(|(_, aim, samples)| match aim.is_met(samples) {
-                true => format!("{aim} met"),
-                false if samples.is_empty() => aim.to_string(),
-                false => format!("**{aim} missed**"),
-            });
-            cells.push(verdicts.collect::<Vec<_>>().join(", "));
-            text += &format!("| {} |\n", cells.join(" | "));
-        }
-        // Where no turn came to its end, the failures say it all.
-        let aims = aims.iter().filter(|_| !self.figures.is_empty());
-        for (name, aim, _) in aims.filter(|(.., samples)| samples.is_empty()) {
-            text += &format!("\nNot measured: {name} {aim}.\n");
-        }
+        text += &self.table(book, scenario);
         for failure in &self.failures {
             text += &format!("\n**{failure}**\n");
         }
@@ -241,7 +266,6 @@ impl<'a> Results<'a> {
         self.write("json", &format!("{{\n{}\n}}\n", lines.join(",\n")))?;
         let (mut sections, mut rows, mut absent) = (String::new(), Vec::new(), Vec::new());
         let mut machines = BTreeMap::<_, Vec<_>>::new();
-        let (mut aims, mut met) = (0, 0);
         for scenario in self.book.scenarios {
             let Some(measured) = self.by_id.get(scenario.id) else {
                 absent.push(scenario.id);
@@ -251,24 +275,12 @@ impl<'a> Results<'a> {
                 .entry(&measured.machine)
                 .or_default()
                 .push(scenario.id);
-            sections += &format!("\n{}", measured.section(scenario));
-            for (name, aim, samples) in measured.aims(scenario) {
-                aims += 1;
-                met += usize::from(aim.is_met(&samples));
-                if let Some(ratios) = spread(&samples).filter(|_| aim.is_ratio()) {
-                    rows.push(plot::Row {
-                        id: scenario.id,
-                        name,
-                        aim,
-                        ratios,
-                    });
-                }
-            }
+            sections += &format!("\n{}", measured.section(self.book, scenario));
+            rows.extend(measured.plotted(scenario));
         }
         let Book { name, preface, .. } = self.book;
         let mut page = format!(
-            "{preface}\n`scripts/bench {name}` writes this page from [{name}.json]({name}.json). \
-             {met} of {aims} aims are met.\n"
+            "{preface}\n`scripts/bench {name}` writes this page from [{name}.json]({name}.json).\n"
         );
         for (machine, ids) in machines {
             page += &format!("\nMeasured with {machine}: {}.\n", ids.join(", "));
@@ -278,15 +290,12 @@ impl<'a> Results<'a> {
         }
         if !rows.is_empty() {
             self.write("svg", &plot::draw(&rows))?;
-            page += &format!("\n![The ratios of the tables below, and their aims]({name}.svg)\n");
+            page += &format!("\n![The main ratios of the tables below]({name}.svg)\n");
         }
         self.write("md", &(page + &sections))
     }
 
-    /// Whole or not at all: a run may be interrupted.
     fn write(&self, extension: &str, text: &str) -> Result<()> {
-        let (partial, path) = (self.path("partial"), self.path(extension));
-        let written = fs::write(&partial, text).and_then(|()| fs::rename(&partial, &path));
-        written.with_context(|| format!("cannot write {}", path.display()))
+        pages::write(&self.path(extension), text)
     }
 }

@@ -64,7 +64,6 @@ pub(super) fn partitions(
         settle,
         idle,
         durability: turn.durability,
-        thorough: false,
     };
     turn.ended = Some(density::turn(
         &load,
@@ -122,7 +121,7 @@ pub(super) fn large_group(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
 
 pub(super) fn offset_commits(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
     let groups = turn.count(200);
-    let mut load = commits::Load::prepare(target, groups, groups)?;
+    let mut load = commits::Load::prepare(target, groups)?;
     load.partitions = 10;
     let rate = load.warm_up(50 * groups as u64)?;
     load.commits = turn.amount(30.0 * rate);

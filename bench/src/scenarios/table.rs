@@ -1,4 +1,4 @@
-//! The scenarios: what each does, what it needs, and what its figures are meant to reach.
+//! The scenarios: what each does, and what it needs.
 
 use anyhow::{Context as _, Result};
 use std::fmt;
@@ -6,19 +6,23 @@ use std::fmt;
 use super::{Turn, cluster, records, sized};
 use crate::report::median;
 use crate::target::Target;
-use Aim::{AtLeast, AtMost, RatioAtLeast, RatioAtMost};
 use Work::{Loads, Starts};
 
 /// Scenarios that share a command and a page.
 pub(super) struct Book {
     pub(super) name: &'static str,
     pub(super) preface: &'static str,
-    /// A missed aim fails the run.
-    pub(super) binding: bool,
+    /// By scenario and figure. One that is not met fails the run.
+    pub(super) limits: &'static [(&'static str, &'static str, Limit)],
     pub(super) scenarios: &'static [Scenario],
 }
 
 impl Book {
+    pub(super) fn limits_of(&self, scenario: &Scenario) -> Vec<(&'static str, Limit)> {
+        let own = self.limits.iter().filter(|(id, ..)| *id == scenario.id);
+        own.map(|(_, figure, limit)| (*figure, *limit)).collect()
+    }
+
     pub(super) fn choose(&self, ids: &[String]) -> Result<Vec<&'static Scenario>> {
         let mut all: Vec<_> = self.scenarios.iter().collect();
         if ids.is_empty() {
@@ -46,8 +50,6 @@ pub(super) struct Scenario {
     pub(super) what: &'static str,
     pub(super) syncs: Syncs,
     pub(super) work: Work,
-    /// By the name of the figure.
-    pub(super) aims: &'static [(&'static str, Aim)],
 }
 
 /// The durability of both sides.
@@ -75,49 +77,35 @@ pub(super) enum Needs {
     Files(&'static [&'static str]),
 }
 
-/// Of Ottla's median, or of its ratio to Apache Kafka.
+/// Of Ottla's median.
 #[derive(Clone, Copy)]
-pub(super) enum Aim {
+pub(super) enum Limit {
     AtMost(f64),
     AtLeast(f64),
-    RatioAtMost(f64),
-    RatioAtLeast(f64),
 }
 
-impl Aim {
-    pub(super) fn is_ratio(self) -> bool {
-        matches!(self, RatioAtMost(_) | RatioAtLeast(_))
-    }
-
-    pub(super) fn is_ceiling(self) -> bool {
-        matches!(self, AtMost(_) | RatioAtMost(_))
-    }
-
-    pub(super) fn bound(self) -> f64 {
-        let (AtMost(bound) | AtLeast(bound) | RatioAtMost(bound) | RatioAtLeast(bound)) = self;
-        bound
-    }
-
+impl Limit {
     pub(super) fn is_met(self, samples: &[f64]) -> bool {
-        median(samples).is_some_and(|value| match self.is_ceiling() {
-            true => value <= self.bound(),
-            false => value >= self.bound(),
+        median(samples).is_some_and(|value| match self {
+            Limit::AtMost(bound) => value <= bound,
+            Limit::AtLeast(bound) => value >= bound,
         })
     }
 }
 
-impl fmt::Display for Aim {
+impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sign = if self.is_ceiling() { "≤" } else { "≥" };
-        let times = if self.is_ratio() { "×" } else { "" };
-        write!(f, "{sign} {}{times}", self.bound())
+        match self {
+            Limit::AtMost(bound) => write!(f, "≤ {bound}"),
+            Limit::AtLeast(bound) => write!(f, "≥ {bound}"),
+        }
     }
 }
 
 pub(super) const SCENARIOS: Book = Book {
     name: "scenarios",
     preface: include_str!("preface.txt"),
-    binding: false,
+    limits: &[],
     scenarios: TABLE,
 };
 
@@ -128,16 +116,6 @@ const TABLE: &[Scenario] = &[
         what: "One producer writes 2 GB for each size of records and batches.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Address, records::one_partition),
-        aims: &[
-            ("1 KB in batches of 16 KB: CPU-s/GB", RatioAtMost(0.05)),
-            ("1 KB in batches of 16 KB: CPU-s/GB", AtMost(0.6)),
-            ("1 KB in batches of 16 KB: MB/s", RatioAtLeast(4.0)),
-            ("1 KB in batches of 16 KB: times the bare loop", AtMost(1.5)),
-            ("1 KB in batches of 1 MB: CPU-s/GB", RatioAtMost(0.12)),
-            ("100 B in batches of 16 KB: CPU-s/GB", RatioAtMost(0.05)),
-            ("100 B in batches of 16 KB: CPU-s/GB", AtMost(0.6)),
-            ("100 B in batches of 16 KB: MB/s", RatioAtLeast(4.0)),
-        ],
     },
     Scenario {
         id: "S2",
@@ -146,14 +124,6 @@ const TABLE: &[Scenario] = &[
                that are kept, then 50 million while retention deletes segments of 64 MB.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Address, records::many_partitions),
-        aims: &[
-            ("all kept: CPU-s per million records", RatioAtMost(0.05)),
-            (
-                "with retention: CPU-s per million records",
-                RatioAtMost(0.1),
-            ),
-            ("with retention: records/s", RatioAtLeast(2.0)),
-        ],
     },
     Scenario {
         id: "S2b",
@@ -162,10 +132,6 @@ const TABLE: &[Scenario] = &[
                partition each.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::OneBroker, records::large_requests),
-        aims: &[
-            ("produce: CPU-s/GB", RatioAtMost(0.3)),
-            ("produce: MB/s", RatioAtLeast(2.0)),
-        ],
     },
     Scenario {
         id: "S3",
@@ -174,22 +140,6 @@ const TABLE: &[Scenario] = &[
                a consumer at the tail; 60 s for each setting of `acks`.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Address, records::latency),
-        aims: &[
-            ("acks=1: produce p50, ms", RatioAtMost(0.3)),
-            ("acks=1: produce p99, ms", RatioAtMost(0.1)),
-            ("acks=1: produce p99.9, ms", RatioAtMost(0.1)),
-            ("acks=1: end to end p50, ms", RatioAtMost(0.3)),
-            ("acks=1: end to end p99, ms", RatioAtMost(0.1)),
-            ("acks=1: end to end p99, ms", AtMost(1.0)),
-            ("acks=1: end to end p99.9, ms", RatioAtMost(0.1)),
-            ("acks=all: produce p50, ms", RatioAtMost(0.3)),
-            ("acks=all: produce p99, ms", RatioAtMost(0.1)),
-            ("acks=all: produce p99.9, ms", RatioAtMost(0.1)),
-            ("acks=all: end to end p50, ms", RatioAtMost(0.3)),
-            ("acks=all: end to end p99, ms", RatioAtMost(0.1)),
-            ("acks=all: end to end p99, ms", AtMost(1.0)),
-            ("acks=all: end to end p99.9, ms", RatioAtMost(0.1)),
-        ],
     },
     Scenario {
         id: "S3b",
@@ -199,10 +149,6 @@ const TABLE: &[Scenario] = &[
                librdkafka with 10,000 records a second and a consumer at the tail.",
         syncs: Syncs::Always,
         work: Loads(Needs::OneBroker, sized::synced),
-        aims: &[
-            ("acknowledgements/s", RatioAtLeast(20.0)),
-            ("open loop: produce p99, ms", RatioAtMost(0.1)),
-        ],
     },
     Scenario {
         id: "S4",
@@ -211,14 +157,6 @@ const TABLE: &[Scenario] = &[
                page cache in fetches of 1 MB.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Address, records::warm_read),
-        aims: &[
-            ("librdkafka: CPU-s/GB", RatioAtMost(0.2)),
-            ("librdkafka: CPU-s/GB", AtMost(0.2)),
-            ("librdkafka: MB/s", RatioAtLeast(2.0)),
-            ("drain: CPU-s/GB", RatioAtMost(0.2)),
-            ("drain: CPU-s/GB", AtMost(0.2)),
-            ("drain: MB/s", RatioAtLeast(2.0)),
-        ],
     },
     Scenario {
         id: "S5",
@@ -227,10 +165,6 @@ const TABLE: &[Scenario] = &[
                all. CPU includes what the writes cost.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Address, records::fan_out),
-        aims: &[
-            ("delivered: CPU-s/GB", RatioAtMost(0.1)),
-            ("end to end p99, ms", RatioAtMost(0.2)),
-        ],
     },
     Scenario {
         id: "S6",
@@ -239,13 +173,6 @@ const TABLE: &[Scenario] = &[
                batches of 16 KB go to another topic at 20 MB/s.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Files(&[]), sized::cold_read),
-        aims: &[
-            ("catch-up, MB/s", RatioAtLeast(1.0)),
-            (
-                "produce during the catch-up, ms: 99th percentile",
-                RatioAtMost(0.1),
-            ),
-        ],
     },
     Scenario {
         id: "S7",
@@ -255,18 +182,6 @@ const TABLE: &[Scenario] = &[
                the rest lasts 45 s and the watch 20 s at least.",
         syncs: Syncs::AsChosen,
         work: Starts(sized::dense),
-        aims: &[
-            ("first write to each, s", RatioAtMost(0.03)),
-            ("first write to each: refused at first", AtMost(0.0)),
-            ("idle: resident, MB", RatioAtMost(0.1)),
-            ("idle: resident, MB", AtMost(64.0)),
-            ("idle: descriptors", AtMost(1_023.0)),
-            ("idle: CPU, % of a core", RatioAtMost(0.02)),
-            (
-                "after a clean stop: every partition is served, s",
-                RatioAtMost(0.01),
-            ),
-        ],
     },
     Scenario {
         id: "S8",
@@ -279,14 +194,6 @@ const TABLE: &[Scenario] = &[
                Only Ottla is tried with five times the members.",
         syncs: Syncs::Coordinator,
         work: Loads(Needs::OneBroker, sized::large_group),
-        aims: &[
-            ("classic: all join, s", RatioAtMost(0.3)),
-            ("classic: one dies, s", RatioAtMost(0.3)),
-            ("classic: a tenth is replaced, s", RatioAtMost(0.3)),
-            ("consumer: all join, s", RatioAtMost(0.3)),
-            ("consumer: one dies, s", RatioAtMost(0.3)),
-            ("consumer: a tenth is replaced, s", RatioAtMost(0.3)),
-        ],
     },
     Scenario {
         id: "S9",
@@ -295,10 +202,6 @@ const TABLE: &[Scenario] = &[
                five encoded requests on the way for each.",
         syncs: Syncs::Coordinator,
         work: Loads(Needs::OneBroker, sized::offset_commits),
-        aims: &[
-            ("commits (requests)/s", RatioAtLeast(5.0)),
-            ("commits (requests)/s", AtLeast(100_000.0)),
-        ],
     },
     Scenario {
         id: "S10",
@@ -308,10 +211,6 @@ const TABLE: &[Scenario] = &[
                read in both isolation levels.",
         syncs: Syncs::Coordinator,
         work: Loads(Needs::OneBroker, sized::transact),
-        aims: &[
-            ("transactions/s", RatioAtLeast(10.0)),
-            ("a transaction takes, ms: 99th percentile", RatioAtMost(0.1)),
-        ],
     },
     Scenario {
         id: "S11",
@@ -320,21 +219,6 @@ const TABLE: &[Scenario] = &[
                encoded batches go to another topic at 5 MB/s.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Files(&crate::compaction::SETTINGS), sized::compact),
-        aims: &[
-            ("compaction, MB/s of input", RatioAtLeast(2.0)),
-            (
-                "compaction: broker CPU-s/GB, less what the producer takes",
-                RatioAtMost(0.5),
-            ),
-            (
-                "the producer's 99th percentile, times that alone",
-                AtMost(2.0),
-            ),
-            (
-                "the producer's 99th percentile, times that alone",
-                AtMost(1.1),
-            ),
-        ],
     },
     Scenario {
         id: "S12",
@@ -346,14 +230,6 @@ const TABLE: &[Scenario] = &[
                `kill -9` of a leader: a failover is the longest that a record waited.",
         syncs: Syncs::AsChosen,
         work: Starts(cluster::replicated),
-        aims: &[
-            ("peak: CPU-s/GB", RatioAtMost(0.04)),
-            ("peak: MB/s", RatioAtLeast(10.0)),
-            ("acks=all: produce p99, ms", RatioAtMost(0.1)),
-            ("follower lag p99, ms", AtMost(5.0)),
-            ("failover, ms: median", RatioAtMost(0.05)),
-            ("failover, ms: longest", AtMost(1_000.0)),
-        ],
     },
     Scenario {
         id: "S13",
@@ -362,16 +238,6 @@ const TABLE: &[Scenario] = &[
                of a topic. The start with 10,000 partitions is in S7.",
         syncs: Syncs::AsChosen,
         work: Starts(sized::first_start),
-        aims: &[
-            (
-                "start on an empty folder to the first acknowledged record, ms",
-                RatioAtMost(0.01),
-            ),
-            (
-                "start on an empty folder to the first acknowledged record, ms",
-                AtMost(50.0),
-            ),
-        ],
     },
     Scenario {
         id: "S14",
@@ -379,16 +245,6 @@ const TABLE: &[Scenario] = &[
         what: "The replayer writes 10 GB to 20 partitions, and the broker is killed at once.",
         syncs: Syncs::AsChosen,
         work: Starts(sized::crash),
-        aims: &[
-            (
-                "start after kill -9 to the first acknowledged record, s",
-                RatioAtMost(0.03),
-            ),
-            (
-                "start after kill -9 to the first acknowledged record, s",
-                AtMost(0.5),
-            ),
-        ],
     },
     Scenario {
         id: "S15",
@@ -397,12 +253,6 @@ const TABLE: &[Scenario] = &[
                that of S5. Kafka has a heap of 1 GB.",
         syncs: Syncs::AsChosen,
         work: Starts(sized::memory),
-        aims: &[
-            ("idle, MB", RatioAtMost(0.1)),
-            ("idle, MB", AtMost(25.0)),
-            ("peak, MB", RatioAtMost(0.1)),
-            ("peak, MB", AtMost(150.0)),
-        ],
     },
     Scenario {
         id: "S16",
@@ -412,11 +262,5 @@ const TABLE: &[Scenario] = &[
                text: it names no software, so Ottla opens its batches.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Address, records::compressed),
-        aims: &[
-            ("lz4, both: CPU-s/GB", RatioAtMost(0.05)),
-            ("lz4, unknown producer: CPU-s/GB", RatioAtMost(0.05)),
-            ("zstd, both: CPU-s/GB", RatioAtMost(0.05)),
-            ("zstd, unknown producer: CPU-s/GB", RatioAtMost(0.05)),
-        ],
     },
 ];

@@ -1,0 +1,224 @@
+//! Ottla and Apache Kafka as they come, at few and many partitions, on one broker and on three.
+//!
+//! The sides take turns. Each starts its brokers once for all rows with that number of brokers. A
+//! row that fails has no figures, and the run goes on.
+
+mod aims;
+mod loads;
+mod page;
+mod rows;
+
+use anyhow::{Context as _, Result, ensure};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crate::options::{Common, in_clone};
+use crate::peer::{Kind, Peer, Places, free_port};
+use crate::process::{self, Steal};
+use crate::target::Target;
+use crate::{pages, replicas};
+use rows::{Row, Rows, Shape, Side};
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Plan {
+    #[command(flatten)]
+    common: Common,
+    /// Only these, with commas [default: all]
+    #[arg(long, value_delimiter = ',')]
+    rows: Vec<Shape>,
+    /// Only so many brokers [default: both]
+    #[arg(long, value_parser = ["1", "3"])]
+    brokers: Option<String>,
+    /// Only these, with commas [default: all]
+    #[arg(long, value_delimiter = ',', conflicts_with = "only")]
+    sides: Vec<Side>,
+    /// Of each open loop; the peak lasts half as long
+    #[arg(long, default_value_t = 5.0, value_parser = seconds)]
+    seconds: f64,
+    /// Seconds for which a new Kafka broker gets load before it counts; three get twice that
+    #[arg(long, default_value_t = 20)]
+    warm_up: u32,
+    /// A further setting of Ottla's brokers; may be given several times
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Folder of the results and their page; rows that are not measured again stay there
+    /// [default: docs/benchmarks; with --only, --rows, --brokers, --sides or --set that of the
+    /// data, where no rows stay]
+    #[arg(long)]
+    out: Option<PathBuf>,
+    /// Measure nothing: write the pages again from the saved results
+    #[arg(long)]
+    render: bool,
+}
+
+fn seconds(text: &str) -> Result<f64> {
+    let seconds = text.parse()?;
+    ensure!((0.05..=600.0).contains(&seconds), "it is from 0.05 to 600");
+    Ok(seconds)
+}
+
+pub fn run(plan: &Plan) -> Result<()> {
+    let (places, manual) = (plan.common.places()?, in_clone("docs/benchmarks"));
+    let out = match &plan.out {
+        Some(out) => out,
+        None if plan.is_whole() => &manual,
+        None => &places.data,
+    };
+    std::fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
+    let mut rows = match plan.render || plan.out.is_some() {
+        true => Rows::open(out)?,
+        false => Rows::default(),
+    };
+    let failures = match plan.render {
+        true => Vec::new(),
+        false => plan.measure(&places, &mut rows, out)?,
+    };
+    pages::write(&out.join("defaults.md"), &page::whole(&rows))?;
+    if out.canonicalize().ok() == manual.canonicalize().ok() {
+        page::write_summaries(&rows)?;
+    }
+    println!("{}\n{}", page::tables(&rows), aims::table(&rows));
+    if plan.common.json {
+        println!("{}", rows.json()?);
+    }
+    eprintln!("-- saved in {}", out.join("defaults.md").display());
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+/// The brokers of one side, while they run.
+struct Turn<'a> {
+    side: Side,
+    target: &'a Target,
+    /// Of an open loop.
+    span: Duration,
+}
+
+impl Plan {
+    fn is_whole(&self) -> bool {
+        let all_sides = self.sides.is_empty() && self.common.only.is_none();
+        all_sides && self.rows.is_empty() && self.brokers.is_none() && self.set.is_empty()
+    }
+
+    /// What is to be measured: brokers, side, and the rows that they share.
+    fn turns(&self) -> Vec<(usize, Side, Vec<Shape>)> {
+        let mut turns = Vec::new();
+        for brokers in [1, 3] {
+            let mut shapes = Shape::all_with(brokers).to_vec();
+            shapes.retain(|shape| self.rows.is_empty() || self.rows.contains(shape));
+            let wanted = |side: &&Side| {
+                (self.sides.is_empty() || self.sides.contains(side))
+                    && self.common.kinds().contains(&side.kind())
+                    && self
+                        .brokers
+                        .as_ref()
+                        .is_none_or(|only| *only == brokers.to_string())
+                    && !shapes.is_empty()
+            };
+            let sides = Side::all_with(brokers).iter().filter(wanted);
+            turns.extend(sides.map(|side| (brokers, *side, shapes.clone())));
+        }
+        turns
+    }
+
+    /// Saves the results after each row. Returns what has failed.
+    fn measure(&self, places: &Places, rows: &mut Rows, out: &Path) -> Result<Vec<String>> {
+        let turns = self.turns();
+        ensure!(
+            !turns.is_empty(),
+            "no row is left: `large` has one broker, and `memory` three"
+        );
+        process::allow_all_descriptors()?;
+        let _awake = self
+            .common
+            .awake
+            .then(process::keep_cpus_awake)
+            .transpose()?;
+        let (began, mut failures) = (Instant::now(), Vec::new());
+        let span = Duration::from_secs_f64(self.seconds);
+        for (brokers, side, shapes) in turns {
+            let name = format!("{}, brokers: {brokers}", side.name());
+            let conditions = self.conditions(side, places)?;
+            let peers = self.start(side, brokers, places).context(name.clone())?;
+            let target = &Target::of_all(&peers, side.durability());
+            let turn = Turn { side, target, span };
+            let warmed = turn.warm_up(self.warm_up_of(side, brokers));
+            warmed.with_context(|| format!("{name}, warming up: {}", peers[0].log_tail()))?;
+            for shape in shapes {
+                let (name, steal) = (
+                    format!("{name}, partitions: {}", shape.name()),
+                    Steal::begin(),
+                );
+                let figures = turn.measure(shape).inspect_err(|error| {
+                    eprintln!("FAILED: {error:#}\n{}", peers[0].log_tail());
+                    failures.push(format!("{name} failed: {}", error.root_cause()));
+                });
+                rows.replace(Row {
+                    brokers,
+                    shape,
+                    side,
+                    conditions: conditions.clone(),
+                    steal_percent: steal.percent(),
+                    figures: figures.ok(),
+                });
+                pages::write(&out.join("defaults.json"), &rows.json()?)?;
+                eprintln!("-- after {:.0} s: {name}", began.elapsed().as_secs_f64());
+            }
+        }
+        Ok(failures)
+    }
+
+    fn start(&self, side: Side, brokers: usize, places: &Places) -> Result<Vec<Peer>> {
+        let places = Places {
+            sync_delay: side.sync_delay(),
+            ..places.clone()
+        };
+        // The files of one row must be gone before the next.
+        let mut settings = vec!["log.segment.delete.delay.ms=100".to_owned()];
+        match side.kind() {
+            Kind::Ottla => settings.extend_from_slice(&self.set),
+            Kind::ApacheKafka => settings.push("log.initial.task.delay.ms=100".to_owned()),
+        }
+        if brokers > 1 {
+            return replicas::start(side.kind(), &places, &settings);
+        }
+        let ports = (free_port()?, free_port()?);
+        Ok(vec![Peer::start_at(side.kind(), &places, ports, settings)?])
+    }
+
+    fn warm_up_of(&self, side: Side, brokers: usize) -> Duration {
+        let factor = match (side.kind(), brokers) {
+            (Kind::Ottla, _) => 0,
+            (Kind::ApacheKafka, 1) => 1,
+            (Kind::ApacheKafka, _) => 2,
+        };
+        Duration::from_secs(u64::from(self.warm_up) * factor)
+    }
+
+    /// How the rows of a side are measured, as sentences of the page.
+    fn conditions(&self, side: Side, places: &Places) -> Result<Vec<String>> {
+        let (_, client) = rdkafka::util::get_rdkafka_version();
+        let (machine, seconds) = (process::machine()?, self.seconds);
+        let mut said = vec![
+            format!("Brokers and clients (librdkafka {client}) share {machine}."),
+            format!(
+                "Each figure is from one run: {seconds} s of an open loop, or at most {} s of the \
+                 peak.",
+                seconds / 2.0
+            ),
+        ];
+        if self.common.awake {
+            said.push("Idle CPUs are kept awake.".to_owned());
+        }
+        if side.kind() == Kind::ApacheKafka {
+            let [one, three] = [1, 3].map(|brokers| self.warm_up_of(side, brokers).as_secs());
+            said.push(format!(
+                "Apache Kafka {} is warmed up for {one} s, and three brokers for {three} s.",
+                places.kafka_version()?
+            ));
+        } else if !self.set.is_empty() {
+            said.push(format!("Ottla has `{}`.", self.set.join("`, `")));
+        }
+        Ok(said)
+    }
+}

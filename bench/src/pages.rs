@@ -1,0 +1,29 @@
+//! Writing pages of results: tables, the parts of a page that a command owns, and whole files.
+
+use anyhow::{Context as _, Result};
+use std::fs;
+use std::path::Path;
+
+/// The first two lines of a Markdown table; `titles` are parted by `|`.
+pub(crate) fn head(titles: &str) -> String {
+    format!(
+        "| {titles} |\n|{}\n",
+        "---|".repeat(titles.split('|').count())
+    )
+}
+
+/// The page with `part` between the two comments that have this name.
+pub(crate) fn with_part(page: &str, name: &str, part: &str) -> Result<String> {
+    let (begin, end) = (format!("<!-- {name} -->"), format!("<!-- /{name} -->"));
+    let lacks = || format!("the page lacks {begin} or {end}");
+    let (before, rest) = page.split_once(&begin).with_context(lacks)?;
+    let (_, after) = rest.split_once(&end).with_context(lacks)?;
+    Ok(format!("{before}{begin}\n\n{part}\n{end}{after}"))
+}
+
+/// Whole or not at all: a run may be interrupted.
+pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
+    let partial = path.with_extension("partial");
+    let written = fs::write(&partial, text).and_then(|()| fs::rename(&partial, path));
+    written.with_context(|| format!("cannot write {}", path.display()))
+}
