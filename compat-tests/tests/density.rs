@@ -3,7 +3,7 @@
 //! start.
 //!
 //! `cargo test -p ottla-compat-tests --test it density:: -- --nocapture` prints what was measured.
-//! Times are printed and not asserted; `scripts/bench density` measures the idle CPU time.
+//! Times are printed and not asserted; `scripts/bench scenarios S7` measures the idle CPU time.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, Producer};

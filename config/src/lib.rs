@@ -266,6 +266,8 @@ pub struct Config {
     pub max_open_files: usize,
     /// What may wait for the disk of one log directory before producers are slowed.
     pub dirty_max_bytes: u64,
+    /// Of the write-ahead journal of each log directory; 0: there is none.
+    pub journal_bytes: u64,
     /// `ottla.decompression.max.bytes` and `.ratio`: how far a batch may expand.
     pub record_limits: RecordLimits,
     /// How long a write of durability class `interval` may stay unflushed.
@@ -411,6 +413,7 @@ impl Config {
             tail_memory_bytes: 0,
             max_open_files: 0,
             dirty_max_bytes: 0,
+            journal_bytes: 0,
             record_limits: RecordLimits::default(),
             durability_interval_ms: 0,
             state_memory_bytes: 0,

@@ -31,6 +31,8 @@ impl Level {
     pub const BASE: Level = Level(0);
     /// The metadata remembers deleted topics and unclean elections, and cuts go by stamps.
     pub const HISTORY: Level = Level(1);
+    /// Log directories have a write-ahead journal.
+    pub const JOURNAL: Level = Level(1);
     /// The highest level that this release runs.
     pub const NEWEST: Level = Level::HISTORY;
 

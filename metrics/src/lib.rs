@@ -72,6 +72,7 @@ pub struct Metrics {
     cold_reads: Histogram,
     cold_read_bytes: AtomicU64,
     zeros_bytes: AtomicU64,
+    journal_bytes: AtomicU64,
     opened: Histogram,
     slowed: AtomicU64,
     throttled: [AtomicU64; QUOTAS.len()],
@@ -101,6 +102,7 @@ impl Default for Metrics {
             cold_reads: Histogram::default(),
             cold_read_bytes: AtomicU64::new(0),
             zeros_bytes: AtomicU64::new(0),
+            journal_bytes: AtomicU64::new(0),
             opened: Histogram::default(),
             slowed: AtomicU64::new(0),
             throttled: Default::default(),
@@ -172,6 +174,11 @@ impl Metrics {
         self.cold_reads.record(waited);
         self.cold_read_bytes
             .fetch_add(found_bytes, Ordering::Relaxed);
+    }
+
+    /// A block was written to the journal of a log directory.
+    pub fn wrote_journal(&self, bytes: u64) {
+        self.journal_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Zeros were written ahead of small syncs.
@@ -256,6 +263,7 @@ impl Metrics {
             cold_reads: self.cold_reads.snapshot(),
             cold_read_bytes: self.cold_read_bytes.load(Ordering::Relaxed),
             zeros_bytes: self.zeros_bytes.load(Ordering::Relaxed),
+            journal_bytes: self.journal_bytes.load(Ordering::Relaxed),
             opened: self.opened.snapshot(),
             slowed: self.slowed.load(Ordering::Relaxed),
             throttled: self.throttled.each_ref().map(|n| n.load(Ordering::Relaxed)),
@@ -286,6 +294,7 @@ pub struct MetricsSnapshot {
     pub cold_reads: HistogramSnapshot,
     pub cold_read_bytes: u64,
     pub zeros_bytes: u64,
+    pub journal_bytes: u64,
     pub opened: HistogramSnapshot,
     pub slowed: u64,
     pub throttled: [u64; QUOTAS.len()],

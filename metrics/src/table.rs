@@ -1012,6 +1012,14 @@ pub const METRICS: &[Metric] = &[
         |gathered, samples| samples.add_count(&[], gathered.counters.zeros_bytes),
     ),
     row(
+        Counter,
+        "ottla_journal_written_bytes_total",
+        "bytes",
+        NONE,
+        "Bytes written to the write-ahead journals, with their padding.",
+        |gathered, samples| samples.add_count(&[], gathered.counters.journal_bytes),
+    ),
+    row(
         Gauge,
         "ottla_dirty_bytes",
         "bytes",

@@ -20,6 +20,7 @@ use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::batch::{Compression as BatchCompression, TimestampType as BatchTimestampType};
 use ottla_protocol::record::Codec;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_storage::journal::ALL_SEGMENTS;
 use ottla_storage::log::{Log, LogConfig, LogError, Validation};
 use ottla_storage::{checkpoint, layout};
 use rand::Rng;
@@ -48,6 +49,7 @@ pub fn apply(
     {
         replicas.configure(image);
     }
+    replicas.size_journals(image);
     replicas.deleted_topics.add(delta.topics_deleted.values());
     let deleted: Vec<_> = delta
         .topics_deleted
@@ -328,7 +330,7 @@ pub fn remove_log(replicas: &ReplicaManager, place: &LogDir, name: &TopicPartiti
     }
     let unique = Uuid::from_u128(replicas.rng.lock().random());
     let path = layout::deleted_dir(name, unique);
-    match disk.rename(&dir, &path).and_then(|()| disk.sync_dir("")) {
+    match rename_folder(place, &dir, &path) {
         Ok(()) => replicas.flush.push(Job::RemoveDir {
             disk: Arc::clone(disk),
             path,
@@ -337,12 +339,18 @@ pub fn remove_log(replicas: &ReplicaManager, place: &LogDir, name: &TopicPartiti
     }
 }
 
+/// For good: no replay of the journal makes the folder again.
+fn rename_folder(place: &LogDir, from: &str, to: &str) -> std::io::Result<()> {
+    place.journal.release(from, ALL_SEGMENTS)?;
+    place.disk.rename(from, to)?;
+    place.disk.sync_dir("")
+}
+
 /// Keeps a directory that belongs to no partition we know, under a name that nobody opens.
 pub fn set_aside(replicas: &ReplicaManager, place: &LogDir, dir: &str) {
-    let disk = &place.disk;
     let unique = Uuid::from_u128(replicas.rng.lock().random());
     let path = layout::stray_dir(dir, unique);
-    match disk.rename(dir, &path).and_then(|()| disk.sync_dir("")) {
+    match rename_folder(place, dir, &path) {
         Ok(()) => tracing::warn!(
             log_dir = %place.path,
             dir,

@@ -615,6 +615,7 @@ mod tests {
 
         let disk = Arc::clone(&test.disks[0]);
         disk.crash(Crash::PowerLossOfAllUnsynced);
+        ottla_storage::journal::replay(&*disk).unwrap();
         let saved = read_offsets(&*disk, LOG_START_OFFSETS)
             .unwrap()
             .unwrap_or_default();

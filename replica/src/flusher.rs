@@ -3,10 +3,10 @@
 //!
 //! A partition is in the queue at most once. While one of its syncs runs, further appends gather
 //! and share the next one, so the number of syncs follows the disk's speed and not the number of
-//! requests. Partitions that are queued together are flushed in one round per thread: the disk
-//! begins with all of them before anybody waits for the first, and each is told as soon as it is
-//! done. One partition alone waits for nobody. The same queue carries other work that may block on
-//! the disk, such as the removal of deleted logs.
+//! requests. Small flushes of all partitions of a directory share one sync of its journal
+//! (`flusher/journal.rs`). The others are flushed in one round per thread: the disk begins with all
+//! of them before anybody waits for the first, and each is told as soon as it is done. The same
+//! queue carries other work that may block on the disk, such as the removal of deleted logs.
 //!
 //! Each log directory has a line of its own, and threads of its own that serve it: a disk that is
 //! slow or hangs holds nobody else's partitions. With several directories a last line carries what
@@ -19,7 +19,10 @@
 //! [`FlushQueue::run_write_backs_of`] on others, the simulator takes what there is when its
 //! schedule says so.
 
-use std::collections::{BTreeMap, VecDeque};
+mod journal;
+mod queue;
+
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -35,15 +38,20 @@ use crate::manager::ReplicaManager;
 use crate::partition::state::FlushDue;
 use crate::partition::{Flush, Partition, PartitionWriteBack};
 use crate::sync::{AtomicUsize, Mutex};
+use journal::Due;
+use queue::Queue;
 
-/// So many partitions of one thread's round at most: the last one waits for all.
-const ROUND_MAX: usize = 32;
 /// How often it is told that descriptors are scarce.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// Work that may wait for the disk.
 pub enum Job {
+    /// A sync of the partition's own files.
     Flush(Arc<Partition>),
+    /// The flushes that are due in a directory with a journal.
+    Commit(Arc<LogDir>),
+    /// A flush that was begun for the journal, which did not take it.
+    Sync(Arc<Partition>, Box<Flush>),
     /// A flush and the files that let recovery start here.
     Checkpoint(Arc<Partition>),
     /// The same for a log that nobody uses.
@@ -53,10 +61,7 @@ pub enum Job {
     /// Files that have left their log.
     RemoveFiles(OldFiles),
     /// A directory that was renamed out of the way before.
-    RemoveDir {
-        disk: Arc<dyn Disk>,
-        path: String,
-    },
+    RemoveDir { disk: Arc<dyn Disk>, path: String },
     /// Work that a finished flush made possible, or that a directory's trouble asks for.
     Call {
         /// The directory whose disk it may wait for; `None`: none of them.
@@ -65,20 +70,15 @@ pub enum Job {
     },
 }
 
-#[derive(Default)]
-struct Queue {
-    jobs: VecDeque<Job>,
-    /// Flush timers; the number keeps equal times apart.
-    timers: BTreeMap<(Instant, u64), Arc<Partition>>,
-    timers_made: u64,
-}
-
 type Wake = OnceLock<Box<dyn Fn() + Send + Sync>>;
 
 /// The jobs of one log directory.
 #[derive(Default)]
 struct Line {
     queue: Mutex<Queue>,
+    due: Mutex<Due>,
+    /// Flushes that sync their own files now.
+    own_syncs: std::sync::atomic::AtomicUsize,
     write_backs: Mutex<VecDeque<(Arc<Partition>, PartitionWriteBack)>>,
     wake: Wake,
     wake_write_back: Wake,
@@ -179,14 +179,14 @@ impl FlushQueue {
 
     pub fn push(&self, job: Job) {
         let line = &self.lines[self.line_for(&job)];
-        line.queue.lock().jobs.push_back(job);
+        line.queue.lock().push(job);
         line.woken();
     }
 
     /// The same for a job that comes before all others of its line.
     pub fn push_first(&self, job: Job) {
         let line = &self.lines[self.line_for(&job)];
-        line.queue.lock().jobs.push_front(job);
+        line.queue.lock().push_first(job);
         line.woken();
     }
 
@@ -204,10 +204,11 @@ impl FlushQueue {
         let of_disk = |disk| self.dirs.number_of_disk(disk).unwrap_or(last);
         match job {
             _ if last == 0 => 0,
-            Job::Flush(partition) | Job::Checkpoint(partition) | Job::IdleCheckpoint(partition) => {
-                self.line_of(&partition.log_dir())
-            }
-            Job::LogStarts(_, dir) => self.line_of(dir),
+            Job::Flush(partition)
+            | Job::Sync(partition, _)
+            | Job::Checkpoint(partition)
+            | Job::IdleCheckpoint(partition) => self.line_of(&partition.log_dir()),
+            Job::Commit(dir) | Job::LogStarts(_, dir) => self.line_of(dir),
             Job::RemoveFiles(old) => of_disk(old.disk()),
             Job::RemoveDir { disk, .. } => of_disk(disk),
             Job::Call { place, .. } => place.as_ref().map_or(last, |dir| self.line_of(dir)),
@@ -218,7 +219,7 @@ impl FlushQueue {
     pub fn arrange(&self, partition: &Arc<Partition>, due: FlushDue) {
         match due {
             FlushDue::No => {}
-            FlushDue::Now => self.push(Job::Flush(Arc::clone(partition))),
+            FlushDue::Now => self.push_due(Arc::clone(partition)),
             FlushDue::At(at) => {
                 let line = &self.lines[self.line_of(&partition.log_dir())];
                 let mut queue = line.queue.lock();
@@ -257,7 +258,7 @@ impl FlushQueue {
                 entry.remove()
             };
             if partition.flush_timer_rang() {
-                self.push(Job::Flush(partition));
+                self.push_due(partition);
             }
         }
     }
@@ -270,20 +271,19 @@ impl FlushQueue {
     /// Takes one job of a line and carries it out; false when there was none. Blocks as long as the
     /// disk does. After true it must be called again: nobody else is woken for the next flush.
     pub fn run_one_of(&self, line: usize) -> bool {
-        let round = self.take_round(line);
-        let any = !round.is_empty();
+        let (queue, threads) = (
+            &self.lines[line].queue,
+            self.threads.load(Ordering::Relaxed),
+        );
+        let round = queue.lock().take_round(threads);
+        let Some(is_checkpoint) = round.first().map(Job::is_checkpoint) else {
+            return false;
+        };
         self.run_round(round, line);
-        any
-    }
-
-    /// This thread's share of the flushes that are due, or one other job.
-    fn take_round(&self, line: usize) -> Vec<Job> {
-        let mut queue = self.lines[line].queue.lock();
-        let is_flush = |job: &&Job| matches!(job, Job::Flush(_));
-        let flushes = queue.jobs.iter().take_while(is_flush).count();
-        let share = flushes.div_ceil(self.threads.load(Ordering::Relaxed));
-        let taken = share.clamp(1, ROUND_MAX).min(queue.jobs.len());
-        queue.jobs.drain(..taken).collect()
+        if is_checkpoint {
+            queue.lock().checkpoints_running -= 1;
+        }
+        true
     }
 
     fn run_round(&self, round: Vec<Job>, line: usize) {
@@ -294,6 +294,7 @@ impl FlushQueue {
                     let flush = partition.begin_flush()?;
                     Some((partition, flush))
                 }
+                Job::Sync(partition, flush) => Some((partition, *flush)),
                 other => {
                     self.run(other);
                     None
@@ -304,24 +305,34 @@ impl FlushQueue {
             begun.iter().for_each(|(_, flush)| flush.start());
         }
         let count = begun.len();
+        let own_syncs = &self.lines[line].own_syncs;
+        own_syncs.fetch_add(count, Ordering::Relaxed);
         for (done, (partition, flush)) in (1..).zip(begun) {
             self.flush(partition, flush, (done == count).then_some(line));
+            own_syncs.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
     /// Takes one job out, for a scheduler that carries it out itself.
     pub fn take(&self) -> Option<Job> {
-        let pop = |line: &Line| line.queue.lock().jobs.pop_front();
+        let pop = |line: &Line| line.queue.lock().pop();
         self.lines.iter().find_map(pop)
     }
 
     pub fn is_empty(&self) -> bool {
-        let is_empty = |line: &Line| line.queue.lock().jobs.is_empty();
+        let is_empty = |line: &Line| line.queue.lock().is_empty();
         self.lines.iter().all(is_empty)
+    }
+
+    /// Whether checkpoints of that directory wait for a thread.
+    pub(crate) fn has_checkpoints(&self, dir: &LogDir) -> bool {
+        self.lines[self.line_of(dir)].queue.lock().has_checkpoints()
     }
 
     pub fn run(&self, job: Job) {
         match job {
+            Job::Commit(dir) => self.commit(dir),
+            Job::Sync(partition, flush) => self.flush(partition, *flush, None),
             Job::Flush(partition) => {
                 if let Some(flush) = partition.begin_flush() {
                     self.flush(partition, flush, None);
@@ -391,14 +402,18 @@ impl FlushQueue {
             tracing::warn!(partition = ?partition, %error, "a checkpoint was not written");
         }
         let due = partition.finish_flush(flush, result, self.clock.now());
-        let line = self.line_of(&partition.log_dir());
+        let dir = partition.log_dir();
+        let line = self.line_of(&dir);
         if due == FlushDue::Now && returns_to == Some(line) {
-            let again = Job::Flush(Arc::clone(&partition));
-            self.lines[line].queue.lock().jobs.push_back(again);
+            if let Some(again) = self.make_due(Arc::clone(&partition)) {
+                self.lines[line].queue.lock().push(again);
+            }
         } else {
             self.arrange(&partition, due);
         }
-        self.write_zeros_ahead(&partition);
+        if !dir.uses_journal() {
+            self.write_zeros_ahead(&partition);
+        }
     }
 
     /// When the answers are on their way.

@@ -194,9 +194,7 @@ impl Housekeeper {
         }
         if now >= self.next_full_checkpoint {
             self.next_full_checkpoint = now + self.full_every;
-            if std::mem::take(&mut self.may_checkpoint) {
-                checkpoint_logs(replicas, &self.scope);
-            }
+            self.checkpoint_all(replicas);
         }
         if now >= self.next_sweep {
             self.next_sweep = now + SWEEP_EVERY;
@@ -229,6 +227,18 @@ impl Housekeeper {
         }
         let next_retention = self.keeper.run(replicas, now);
         next_retention.min(self.next_turn())
+    }
+
+    fn checkpoint_all(&mut self, replicas: &ReplicaManager) {
+        let dirs = self.scope.online(replicas);
+        for dir in dirs.iter().filter(|dir| dir.journal.seal()) {
+            replicas.flush.push_recycling(Arc::clone(dir));
+        }
+        // On a slow disk the last round may not be over.
+        let is_busy = dirs.iter().any(|dir| replicas.flush.has_checkpoints(dir));
+        if !is_busy && std::mem::take(&mut self.may_checkpoint) {
+            checkpoint_logs(replicas, &self.scope);
+        }
     }
 
     fn next_turn(&self) -> Instant {
@@ -468,6 +478,8 @@ pub enum StopError {
     Logs { failed: usize },
     #[error("the checkpoints could not be written: {0}")]
     Checkpoint(#[from] CheckpointError),
+    #[error("the journal could not be emptied; the next start will replay it: {0}")]
+    Journal(#[source] std::io::Error),
     #[error("the marker of a clean shutdown could not be written: {0}")]
     Marker(#[from] LayoutError),
     #[error(
@@ -494,6 +506,7 @@ pub fn finish_dir(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> Result<(), St
     let image = replicas.metadata.image();
     let registered = image.brokers.get(replicas.node_id);
     let epoch = registered.map_or(NEVER_REGISTERED, |registered| registered.epoch);
+    dir.journal.close().map_err(StopError::Journal)?;
     write_files_of(replicas, dir)?;
     // A log that is not proven current must not be so for the next start.
     trust::clear_suspect(replicas, dir);

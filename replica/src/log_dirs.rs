@@ -21,6 +21,7 @@ use std::time::Instant;
 use ottla_config::cordon::ALL;
 use ottla_storage::checkpoint::PartitionOffsets;
 use ottla_storage::disk::{AbsentDisk, Disk};
+use ottla_storage::journal::Journal;
 use ottla_storage::layout::DirectoryId;
 use parking_lot::Mutex;
 
@@ -40,6 +41,7 @@ pub struct LogDir {
     pub path: Arc<str>,
     pub id: DirectoryId,
     pub disk: Arc<dyn Disk>,
+    pub journal: Arc<Journal>,
     /// What waits for its disk.
     pub dirty: Arc<DirtyBudget>,
     /// What its file of log starts says; held while it is written.
@@ -66,7 +68,7 @@ pub struct LogDir {
     pub hang: Hang,
     pub errands: Errands,
     pub watchdog: Watchdog,
-    /// It has the file [`crate::trust::SUSPECT_MARKER`].
+    /// It has the file [`ottla_storage::layout::SUSPECT_MARKER`].
     pub(crate) is_marked_suspect: AtomicBool,
     /// What its quarantine held when it was last listed.
     pub(crate) incidents: Mutex<Vec<Incident>>,
@@ -88,6 +90,7 @@ impl LogDir {
         LogDir {
             path,
             id,
+            journal: Arc::new(Journal::new(Arc::clone(&disk))),
             disk,
             dirty: Arc::default(),
             log_starts: Mutex::default(),
@@ -251,6 +254,11 @@ impl LogDir {
         if let Err(error) = probed {
             self.report("a test of the directory", &error);
         }
+    }
+
+    /// On a full disk the journal would take the room that is kept for committed offsets.
+    pub(crate) fn uses_journal(&self) -> bool {
+        self.journal.is_enabled() && self.space.room().takes_records()
     }
 
     /// Whether a batch of a client may be written.

@@ -11,12 +11,13 @@ use ottla_config::Config;
 use ottla_controller::MetadataImage;
 use ottla_controller::decide::DiskTrouble;
 use ottla_controller::record::ConfigResource;
+use ottla_controller::version::Level;
 use ottla_metrics::Metrics;
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_storage::log::{TailBudget, ZEROS_FROM_BYTES};
 use parking_lot::Mutex;
-use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng};
 
 use crate::cleaner::Cleaner;
 use crate::clock::Clock;
@@ -154,7 +155,22 @@ impl ReplicaManager {
             config,
         });
         failures::watch(&replicas);
+        for dir in replicas.log_dirs.iter() {
+            dir.journal.set_salt(replicas.rng.lock().random());
+        }
         replicas
+    }
+
+    /// Turns the journals on once the cluster's level allows them. Those of the last run must have
+    /// been replayed.
+    pub(crate) fn size_journals(&self, image: &MetadataImage) {
+        let size_bytes = match Level::of(image) >= Level::JOURNAL {
+            true => self.live_config().journal_bytes,
+            false => 0,
+        };
+        for dir in self.log_dirs.iter() {
+            dir.journal.set_size_bytes(size_bytes);
+        }
     }
 
     /// From now on they hear of their partitions. Only the first call counts.

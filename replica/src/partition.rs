@@ -280,6 +280,7 @@ impl Partition {
             true => log.assign_leader_epoch(assignment.leader_epoch),
             false => log.forget_unused_epochs(),
         }
+        log.use_journal(Arc::clone(&seat.journal));
         let end = log.log_end_offset();
         let state = PartitionState::assigned(policy, assignment, end, committed);
         Partition::new(

@@ -20,6 +20,7 @@ use ottla_controller::image::TopicImage;
 use ottla_protocol::types::{Offset, TopicId, TopicPartition};
 use ottla_storage::checkpoint::{self, PartitionOffsets};
 use ottla_storage::disk::Disk;
+use ottla_storage::journal::{self, Replayed};
 use ottla_storage::layout::{self, DirName, LayoutError};
 use ottla_storage::log::{
     Log, LogError, OpenLog, RecoveryReport, is_complete_copy, remove_copy_marker,
@@ -32,7 +33,7 @@ use crate::manager::ReplicaManager;
 use crate::partition::map::HostedTopic;
 use crate::partition::{Assignment, Partition};
 use crate::readiness::Readiness;
-use crate::trust::{self, DirEvidence, LogEvidence, Trust};
+use crate::trust::{self, DirEvidence, JournalEvidence, LogEvidence, Trust};
 use crate::{assignments, failures, incidents};
 
 /// A log directory that cannot be read as a whole; single logs that cannot go offline instead.
@@ -42,6 +43,11 @@ pub enum RecoveryError {
     Layout(#[from] LayoutError),
     #[error("the log directory cannot be listed: {0}")]
     List(#[source] std::io::Error),
+    #[error(
+        "the journal of the log directory cannot be replayed; do not remove it, as it may have the \
+         only copy of acknowledged records: {0}"
+    )]
+    Journal(#[source] std::io::Error),
 }
 
 /// One partition to open.
@@ -86,6 +92,7 @@ struct Look {
 struct Checkpoints {
     clean: bool,
     evidence: DirEvidence,
+    replayed: Replayed,
     /// Everything in it was synced at this start.
     synced: bool,
     recovery_points: PartitionOffsets,
@@ -150,6 +157,7 @@ impl Recovery {
         settle_twins(replicas, &mut found);
         let topics = hosted_topics(replicas, image);
         let tasks = tasks(replicas, image, &topics, &found);
+        replicas.size_journals(image);
         replicas.opening.store(true, Ordering::Release);
         if let Some(tenants) = replicas.tenants() {
             tenants.set_loading(true);
@@ -227,7 +235,14 @@ impl Recovery {
             Place::New(_) | Place::Nowhere(..) => None,
         };
         let all = || DirEvidence::of_all(self.checkpoints.iter().map(|files| files.evidence));
+        let name = || TopicPartition::new(Arc::clone(&task.topic.name), task.index);
+        let journals = match files {
+            Some(files) => std::slice::from_ref(files),
+            None => &self.checkpoints,
+        };
+        let journals = journals.iter().map(|files| &files.replayed);
         let evidence = LogEvidence {
+            journal: JournalEvidence::of(journals, &layout::partition_dir(&name())),
             dir: files.map_or_else(all, |files| files.evidence),
             has_folder: files.is_some(),
             was_closed: files.map_or_else(|| self.is_clean(), |files| files.clean),
@@ -235,7 +250,6 @@ impl Recovery {
             report,
         };
         let (dir, last) = (task.place.seat().dir(), &self.replicas.last_run);
-        let name = || TopicPartition::new(Arc::clone(&task.topic.name), task.index);
         let loss = evidence.loss(last);
         let mut complete = role.isr.iter().chain(&role.elr);
         let is_alone = complete.all(|id| *id == role.me);
@@ -402,6 +416,25 @@ impl Recovery {
     }
 }
 
+/// Before any log is opened or renamed.
+fn replay_journal(dir: &LogDir) -> std::io::Result<Replayed> {
+    let replayed = journal::replay(&*dir.disk)?;
+    let (log_dir, logs) = (&*dir.path, replayed.restored_bytes.len());
+    if logs > 0 {
+        let bytes: u64 = replayed.restored_bytes.values().sum();
+        tracing::info!(log_dir, logs, bytes, "restored batches from the journal");
+    }
+    for block in &replayed.damaged {
+        let (file, bytes) = (&block.path, block.bytes);
+        tracing::error!(log_dir, file, ?bytes, "the journal was damaged");
+    }
+    if replayed.has_losses() {
+        trust::mark_suspect(dir);
+    }
+    journal::remove_replayed(&*dir.disk, &replayed)?;
+    Ok(replayed)
+}
+
 /// After a crash: one sync of everything, where each log would need several of its own.
 fn sync_once(disk: &dyn Disk) -> bool {
     match disk.sync_all() {
@@ -449,6 +482,8 @@ fn look_at(
     let disk = &*dir.disk;
     let evidence = DirEvidence::read(replicas, dir).map_err(RecoveryError::List)?;
     let clean = layout::take_clean_shutdown(disk)?;
+    let replayed = replay_journal(dir).map_err(RecoveryError::Journal)?;
+    let clean = clean && replayed.restored_bytes.is_empty();
     let synced = !clean && sync_once(disk);
     let (folders, futures) = sort_out(replicas, image, dir)?;
     let log_starts = read(disk, checkpoint::LOG_START_OFFSETS);
@@ -456,6 +491,7 @@ fn look_at(
     let files = Checkpoints {
         clean,
         evidence,
+        replayed,
         synced,
         recovery_points: read(disk, checkpoint::RECOVERY_POINTS),
         log_starts,

@@ -27,9 +27,9 @@ use uuid::Uuid;
 
 use crate::assignments;
 use crate::clock::RealClock;
-use crate::flusher::Job;
 use crate::log_dirs::{LogDir, LogDirs};
 use crate::manager::{ReplicaManager, Seams};
+use crate::partition::state::FlushDue;
 use crate::partition::{Partition, PartitionError};
 
 /// A broker's partitions, and what makes topics for them.
@@ -229,7 +229,7 @@ impl TestReplicas {
     /// Syncs what was appended, so that it is committed.
     pub fn sync(&self, topic: &str, partition: i32) {
         let partition = self.partition(topic, partition);
-        self.replicas.flush.push(Job::Flush(partition));
+        self.replicas.flush.arrange(&partition, FlushDue::Now);
         self.settle();
     }
 

@@ -10,16 +10,13 @@ use std::sync::atomic::Ordering;
 use ottla_config::Durability;
 use ottla_controller::record::BrokerEpoch;
 use ottla_storage::disk::write_file_atomically;
-use ottla_storage::layout;
+use ottla_storage::journal::Replayed;
+use ottla_storage::layout::{self, SUSPECT_MARKER};
 use ottla_storage::log::RecoveryReport;
 use uuid::Uuid;
 
 use crate::log_dirs::LogDir;
 use crate::manager::ReplicaManager;
-
-/// While this file is in a log directory, its logs are suspect: the evidence of a loss does not
-/// survive the start that found it. Releases of level 0 ignore the file.
-pub const SUSPECT_MARKER: &str = "ottla.suspect";
 
 /// What is known about a replica's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,9 +85,32 @@ impl DirEvidence {
     }
 }
 
+/// What the replay of a journal says about one log.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct JournalEvidence {
+    is_damaged: bool,
+    is_incomplete: bool,
+    made_folder: bool,
+}
+
+impl JournalEvidence {
+    /// `journals`: those of the directories that the log may have been in.
+    pub(crate) fn of<'a>(
+        journals: impl Iterator<Item = &'a Replayed> + Clone,
+        folder: &str,
+    ) -> JournalEvidence {
+        JournalEvidence {
+            is_damaged: journals.clone().any(|one| !one.damaged.is_empty()),
+            is_incomplete: journals.clone().any(|one| one.incomplete.contains(folder)),
+            made_folder: journals.clone().any(|one| one.recreated.contains(folder)),
+        }
+    }
+}
+
 /// All that a start knows about one log.
 pub(crate) struct LogEvidence<'a> {
     pub(crate) dir: DirEvidence,
+    pub(crate) journal: JournalEvidence,
     pub(crate) has_folder: bool,
     pub(crate) was_closed: bool,
     pub(crate) durability: Durability,
@@ -109,6 +129,10 @@ impl LogEvidence<'_> {
             Some("its log directory is older than this broker's last run, as a restored copy is")
         } else if is_short {
             Some("its log ends before the offset that the checkpoint file says was on the disk")
+        } else if self.journal.is_damaged {
+            Some("the journal of its log directory was damaged")
+        } else if self.journal.is_incomplete {
+            Some("its files end before records that the journal has for it")
         } else {
             None
         }
@@ -117,7 +141,7 @@ impl LogEvidence<'_> {
     /// Whether the next start could not find again why this log is suspect.
     pub(crate) fn needs_marker(&self, last: &LastRun) -> bool {
         // Only a clean shutdown proves that a log without a folder never had records.
-        let is_missing = !self.has_folder && !self.dir.is_current;
+        let is_missing = (!self.has_folder && !self.dir.is_current) || self.journal.made_folder;
         is_missing || self.loss(last).is_some() || self.report.is_corrupt()
     }
 

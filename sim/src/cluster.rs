@@ -50,6 +50,7 @@ use crate::group_model::GroupModel;
 use crate::link::Link;
 use crate::member::Member;
 use crate::model::{Model, Violation};
+use crate::node::journal_bytes;
 use crate::producer::Producer;
 use crate::transactor::{self, Ledger, Transactor};
 use clients::{Client, Role};
@@ -185,7 +186,7 @@ impl World {
         let clock = Arc::new(SimClock::default());
         let settings = defect.map(Defect::settings).unwrap_or_default();
         let seat = |n: i32| {
-            let config = config(n, plan.brokers, settings);
+            let config = config(n, plan.brokers, journal_bytes(seed), settings);
             Seat::new(BrokerId(n), config, &clock, seed ^ n.unsigned_abs() as u64)
         };
         let mut model = Model::default();
@@ -625,7 +626,7 @@ fn create(topics: &[String]) -> CreateTopics {
     }
 }
 
-fn config(node: i32, brokers: i32, more: &[(&str, &str)]) -> Config {
+fn config(node: i32, brokers: i32, journal_bytes: &str, more: &[(&str, &str)]) -> Config {
     let voters = (1..=brokers).map(|n| format!("{n}@broker-{n}:9093"));
     let voters = voters.collect::<Vec<_>>().join(",");
     let (node, reject_bytes) = (node.to_string(), REJECT_BYTES.to_string());
@@ -643,6 +644,7 @@ fn config(node: i32, brokers: i32, more: &[(&str, &str)]) -> Config {
         ("auto.create.topics.enable", "false"),
         ("min.insync.replicas", "2"),
         ("ottla.disk.reject.free.bytes", &reject_bytes),
+        ("ottla.journal.bytes", journal_bytes),
         ("replica.lag.time.max.ms", "3000"),
         ("offsets.topic.num.partitions", "1"),
         ("transaction.state.log.num.partitions", "1"),

@@ -35,6 +35,11 @@ pub(crate) struct Seams {
     pub(crate) zeros_from_bytes: u32,
 }
 
+/// The `ottla.journal.bytes` of a seed: mostly a journal that is recycled all the time, or seldom.
+pub(crate) fn journal_bytes(seed: u64) -> &'static str {
+    ["20000", "100000", "0", "1000000", "50000"][(seed % 5) as usize]
+}
+
 impl Node {
     /// Starts a broker on what is on the disk. The text says why it did not start.
     pub(crate) fn boot(

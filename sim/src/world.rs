@@ -173,7 +173,7 @@ impl World {
         let crew = (0..plan.consumer_members).map(ConsumerMember::new);
         clients.extend(crew.map(Role::ConsumerMember));
         let mut world = World {
-            config: Arc::new(config()),
+            config: Arc::new(config(seed)),
             clock: Arc::new(SimClock::default()),
             disk,
             images: MemoryStore::new(),
@@ -654,13 +654,14 @@ impl Role {
 }
 
 /// A broker with Kafka's defaults; small limits, so that they are met.
-fn config() -> Config {
+fn config(seed: u64) -> Config {
     let pairs = [
         ("node.id", "1"),
         ("process.roles", "broker,controller"),
         ("listeners", "PLAINTEXT://localhost:9092"),
         ("log.dirs", "simulated"),
         ("auto.create.topics.enable", "false"),
+        ("ottla.journal.bytes", crate::node::journal_bytes(seed)),
         ("offsets.topic.num.partitions", "2"),
         ("group.initial.rebalance.delay.ms", "0"),
         ("group.consumer.min.heartbeat.interval.ms", "500"),

@@ -36,6 +36,7 @@ mod budget;
 mod lock;
 pub mod memory;
 mod mmap;
+mod overlay;
 mod real;
 
 #[cfg(test)]
@@ -45,6 +46,7 @@ pub use absent::AbsentDisk;
 pub use budget::Budget;
 pub use lock::{DirectoryLock, LockError};
 pub use memory::MemoryDisk;
+pub use overlay::OverlayDisk;
 pub use real::RealDisk;
 
 /// No descriptor was left to open a file with, or no memory for one. Never the answer of a sync
@@ -77,6 +79,9 @@ pub(crate) fn same_error(error: &io::Error) -> io::Error {
 
 /// Of less than this a copy costs less than a map: see `docs/adr/0003`, `ottla-bench views`.
 pub const VIEW_BYTES_MIN: u64 = 64 << 10;
+
+/// More than any file of ours has.
+pub(crate) const WHOLE_FILE_BYTES: u64 = 1 << 40;
 
 /// One name in a directory. `len_bytes` is zero for directories.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -175,6 +180,9 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Whether reading the range would not wait for the disk, as far as probes tell; `true` when
     /// unknown.
     fn is_resident(&self, range: Range<u64>) -> bool;
+    /// Whether reads and writes bypass the page cache, where the file system can. They must then be
+    /// whole pages, in memory too. Only for a pinned file that nobody else uses.
+    fn set_direct(&self, _is_direct: bool) {}
     /// The descriptor for `sendfile`: only of a pinned file; `None` where there is none.
     fn fd(&self) -> Option<BorrowedFd<'_>>;
     /// The same file as a handle whose descriptor stays open as long as the handle lives.

@@ -7,6 +7,7 @@
 //! ottla.format                       version of this layout; Kafka's directories have none
 //! .kafka_cleanshutdown               present only after a clean shutdown
 //! *-checkpoint                       offsets of all partitions: see checkpoint.rs
+//! ottla-journal-0, ottla-journal-1   the write-ahead journal; absent after a clean shutdown
 //! ottla-metadata/                    the controller's log; in one of the directories
 //! ottla.directories                  beside it: which directories the broker had at its last start
 //! ottla-images/                      RocksDB: images of internal topics; may be deleted
@@ -37,6 +38,7 @@ mod tests;
 
 pub use adopt::{KAFKA_METADATA_DIR, KAFKA_METADATA_KEPT, Owner, adopt, adopt_beside, owner};
 pub use directories::{DIRECTORIES, KnownDirectory, read_directories, write_directories};
+pub(crate) use identity::raise_format;
 pub use identity::{
     DirectoryId, Identity, LogDir, NewIds, OpenError, Wanted, is_somebodys, open, prepare,
 };
@@ -44,14 +46,19 @@ pub use identity::{
 pub const META_PROPERTIES: &str = "meta.properties";
 pub const FORMAT_STAMP: &str = "ottla.format";
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
+/// While this file is in a log directory, its logs are suspect: the evidence of a loss does not
+/// survive the start that found it. Releases of level 0 ignore the file.
+pub const SUSPECT_MARKER: &str = "ottla.suspect";
 pub const CONTROLLER_DIR: &str = "ottla-metadata";
 pub const IMAGES_DIR: &str = "ottla-images";
 /// The indexes of topics' keys, which can be rebuilt as well.
 pub const KEYS_DIR: &str = "ottla-keys";
 pub const PARTITION_METADATA: &str = "partition.metadata";
 
-/// The version of this layout that this build writes, and the highest it reads.
-pub const FORMAT_VERSION: u32 = 1;
+/// The format of a directory that never had a journal. Release 46b5426 reads it, and stamps it so.
+const FORMAT_WITHOUT_JOURNAL: u32 = 1;
+/// The format of a directory that may have a journal, and the highest that this build reads.
+pub const FORMAT_VERSION: u32 = 3;
 
 /// The longest name a directory may have.
 const NAME_SIZE_BYTES_MAX: usize = 255;

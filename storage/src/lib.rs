@@ -12,6 +12,7 @@
 pub mod checkpoint;
 pub mod disk;
 pub mod image;
+pub mod journal;
 pub mod layout;
 pub mod log;
 mod sync;

@@ -15,6 +15,8 @@
 //!   is synced with it. Whoever truncates below a snapshot removes it first, durably. Recovery
 //!   therefore trusts what lies below both the directory's recovery point and the newest snapshot,
 //!   and checks every byte above.
+//! - A flush through the directory's journal (`log/journaled.rs`) makes batches durable and leaves
+//!   the recovery point where it is.
 //! - A failed append leaves the log as it was; a failed sync always poisons it.
 //!
 //! Deliberately absent: high watermarks and policies (passed in), threads.
@@ -44,6 +46,7 @@ mod headers;
 mod history;
 mod index;
 pub mod inspect;
+mod journaled;
 mod lookup;
 mod metadata;
 mod mirror;
@@ -93,9 +96,13 @@ pub use tail::TailBudget;
 pub use youngest::AgeCheck;
 pub use zeros::ZEROS_FROM_BYTES;
 
+pub(crate) use checkpoint::{open_or_create, remove_if_there};
+pub(crate) use metadata::{sync as sync_partition_metadata, write as write_partition_metadata};
+
 use ahead::Ahead;
 use compact::PendingSwap;
 use history::OwnTimeline;
+use journaled::{FilePosition, JournalLink};
 use producers::idle::IdleProducers;
 use segment::Segment;
 use tail::Tail;
@@ -182,6 +189,9 @@ pub struct Log {
     log_end_offset: Offset,
     /// Everything below is synced.
     recovery_point: Offset,
+    /// Everything before it is synced or in the journal.
+    durable: FilePosition,
+    journal: Option<JournalLink>,
     /// Everything below is synced together with its indexes, epochs and producer state.
     checkpointed: Offset,
     epochs: EpochHistory,
@@ -264,6 +274,8 @@ impl Log {
             log_start_offset: start,
             log_end_offset: start,
             recovery_point: start,
+            durable: (start, 0),
+            journal: None,
             checkpointed: start,
             epochs: EpochHistory::default(),
             epochs_version: 0,

@@ -8,6 +8,8 @@ mod crashes;
 mod faults;
 mod hostile;
 mod idle;
+mod journal;
+mod journaling;
 mod mirror;
 mod model;
 mod readers;

@@ -426,7 +426,7 @@ fn a_failed_sync_is_a_storage_error_and_not_an_acknowledgement() {
     let id = wire.send(9, &produce(-1, 0, &batch(&["a"])));
     wire.world
         .disk
-        .inject(Injection::once(Operation::Sync, InjectedError::Io));
+        .inject(Injection::always(Operation::Sync, InjectedError::Io));
     wire.flush();
     let response: ProduceResponse = wire.answer(id, 9);
     assert_eq!(response.responses[0].partition_responses[0].error_code, 56);

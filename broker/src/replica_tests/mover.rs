@@ -62,10 +62,14 @@ fn value(n: u32) -> Vec<u8> {
     value
 }
 
-/// A partition in the first of two directories, with so many records in small segments, and zeros
-/// behind the last of them.
+/// A partition in the first of two directories, with so many records in small segments.
 fn with_records(count: u32) -> TestBroker {
-    let test = TestBroker::with_disks(2, &[("log.segment.bytes", "1048576")]);
+    with_journal_bytes(count, "1000000")
+}
+
+fn with_journal_bytes(count: u32, journal_bytes: &str) -> TestBroker {
+    let segments = ("log.segment.bytes", "1048576");
+    let test = TestBroker::with_disks(2, &[segments, ("ottla.journal.bytes", journal_bytes)]);
     test.replicas
         .zeros_from_bytes
         .store(1_000, Ordering::Relaxed);
@@ -92,7 +96,7 @@ fn file_lens(test: &TestBroker) -> Vec<Option<u64>> {
 
 #[test]
 fn zeros_written_ahead_stay_behind_and_the_copy_gets_its_own() {
-    let test = with_records(100);
+    let test = with_journal_bytes(100, "0");
     let size = u64::try_from(told(&test)[0][0].partition_size).unwrap();
     assert!(file_lens(&test)[0].unwrap() > size);
     assert_eq!(ask(&test, "/data1"), 0);
@@ -335,7 +339,7 @@ fn a_crash_at_any_step_of_a_move_loses_nothing() {
 
 #[test]
 fn a_copy_without_its_original_is_no_log_unless_it_is_complete() {
-    let test = with_records(20);
+    let test = with_journal_bytes(20, "0");
     let image = test.image();
     let disks = test.disks.clone();
     assert_eq!(ask(&test, "/data1"), 0);

@@ -7,6 +7,7 @@ mod adopt;
 mod check;
 mod directory;
 mod dump;
+mod journal;
 mod repair;
 
 use clap::Subcommand;

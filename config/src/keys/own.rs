@@ -147,6 +147,15 @@ pub(super) const KEYS: &[Key] = &[
     )
     .between(1, 1024)
     .sets(|c, v| c.io_threads = v.usize()),
+    long(
+        "ottla.journal.bytes",
+        "134217728",
+        "Most bytes of the write-ahead journal of each log directory, which lets one sync serve all \
+         its partitions; at most a sixteenth of the disk. With 0 each partition is synced by itself.",
+    )
+    .at_least(0)
+    .cluster_wide()
+    .sets(|c, v| c.journal_bytes = v.integer().unsigned_abs()),
     text(
         "ottla.log.format",
         "auto",

@@ -3,9 +3,11 @@
 use super::*;
 use crate::testing::TestReplicas;
 
-/// A broker whose flushes are queued and not done.
+const NO_JOURNAL: (&str, &str) = ("ottla.journal.bytes", "0");
+
+/// A broker without a journal whose flushes are queued and not done.
 fn queued(partitions: i32) -> TestReplicas {
-    let test = TestReplicas::with_config(&[("ottla.durability", "commit")]);
+    let test = TestReplicas::with_config(&[NO_JOURNAL]);
     test.create_topic("t", partitions);
     for index in 0..partitions {
         let partition = test.replicas.partitions.get("t", index).unwrap();
@@ -38,7 +40,7 @@ fn partitions_that_are_queued_together_share_a_round() {
 
 /// So many syncs of so many records of 1,000 bytes each; how many bytes of zeros that brought.
 fn zeros_after(class: &str, syncs: u32, records: u32) -> u64 {
-    let test = TestReplicas::with_config(&[("ottla.durability", class)]);
+    let test = TestReplicas::with_config(&[("ottla.durability", class), NO_JOURNAL]);
     test.create_topic("t", 1);
     for _ in 0..syncs {
         for _ in 0..records {
@@ -155,4 +157,65 @@ fn a_folder_that_goes_during_a_flush_is_a_failure_only_if_the_partition_is_still
         test.replicas.flush.flush(partition, flush, None);
         assert_eq!(test.replicas.metrics.snapshot().flush_failures, failures);
     }
+}
+
+/// The syncs and the journal's bytes that it takes to flush a record of this size in each partition.
+fn cost(test: &TestReplicas, partitions: i32, record_bytes: usize) -> (u64, u64) {
+    let before = test.replicas.metrics.snapshot();
+    for index in 0..partitions {
+        test.append("t", index, &[&vec![7; record_bytes]]);
+        let partition = test.partition("t", index);
+        test.replicas.flush.arrange(&partition, FlushDue::Now);
+    }
+    test.settle();
+    for index in 0..partitions {
+        let partition = test.partition("t", index);
+        let end = partition.marks().unwrap().log_end_offset;
+        assert!(partition.is_committed(end).unwrap());
+    }
+    let after = test.replicas.metrics.snapshot();
+    let syncs = after.flushes.count() - before.flushes.count();
+    (syncs, after.journal_bytes - before.journal_bytes)
+}
+
+#[test]
+fn small_flushes_share_one_sync_and_bulk_data_is_written_once() {
+    let test = TestReplicas::with_config(&[]);
+    test.create_topic("t", 200);
+    assert_eq!(cost(&test, 200, 1_000).0, 1);
+    assert_eq!(cost(&test, 2, 50_000), (2, 0), "few partitions");
+    assert_eq!(cost(&test, 20, 50_000).0, 1, "many");
+    assert_eq!(cost(&test, 20, 500_000), (20, 0), "large batches");
+    assert_eq!(cost(&test, 200, 50_000).0, 3, "a commit is bounded");
+}
+
+#[test]
+fn the_journal_waits_for_its_level_and_leaves_a_full_disk_alone() {
+    let test = TestReplicas::with_config(&[("ottla.disk.reject.free.bytes", "1000")]);
+    test.create_topic("t", 3);
+    let at_level_0 = ottla_controller::MetadataImage::empty();
+    test.replicas.size_journals(&at_level_0);
+    assert_eq!(cost(&test, 3, 100), (3, 0));
+    assert!(!test.disk.exists("ottla.format").unwrap());
+    test.replicas.size_journals(&test.image());
+    assert_eq!(cost(&test, 3, 100).0, 1);
+    let partition = produce(&test, 0);
+    test.settle();
+    assert!(partition.log_dir().uses_journal());
+    test.disk.set_capacity_bytes(Some(1));
+    crate::housekeeper::look_first(&test.replicas);
+    assert!(!partition.log_dir().uses_journal());
+}
+
+#[test]
+fn checkpoints_leave_threads_to_the_flushes_that_come_after_them() {
+    let test = queued(3);
+    let mut queue = Queue::default();
+    (0..3).for_each(|index| queue.push(Job::Checkpoint(test.partition("t", index))));
+    queue.push(Job::Flush(test.partition("t", 0)));
+    let mut take = || queue.take_round(8).first().map(Job::is_checkpoint);
+    let taken = [take(), take(), take(), take()];
+    assert_eq!(taken, [Some(true), Some(true), Some(false), None]);
+    queue.checkpoints_running -= 1;
+    assert_eq!(queue.take_round(8).len(), 1);
 }

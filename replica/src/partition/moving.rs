@@ -177,9 +177,16 @@ impl Partition {
         })
     }
 
-    /// The copy takes over what is not in batches.
+    /// The copy takes over what is not in batches, and the log is made ready for its rename.
     pub fn hand_over(&self, copy: &mut Log, now_ms: i64) -> Result<(), PartitionError> {
-        self.with(|inner, _| Ok(copy.take_over_from(inner.log()?, now_ms)?))
+        self.with(|inner, effects| {
+            let left = inner.log_mut()?.leave_journal();
+            if inner.log()?.poisoned() {
+                self.leave(inner, LogSlot::Offline, effects);
+            }
+            left?;
+            Ok(copy.take_over_from(inner.log()?, now_ms)?)
+        })
     }
 
     /// The copy, which is durable to its end, is the log from now on. Answers as
@@ -190,6 +197,7 @@ impl Partition {
             copy.set_config(original.config().clone());
             copy.advance_log_start_offset(original.log_start_offset())?;
             copy.assign_leader_epoch(inner.state.leader_epoch());
+            copy.use_journal(Arc::clone(&dir.journal));
             inner.slot = LogSlot::Open(Box::new(copy));
             self.note_deletion(inner);
             inner.seat = dir.seat();

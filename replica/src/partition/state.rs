@@ -250,6 +250,10 @@ impl PartitionState {
         self.flushed != self.log_end && self.want_flush()
     }
 
+    pub fn flushed_position(&self) -> Position {
+        self.flushed
+    }
+
     pub fn flushed_to(&self) -> Offset {
         self.flushed.offset
     }

@@ -10,6 +10,7 @@ use arc_swap::Guard;
 use ottla_config::{Config, Durability, TopicConfig};
 use ottla_protocol::batch::{BatchHeader, RecordBatch};
 use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_storage::journal::{Committed, Journal};
 use ottla_storage::log::{
     AppendAt, AppendError, FlushWork, Log, LogError, Origin, ReadError, RecordWork, WriteBack,
 };
@@ -17,6 +18,7 @@ use ottla_storage::log::{
 use super::refused::{is_out_of_order, is_sent_again};
 use super::state::{FlushDue, FlushPolicy, Position};
 use super::{DiskTrouble, Effects, Inner, LogSlot, Partition, PartitionError, Promise, copy_of};
+use crate::log_dirs::LogDir;
 use crate::purgatory::{LazyWait, ProduceWait};
 
 /// What an append did.
@@ -63,6 +65,24 @@ impl Flush {
     /// Syncs; blocks for as long as the disk takes.
     pub fn run(&self) -> std::io::Result<()> {
         self.work.run()
+    }
+
+    /// Makes flushes of [`Partition::begin_journal_flush`] durable with one sync. Those that are
+    /// not [`Flush::is_journaled`] afterwards must still be run.
+    pub(crate) fn commit<'a>(
+        journal: &Journal,
+        flushes: impl Iterator<Item = &'a mut Flush>,
+    ) -> std::io::Result<Committed> {
+        let mut works: Vec<_> = flushes.map(|flush| &mut flush.work).collect();
+        FlushWork::commit(journal, &mut works)
+    }
+
+    pub(crate) fn journal_bytes(&self) -> u64 {
+        self.work.journal_bytes()
+    }
+
+    pub(crate) fn is_journaled(&self) -> bool {
+        self.work.is_journaled()
     }
 
     /// Why the files of a checkpoint were not written, after it ran.
@@ -488,14 +508,19 @@ impl Partition {
                 return None;
             }
             let work = inner.log().ok()?.begin_flush();
-            inner.flushing += 1;
-            let to = inner.state.flush_begins();
-            Some(Flush {
-                work,
-                to,
-                is_checkpoint: false,
-                position: inner.dirty.position(),
-            })
+            Some(inner.flush_begins(work))
+        })
+    }
+
+    /// The same for the journal of `dir`. `None`: the partition stays queued, and needs a
+    /// [`Partition::begin_flush`].
+    pub(crate) fn begin_journal_flush(&self, dir: &Arc<LogDir>, max_bytes: u32) -> Option<Flush> {
+        self.with(|inner, _| {
+            if inner.held || !Arc::ptr_eq(inner.seat.dir(), dir) {
+                return None;
+            }
+            let work = inner.log().ok()?.begin_journal_flush(max_bytes);
+            Some(inner.flush_begins(work?))
         })
     }
 
@@ -516,6 +541,7 @@ impl Partition {
             let Ok(log) = inner.log_mut() else {
                 return FlushDue::No;
             };
+            let was_cut = log.was_cut_since(&flush.work);
             log.finish_flush(flush.work, result);
             if log.poisoned() {
                 self.leave(inner, LogSlot::Offline, effects);
@@ -529,6 +555,12 @@ impl Partition {
                 return inner.state.flush_postponed(now);
             }
             inner.dirty.clean_to(position);
+            // Other records may have those offsets now.
+            let to = if was_cut {
+                inner.state.flushed_position()
+            } else {
+                to
+            };
             let (readable, due) = if is_checkpoint {
                 (inner.state.synced(to), FlushDue::No)
             } else {
@@ -605,6 +637,16 @@ impl Partition {
 }
 
 impl Inner {
+    fn flush_begins(&mut self, work: FlushWork) -> Flush {
+        self.flushing += 1;
+        Flush {
+            work,
+            to: self.state.flush_begins(),
+            is_checkpoint: false,
+            position: self.dirty.position(),
+        }
+    }
+
     /// Whether the records are to be on all replicas in sync before they are acknowledged; of the
     /// broker's own it is told only then.
     fn may_append(

@@ -71,7 +71,12 @@ impl Bank {
         let skew_ms = [0, THINK_MS - 5, 10 * THINK_MS][seed as usize % 3];
         let more = [("transaction.state.log.num.partitions", "3")];
         for seat in &mut world.seats {
-            let config = config(seat.id.0, world.plan.brokers, &more);
+            let config = config(
+                seat.id.0,
+                world.plan.brokers,
+                crate::node::journal_bytes(seed),
+                &more,
+            );
             *seat = Seat::new(seat.id, config, &world.clock, rng.random());
             seat.clock.set_wall_error_ms(rng.random_range(0..=skew_ms));
         }

@@ -121,7 +121,12 @@ impl States {
             ),
         ];
         for seat in &mut world.seats {
-            let config = config(seat.id.0, world.plan.brokers, &more);
+            let config = config(
+                seat.id.0,
+                world.plan.brokers,
+                crate::node::journal_bytes(seed),
+                &more,
+            );
             *seat = Seat::new(seat.id, config, &world.clock, rng.random());
             seat.clock.set_wall_error_ms(rng.random_range(0..=skew_ms));
         }

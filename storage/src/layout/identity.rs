@@ -12,7 +12,9 @@ use uuid::Uuid;
 
 use super::adopt::finish_adoption;
 use super::properties::{self, Properties};
-use super::{FORMAT_STAMP, FORMAT_VERSION, LayoutError, META_PROPERTIES, read_small};
+use super::{
+    FORMAT_STAMP, FORMAT_VERSION, FORMAT_WITHOUT_JOURNAL, LayoutError, META_PROPERTIES, read_small,
+};
 use crate::disk::{Budget, DirectoryLock, Disk, RealDisk, write_file_atomically};
 
 /// The identity of one log directory; printed as Kafka prints its ids.
@@ -167,7 +169,7 @@ pub(super) fn read_stamp(disk: &dyn Disk) -> Result<bool, LayoutError> {
     let properties = Properties::parse(FORMAT_STAMP, &content)?;
     let version = properties.required("version", "\"version\" is missing")?;
     match version.parse() {
-        Ok(FORMAT_VERSION) => Ok(true),
+        Ok(FORMAT_WITHOUT_JOURNAL..=FORMAT_VERSION) => Ok(true),
         Ok(found) if found > FORMAT_VERSION => Err(LayoutError::NewerFormat { found }),
         _ => Err(properties.malformed("version", "not a version")),
     }
@@ -205,14 +207,19 @@ fn put(
         .map_err(|error| LayoutError::io(file, error))
 }
 
-pub(super) fn write_stamp(disk: &dyn Disk) -> Result<(), LayoutError> {
+fn stamp(version: u32) -> String {
     let comment = "The format of this log directory. Do not edit.";
-    put(
-        disk,
-        FORMAT_STAMP,
-        comment,
-        &[("version", &FORMAT_VERSION.to_string())],
-    )
+    properties::format(comment, &[("version", &version.to_string())])
+}
+
+pub(super) fn write_stamp(disk: &dyn Disk) -> Result<(), LayoutError> {
+    write_file_atomically(disk, FORMAT_STAMP, stamp(FORMAT_WITHOUT_JOURNAL).as_bytes())
+        .map_err(|error| LayoutError::io(FORMAT_STAMP, error))
+}
+
+/// From now on releases that know no journal refuse the directory.
+pub(crate) fn raise_format(disk: &dyn Disk) -> std::io::Result<()> {
+    write_file_atomically(disk, FORMAT_STAMP, stamp(FORMAT_VERSION).as_bytes())
 }
 
 fn write(disk: &dyn Disk, identity: &Identity) -> Result<(), LayoutError> {

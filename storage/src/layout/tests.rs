@@ -232,8 +232,8 @@ fn a_directory_of_another_cluster_node_or_program_is_refused() {
     ));
     let error = meta(None, KAFKAS_META, wanted(1, None)).unwrap_err();
     assert!(matches!(error, LayoutError::KafkaDirectory));
-    let error = meta(Some("version=2"), KAFKAS_META, wanted(1, None)).unwrap_err();
-    assert!(matches!(error, LayoutError::NewerFormat { found: 2 }));
+    let error = meta(Some("version=4"), KAFKAS_META, wanted(1, None)).unwrap_err();
+    assert!(matches!(error, LayoutError::NewerFormat { found: 4 }));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use super::error::{AppendError, LogError};
 use super::producers::{ProducerBatch, Sequence, snapshot};
 use super::segment::Segment;
 use super::{Log, metadata, validate};
-use crate::disk::{DiskFile, same_error};
+use crate::disk::DiskFile;
 
 /// Dirty data is handed to write-back in pieces of this size.
 const WRITE_BACK_BYTES: u32 = 8 << 20;
@@ -305,19 +305,11 @@ impl Log {
         }
         self.end_ahead();
         if self.segment_base(header) > self.log_end_offset {
-            self.sync_before_gap()?;
+            // Recovery could not tell that the end of the segment before such a gap is lost.
+            self.flush_now()?;
         }
         self.roll(self.segment_base(header), now_ms)?;
         Ok(true)
-    }
-
-    /// Recovery could not tell that the end of the segment before such a gap is lost.
-    fn sync_before_gap(&mut self) -> Result<(), LogError> {
-        let work = self.begin_flush();
-        let result = work.run();
-        let outcome = result.as_ref().copied().map_err(same_error);
-        self.finish_flush(work, result);
-        outcome.map_err(|error| LogError::io(&*self.dir, error))
     }
 
     /// A new segment starts at the log end, so that recovery can tell a lost segment from none,

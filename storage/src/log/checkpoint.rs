@@ -13,11 +13,13 @@
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ottla_protocol::types::Offset;
 
 use super::error::LogError;
 use super::index::{self, Persisted, SegmentIndex};
+use super::journaled::FilePosition;
 use super::producers::idle::IdleFile;
 use super::producers::snapshot;
 use super::segment::{Segment, path};
@@ -25,17 +27,16 @@ use super::zeros::ZerosMark;
 use super::{Log, Timeline, metadata};
 use crate::checkpoint::{LEADER_EPOCHS, format_leader_epochs};
 use crate::disk::{
-    Disk, DiskFile, is_out_of_descriptors, parent, same_error, write_file_atomically,
+    Disk, DiskFile, WHOLE_FILE_BYTES, is_out_of_descriptors, parent, same_error,
+    write_file_atomically,
 };
+use crate::journal::{Append, LogState};
 use crate::layout::SegmentFile;
 use crate::sync::Mutex;
 
 /// A checkpoint writes the active segment's indexes only when this much was appended since: less
 /// is walked in no time by a recovery.
 const ACTIVE_INDEX_STEP_BYTES: u32 = 4 << 20;
-
-/// More than any file has.
-const WHOLE_FILE_BYTES: u64 = 1 << 40;
 
 /// What must be synced for the log to be durable up to an offset.
 pub struct FlushWork {
@@ -55,6 +56,13 @@ pub struct FlushWork {
     checkpoint: Option<Box<CheckpointWork>>,
     /// As [`Log::write_zeros_ahead`] counts.
     zeros: ZerosMark,
+    /// Where `up_to` is in the files.
+    end: FilePosition,
+    /// Of a log that has a journal.
+    state: Option<Arc<LogState>>,
+    /// What the journal can take instead of the syncs, and whether it has.
+    pub(super) append: Option<Append>,
+    pub(super) is_journaled: bool,
 }
 
 /// The files of a checkpoint.
@@ -118,6 +126,25 @@ impl FlushWork {
     /// Blocks on the disk; call it without the partition's lock, and only once. An error means
     /// that the segments' bytes may be lost.
     pub fn run(&self) -> io::Result<()> {
+        let synced = self.sync_files();
+        if let Some(state) = &self.state {
+            // The journal syncs the same files, and the kernel tells only one of the two.
+            if synced.as_ref().is_err_and(|e| !is_out_of_descriptors(e)) {
+                state.sync_failed.store(true, Ordering::Release);
+            } else if state.sync_failed.load(Ordering::Acquire) {
+                return Err(io::Error::other("an earlier sync of the log has failed"));
+            }
+        }
+        synced?;
+        if let Some(checkpoint) = &self.checkpoint {
+            let outcome = checkpoint.run(&*self.disk, &self.dir, self.generation);
+            // One that was overtaken has no outcome.
+            *checkpoint.outcome.lock() = outcome.map(|ran| ran.then_some(())).transpose();
+        }
+        Ok(())
+    }
+
+    fn sync_files(&self) -> io::Result<()> {
         for file in &self.files {
             file.sync_data()?;
         }
@@ -129,11 +156,6 @@ impl FlushWork {
         }
         if self.sync_parent {
             self.disk.sync_dir(parent(&self.dir))?;
-        }
-        if let Some(checkpoint) = &self.checkpoint {
-            let outcome = checkpoint.run(&*self.disk, &self.dir, self.generation);
-            // One that was overtaken has no outcome.
-            *checkpoint.outcome.lock() = outcome.map(|ran| ran.then_some(())).transpose();
         }
         Ok(())
     }
@@ -209,6 +231,10 @@ impl Log {
             truncations: self.truncations,
             checkpoint: None,
             zeros: self.zeros.mark(),
+            end: self.files_end(),
+            state: self.journal.as_ref().map(|link| Arc::clone(&link.state)),
+            append: None,
+            is_journaled: false,
         };
         if self.poisoned {
             return work;
@@ -231,7 +257,21 @@ impl Log {
         work
     }
 
-    /// The same, and the files that let the next start trust everything up to here. Wanted every
+    /// Syncs with the log's lock held.
+    pub(super) fn flush_now(&mut self) -> Result<(), LogError> {
+        let work = self.begin_flush();
+        let result = work.run();
+        let outcome = result.as_ref().copied().map_err(same_error);
+        self.finish_flush(work, result);
+        outcome.map_err(|error| LogError::io(&*self.dir, error))
+    }
+
+    /// Whether the log was cut since the work was begun: it then says nothing of today's offsets.
+    pub fn was_cut_since(&self, work: &FlushWork) -> bool {
+        work.truncations != self.truncations
+    }
+
+    /// [`Log::begin_flush`], and the files that let the next start trust everything up to here. Wanted every
     /// few dozen megabytes, every few seconds, and after a roll.
     pub fn begin_checkpoint(&self) -> FlushWork {
         self.checkpoint_work(false)
@@ -333,7 +373,11 @@ impl Log {
             Err(error) if is_out_of_descriptors(&error) => return,
             Err(_) => self.poisoned = true,
         }
-        if self.poisoned || work.truncations != self.truncations {
+        if self.poisoned || self.was_cut_since(&work) {
+            return;
+        }
+        self.durable = self.durable.max(work.end);
+        if work.is_journaled {
             return;
         }
         self.recovery_point = self.recovery_point.max(work.up_to);
@@ -420,6 +464,9 @@ impl Log {
         let failed = result.as_ref().err().map(same_error);
         let failed = failed.or_else(|| work.checkpoint.as_ref().and_then(|c| c.error()));
         self.finish_flush(work, result);
+        if let (None, Some(link)) = (&failed, &self.journal) {
+            link.state.is_closed.store(true, Ordering::Release);
+        }
         match failed {
             Some(error) => Err(LogError::io(&*dir, error)),
             None => Ok(()),

@@ -66,6 +66,7 @@ pub enum Subject {
     LeaderEpochs,
     Checkpoint,
     Metadata,
+    Journal,
 }
 
 /// One thing that is not as it should be.

@@ -277,6 +277,10 @@ impl Log {
             None => self.readable_from().min(self.checkpointed),
             Some(_) => Offset::ZERO,
         };
+        let first_kept = self.segment_of(deletable);
+        if first_kept > 0 {
+            self.release_from_journal(self.segments[first_kept].base_offset)?;
+        }
         while self.segments.len() > 1 && self.segment_end(0) <= deletable {
             let base = self.segments[0].base_offset;
             self.rename_segment_files(base, &mut old.paths)?;

@@ -49,6 +49,7 @@ impl Log {
         {
             return self.truncate_fully_and_start_at(offset);
         }
+        self.leave_journal()?;
         let cut = self.prepare_cut(offset)?;
         self.timeline().truncate(cut.end)?;
         let result = self.truncate_files(cut);
@@ -61,6 +62,7 @@ impl Log {
     /// Empties the log; the next batch gets `offset`. Blocks on the disk.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.check_usable()?;
+        self.leave_journal()?;
         self.create_directory()?;
         self.timeline().truncate(Offset::ZERO)?;
         let emptied = self.start_over(offset);
@@ -174,6 +176,7 @@ impl Log {
         self.epochs_version += u64::from(self.epochs.truncate_from_end(end));
         self.tail.clear();
         self.recovery_point = self.recovery_point.min(end);
+        self.durable = self.durable.min(self.files_end());
         let snapshot = self.snapshots.range(..=end).next_back().copied();
         let promised = snapshot.unwrap_or_else(|| self.segments_start());
         self.checkpointed = self.checkpointed.min(promised).min(self.recovery_point);
@@ -288,6 +291,7 @@ impl Log {
         self.log_end_offset = offset;
         self.tail.clear();
         self.recovery_point = offset;
+        self.durable = (offset, 0);
         self.checkpointed = offset;
         self.compacted_to = offset;
         Ok(())

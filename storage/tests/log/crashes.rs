@@ -11,11 +11,17 @@ type Story = fn(&mut World) -> Result<(), ()>;
 
 const POWER_SEEDS: u64 = 8;
 
-/// Runs a story to each of its crash points, and crashes there in each way.
+/// Runs a story to each of its crash points, and crashes there in each way: without a journal, and
+/// with one of each size.
 fn at_every_crash_point(prepare: fn(&mut World), story: Story, worlds: u64) {
+    in_worlds(World::new, prepare, story, worlds);
+    in_worlds(World::journaled, prepare, story, 3);
+}
+
+fn in_worlds(new: fn(u64) -> World, prepare: fn(&mut World), story: Story, worlds: u64) {
     let mut points = 0;
     for seed in 0..worlds {
-        let mut counted = World::new(seed);
+        let mut counted = new(seed);
         prepare(&mut counted);
         let before = counted.disk.operations();
         story(&mut counted).unwrap();
@@ -24,7 +30,7 @@ fn at_every_crash_point(prepare: fn(&mut World), story: Story, worlds: u64) {
         for halt_after in 0..=operations {
             for crash in crashes() {
                 let context = format!("world {seed}, {halt_after} changes, {crash:?}");
-                let mut world = World::new(seed);
+                let mut world = new(seed);
                 prepare(&mut world);
                 world.disk.halt_after(halt_after);
                 let result = story(&mut world);
@@ -65,7 +71,7 @@ fn some_history(world: &mut World) {
             assert!(world.flush(true));
             world.bump_epoch();
         }
-        if step == 22 {
+        if step == 22 || (step < 22 && world.journaling.is_some()) {
             assert!(world.flush(false));
         }
     }

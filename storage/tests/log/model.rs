@@ -1,7 +1,6 @@
 //! Random histories of everything a log can do, compared with a `Vec` all along.
 //!
-//! `just model 5000` runs millions of steps. The longest run so far, seeds 10,000 to 14,199 with
-//! 2.5 million steps in four minutes on 27 November 2026, found no difference.
+//! `just model 5000` runs millions of steps.
 
 use ottla_protocol::types::Offset;
 use ottla_storage::log::Retention;
@@ -17,7 +16,10 @@ const STEPS: usize = 600;
 #[test]
 fn random_histories_with_rolls_truncations_restarts_and_crashes_match_the_model() {
     for seed in seeds(SEEDS) {
-        let mut world = World::new(seed);
+        let mut world = match seed % 5 {
+            0..3 => World::new(seed),
+            _ => World::journaled(seed),
+        };
         for step in 0..STEPS {
             let context = format!("seed {seed} step {step}");
             random_step(&mut world, &context);
@@ -28,6 +30,9 @@ fn random_histories_with_rolls_truncations_restarts_and_crashes_match_the_model(
 
 /// One step; weights make long stretches of appends likely.
 fn random_step(world: &mut World, context: &str) {
+    if world.journaling.is_some() && world.rng.random_bool(0.3) {
+        assert!(world.flush(false), "{context}");
+    }
     let end = world.model.end();
     match world.rng.random_range(0..1_000) {
         0..250 => expect(world.append(), context),

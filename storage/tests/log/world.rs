@@ -14,6 +14,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use uuid::Uuid;
 
+use super::journaling::Journaling;
+
 pub(crate) const DIR: &str = "t-0";
 
 /// A batch as it must be in the log.
@@ -79,6 +81,7 @@ pub(crate) fn again(batch: &RecordBatch) -> RecordBatch {
 pub(crate) struct World {
     pub(crate) disk: MemoryDisk,
     pub(crate) log: Option<Log>,
+    pub(crate) journaling: Option<Journaling>,
     pub(crate) config: LogConfig,
     pub(crate) model: Model,
     /// What the log may hold instead, after an operation that failed half-way.
@@ -117,6 +120,7 @@ impl World {
         World {
             disk,
             log: Some(log),
+            journaling: None,
             config,
             model: Model::default(),
             alternative: None,
@@ -132,6 +136,15 @@ impl World {
             epoch: 0,
             now_ms: 1_000_000,
         }
+    }
+
+    /// The same, and flushes go through a journal.
+    pub(crate) fn journaled(seed: u64) -> World {
+        let mut world = World::new(seed);
+        let journaling = Journaling::of_seed(&world.disk, seed);
+        journaling.attach(world.log());
+        world.journaling = Some(journaling);
+        world
     }
 
     pub(crate) fn log(&mut self) -> &mut Log {
@@ -347,6 +360,13 @@ impl World {
     }
 
     pub(crate) fn flush(&mut self, checkpoint: bool) -> bool {
+        if let (false, Some(journaling)) = (checkpoint, self.journaling.clone()) {
+            let succeeded = journaling.flush(&mut [self.log()]).is_ok();
+            if succeeded {
+                self.flushed = self.log().log_end_offset().0;
+            }
+            return succeeded;
+        }
         self.flush_with(match checkpoint {
             true => Log::begin_checkpoint,
             false => Log::begin_flush,
@@ -460,6 +480,9 @@ impl World {
         self.flushed = self.model.end();
         self.saved.recovery_point = log.checkpointed_offset();
         self.saved.log_start_offset = log.log_start_offset();
+        if let Some(journaling) = &self.journaling {
+            journaling.journal.close().map_err(|_| LogError::Poisoned)?;
+        }
         self.saved.clean = true;
         Ok(())
     }
@@ -474,6 +497,10 @@ impl World {
     pub(crate) fn reopen(&mut self, context: &str) -> RecoveryReport {
         let mut saved = self.saved;
         self.saved.clean = false;
+        if let Some(journaling) = &mut self.journaling {
+            let replayed = journaling.restart().unwrap();
+            assert!(!replayed.has_losses(), "{context}: {replayed:?}");
+        }
         let sync_once = !saved.clean && self.rng.random_bool(0.5);
         saved.synced = sync_once && self.disk.sync_all().is_ok();
         let opened = Log::open(
@@ -483,7 +510,8 @@ impl World {
             saved,
             self.now_ms,
         );
-        let (log, report) = opened.unwrap_or_else(|error| panic!("{context}: {error}"));
+        let (mut log, report) = opened.unwrap_or_else(|error| panic!("{context}: {error}"));
+        self.journaling.iter().for_each(|one| one.attach(&mut log));
         let end = log.log_end_offset().0;
         self.log = Some(log);
         let candidates = [Some(self.model.clone()), self.alternative.take()];

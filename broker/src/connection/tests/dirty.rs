@@ -86,7 +86,7 @@ fn a_disk_that_is_too_slow_ends_the_wait_with_what_the_class_promises() {
 fn a_sync_that_fails_meanwhile_is_told() {
     let mut wire = wire_without_budget("memory");
     let id = wire.send(9, &produce(-1, 0, &batch(&["a"])));
-    let failing = Injection::once(Operation::Sync, InjectedError::Io);
+    let failing = Injection::always(Operation::Sync, InjectedError::Io);
     wire.world.disk.inject(failing);
     wire.flush();
     let response: ProduceResponse = wire.answer(id, 9);

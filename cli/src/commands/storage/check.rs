@@ -11,7 +11,8 @@ use ottla_storage::layout::{self, LayoutError, Owner};
 use ottla_storage::log::inspect::{self, Checkpoints, Finding, PartitionCheck, Severity, Subject};
 use serde_json::{Value, json};
 
-use super::directory::{Directory, Progress, disk_fault};
+use super::directory::{Directory, Progress, disk_fault, is_meant};
+use super::journal;
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]
@@ -49,7 +50,8 @@ impl Sum {
 }
 
 pub(crate) fn run(args: &CheckArgs, output: OutputFormat) -> Outcome {
-    let directory = Directory::lock_data(&args.dir)?;
+    let mut directory = Directory::lock_data(&args.dir)?;
+    let replayed = journal::preview(&mut directory)?;
     let disk: &dyn Disk = &*directory.disk;
     let owner = layout::owner(disk).map_err(|error| not_ours(error.to_string()))?;
     let partitions = directory.partitions(&args.topics)?;
@@ -60,6 +62,15 @@ pub(crate) fn run(args: &CheckArgs, output: OutputFormat) -> Outcome {
     for finding in &checkpoints.findings {
         sum.worst = sum.worst.max(Some(finding.severity));
         findings.row(row("-", finding));
+    }
+    for (folder, finding) in journal::findings(&replayed) {
+        if is_meant(&args.topics, folder)? {
+            sum.worst = sum.worst.max(Some(finding.severity));
+            findings.row(row(folder, &finding));
+            if args.all {
+                say(&format!("{}: {finding}", finding.severity.name()));
+            }
+        }
     }
     if args.topics.is_empty() {
         for finding in &metadata(disk)? {

@@ -21,7 +21,7 @@ const SHOWN_MAX: usize = 5;
 
 /// Locked until it is dropped.
 pub(super) struct Directory {
-    pub(super) disk: Arc<RealDisk>,
+    pub(super) disk: Arc<dyn Disk>,
     _lock: DirectoryLock,
 }
 
@@ -86,6 +86,14 @@ fn no_data(path: &Path, disk: &dyn Disk) -> Fault {
             parent.display()
         )),
         _ => fault.hint("name a folder that log.dirs names"),
+    }
+}
+
+/// Whether `--topic` chooses that folder; what is no partition's folder is always meant.
+pub(super) fn is_meant(topics: &[String], folder: &str) -> Outcome<bool> {
+    match layout::parse_dir(folder) {
+        layout::DirName::Partition(one) => Ok(meant(&scope::parse(topics)?, &one)),
+        _ => Ok(true),
     }
 }
 

@@ -1,6 +1,8 @@
 //! `ottla storage dump`: what is in the files of a data directory. Reads only, and takes no lock:
 //! it may look at a running broker's files, whose last batch may then be half written.
 
+mod journal;
+
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -125,6 +127,7 @@ fn one_file(
         Some((offset, SegmentFile::ProducerSnapshot)) => {
             return Ok(!producers(&read()?, offset, printer));
         }
+        None if journal::is_journal(name) => return journal::dump(args, disk, path, printer),
         None if name.ends_with("-checkpoint") => return Ok(!checkpoint(name, &read()?, printer)),
         None if named || name == "partition.metadata" || name == "meta.properties" => {
             for line in String::from_utf8_lossy(&read()?).lines() {
@@ -240,9 +243,10 @@ fn segment(
                 },
                 true,
             ) => {
-                let rows = records(file, *position, header, args.from, &mut left, printer);
+                let mut row = |cells| printer.row(RECORD, cells);
+                let rows = records(file, *position, header, args.from, &mut left, &mut row);
                 damaged |= !crc_is_valid || matches!(rows, Ok(false));
-                failed = rows.err();
+                failed = rows.err().map(|error| disk_fault(&error));
             }
             _ => {
                 left -= 1;
@@ -363,10 +367,9 @@ fn records(
     header: &BatchHeader,
     from: i64,
     left: &mut u64,
-    printer: &mut Printer,
-) -> Outcome<bool> {
-    let records = dump::records(file, position, header).map_err(|error| disk_fault(&error))?;
-    let Ok(records) = records else {
+    row: &mut dyn FnMut(Vec<Value>),
+) -> std::io::Result<bool> {
+    let Ok(records) = dump::records(file, position, header)? else {
         return Ok(false);
     };
     for record in records.iter().filter(|record| record.offset.0 >= from) {
@@ -390,7 +393,7 @@ fn records(
             },
             json!(headers.collect::<Vec<_>>()),
         ];
-        printer.row(RECORD, cells);
+        row(cells);
     }
     Ok(true)
 }

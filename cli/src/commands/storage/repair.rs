@@ -7,14 +7,16 @@ use clap::Args;
 use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_storage::checkpoint::CheckpointError;
 use ottla_storage::disk::Disk;
+use ottla_storage::journal::SALVAGED_SUFFIX;
 use ottla_storage::layout;
-use ottla_storage::log::inspect::{self, Checkpoints};
+use ottla_storage::log::inspect::{self, Checkpoints, Severity};
 use ottla_storage::log::repair::{
     OnDamage, RepairError, RepairOptions, Repaired, Step, clamp_checkpoints, repair,
 };
 use serde_json::{Value, json};
 
 use super::directory::{Directory, Progress, disk_fault};
+use super::journal;
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]
@@ -39,7 +41,9 @@ pub(crate) struct RepairArgs {
 }
 
 pub(crate) fn run(args: &RepairArgs, output: OutputFormat) -> Outcome {
-    let directory = Directory::lock_data(&args.dir)?;
+    let mut directory = Directory::lock_data(&args.dir)?;
+    let mut table = table();
+    replay_journal(&mut directory, args.dry_run, &mut table)?;
     let disk: &dyn Disk = &*directory.disk;
     let partitions = directory.partitions(&args.topics)?;
     let checkpoints = Checkpoints::read(disk);
@@ -54,7 +58,6 @@ pub(crate) fn run(args: &RepairArgs, output: OutputFormat) -> Outcome {
         dry_run: args.dry_run,
         seal: false,
     };
-    let mut table = table();
     set_checkpoints_aside(disk, &checkpoints, args.dry_run, &mut table)?;
     let (mut refused, mut mended) = (Vec::new(), 0);
     for partition in &partitions {
@@ -102,6 +105,36 @@ fn unrepaired(refused: &[String], others: bool) -> Outcome {
     Err(Fault::new("E1506", exit, what).why(first.as_str()).hint(
         "--skip-damaged keeps all that can be read; --truncate ends the log before the damage",
     ))
+}
+
+/// For all partitions, whichever are to be repaired.
+fn replay_journal(directory: &mut Directory, dry_run: bool, table: &mut Table) -> Outcome {
+    let replayed = match dry_run {
+        true => journal::preview(directory)?,
+        false => journal::replay(&*directory.disk)?,
+    };
+    for (folder, bytes) in &replayed.restored_bytes {
+        let what = format!("{bytes} bytes restored from the journal");
+        table.row(vec![json!(folder), json!(folder), json!(what), Value::Null]);
+    }
+    for (folder, lost) in journal::findings(&replayed) {
+        if lost.severity == Severity::Damage {
+            let (path, what) = (json!(lost.path), json!(lost.what));
+            table.row(vec![json!(folder), path, what, Value::Null]);
+        }
+    }
+    for path in &replayed.files {
+        let kept = replayed
+            .has_losses()
+            .then(|| format!("{path}{SALVAGED_SUFFIX}"));
+        table.row(vec![
+            json!("-"),
+            json!(path),
+            json!("replayed and removed"),
+            json!(kept),
+        ]);
+    }
+    Ok(())
 }
 
 /// A checkpoint that cannot be read promises nothing; a start does without, and writes it anew.

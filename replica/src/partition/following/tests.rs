@@ -167,6 +167,25 @@ fn what_only_the_old_leader_has_is_cut_off_by_epochs_and_not_by_the_high_waterma
 }
 
 #[test]
+fn a_sync_from_before_a_truncation_does_not_count_for_the_records_that_follow_it() {
+    let (one, two) = (replica(1), replica(2));
+    append(&one, b"a");
+    follow(&one, &two);
+    append(&one, b"lost");
+    append(&one, b"lost too");
+    let overtaken = one.begin_checkpoint().unwrap();
+    let synced = overtaken.run();
+    for (partition, me) in [(&one, 1), (&two, 2)] {
+        partition.assign(role(me, 2, 2), Instant::now());
+    }
+    append(&two, b"b");
+    while follow(&two, &one) {}
+    one.finish_flush(overtaken, synced, Instant::now());
+    assert_eq!(marks(&one).1, 2);
+    assert!(!one.is_flushed(Offset(2)).unwrap(), "nothing has synced it");
+}
+
+#[test]
 fn a_leadership_that_was_never_used_is_forgotten_by_the_one_who_had_it() {
     let (one, two) = (replica(1), replica(2));
     append(&one, b"a");

@@ -22,7 +22,7 @@ use rustix::io::{Errno, ReadWriteFlags};
 
 use super::super::budget::{Evict, Permit};
 use super::super::mmap::{self, Map, chunk_start};
-use super::super::{DiskFile, VIEW_BYTES_MIN, parent, read_exact_at};
+use super::super::{DiskFile, VIEW_BYTES_MIN, WHOLE_FILE_BYTES, parent, read_exact_at};
 use super::Shared;
 use crate::sync::{AtomicBool, AtomicU64, Mutex};
 
@@ -31,8 +31,6 @@ const PROBE_STRIDE_BYTES: usize = 128 << 10;
 /// The kernel takes at most this many parts in one call (UIO_MAXIOV).
 const PARTS_MAX: usize = 1024;
 const COPY_SIZE_BYTES: usize = 1 << 20;
-/// More than any file of ours has.
-const WHOLE_FILE_BYTES: u64 = 1 << 40;
 /// A write-back did not begin, and the pages are as they were: there was no memory for it, a signal
 /// came, or the kernel, or a sandbox, does not know the call.
 const NOT_BEGUN: [Errno; 7] = [
@@ -551,6 +549,14 @@ impl DiskFile for PinnedFile {
     }
     fn is_resident(&self, range: Range<u64>) -> bool {
         self.file.is_resident(range)
+    }
+    fn set_direct(&self, is_direct: bool) {
+        let flags = match is_direct {
+            true => OFlags::DIRECT,
+            false => OFlags::empty(),
+        };
+        // A file system without direct I/O refuses, and goes on with the page cache.
+        let _ = rustix::fs::fcntl_setfl(&self.open.descriptor, flags);
     }
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         Some(self.open.descriptor.as_fd())

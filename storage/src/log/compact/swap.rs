@@ -31,6 +31,7 @@ use crate::layout::SegmentFile;
 use crate::log::Log;
 use crate::log::checkpoint::remove_if_there;
 use crate::log::error::LogError;
+use crate::log::journaled::JournalLink;
 use crate::log::retain::OldFiles;
 use crate::log::scan::WALK_BYTES;
 use crate::log::segment::{INDEX_FILES, Segment, path};
@@ -60,6 +61,9 @@ pub(super) struct Swap {
     generation: u64,
     truncations: u64,
     base: Offset,
+    /// Where the sources end.
+    end: Offset,
+    journal: Option<JournalLink>,
     output: Option<Rewritten>,
 }
 
@@ -85,6 +89,11 @@ impl Swap {
         let writer = self.writer.lock();
         if *writer != self.generation {
             return Err(CompactionError::Overtaken);
+        }
+        if let Some(journal) = &self.journal {
+            // The sources are checkpointed, and so is all before them.
+            let released = journal.release(&self.dir, self.end);
+            released.map_err(|error| CompactionError::io(&self.dir, error))?;
         }
         let to = swap_path(&self.dir, self.base);
         let from = format!(
@@ -140,6 +149,8 @@ impl Log {
             generation: self.generation,
             truncations: self.truncations,
             base,
+            end: output.extents[output.extents.len() - 1].end_offset,
+            journal: self.journal.clone(),
             output: Some(output),
         })
     }

@@ -10,7 +10,10 @@ use crate::log::world::read_all;
 
 /// A log with something to do for a round, all of it checkpointed.
 pub(super) fn prepared(seed: u64) -> World {
-    let mut world = World::new(seed);
+    prepare(World::new(seed))
+}
+
+fn prepare(mut world: World) -> World {
     for step in 0..60 {
         match step % 6 {
             0 => world.append_transactional(),
@@ -32,7 +35,12 @@ pub(super) fn prepared(seed: u64) -> World {
 #[test]
 fn a_crash_anywhere_in_a_round_leaves_every_group_as_it_was_or_compacted() {
     let mut points = 0;
-    for seed in 0..2 {
+    let journaled = |seed| prepare(World::journaled(seed));
+    for (seed, prepared) in [
+        (0, prepared as fn(u64) -> World),
+        (1, prepared),
+        (0, journaled),
+    ] {
         let mut counted = prepared(seed);
         let before = counted.disk.operations();
         counted.compact().unwrap();

@@ -14,8 +14,9 @@ const SEED_OF_A_LOST_SEQUENCE: u64 = 1_798_287_145_389;
 #[test]
 fn random_histories_with_compactions_truncations_retention_and_crashes_match_the_model() {
     let mut rounds = 0;
-    for seed in seeds(30).chain([SEED_OF_A_LOST_SEQUENCE]) {
-        let mut world = World::new(seed);
+    let plain = seeds(30).chain([SEED_OF_A_LOST_SEQUENCE]);
+    let journaled = seeds(15).map(|seed| (seed, World::journaled(seed)));
+    for (seed, mut world) in plain.map(|seed| (seed, World::new(seed))).chain(journaled) {
         world.small_maps = true;
         world.with(|log| log.assign_leader_epoch(LeaderEpoch(0)));
         let deletes = world.rng.random_bool(0.5);

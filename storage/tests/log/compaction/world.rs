@@ -17,6 +17,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use uuid::Uuid;
 
+use crate::log::journaling::Journaling;
+
 pub(super) const DIR: &str = "t-0";
 pub(super) const DELETE_RETENTION_MS: i64 = 500;
 
@@ -54,6 +56,8 @@ impl LogAccess for Shared {
 pub(super) struct World {
     pub(super) disk: MemoryDisk,
     pub(super) log: Shared,
+    /// With one, each append is flushed through it.
+    pub(super) journaling: Option<Journaling>,
     pub(super) config: LogConfig,
     pub(super) rng: StdRng,
     pub(super) now_ms: i64,
@@ -95,6 +99,7 @@ impl World {
         World {
             disk,
             log: Shared(Mutex::new(Some(log))),
+            journaling: None,
             config,
             rng,
             now_ms: 1_000_000,
@@ -115,6 +120,14 @@ impl World {
             small_maps: false,
             lost: false,
         }
+    }
+
+    pub(super) fn journaled(seed: u64) -> World {
+        let mut world = World::new(seed);
+        let journaling = Journaling::of_seed(&world.disk, seed + 2);
+        world.with(|log| journaling.attach(log));
+        world.journaling = Some(journaling);
+        world
     }
 
     pub(super) fn with<T>(&self, f: impl FnOnce(&mut Log) -> T) -> T {
@@ -183,6 +196,10 @@ impl World {
         let appended = self.with(|log| log.append(batch, &at)).unwrap();
         assert_eq!(appended.base_offset.0, self.end);
         self.end = appended.last_offset.0 + 1;
+        if let Some(journaling) = &self.journaling {
+            self.with(|log| journaling.flush(&mut [log])).unwrap();
+            self.flushed = self.end;
+        }
     }
 
     pub(super) fn note(&mut self, entries: Vec<Entry>, producer: i64, fate: Fate) {
@@ -317,6 +334,10 @@ impl World {
     pub(super) fn reopen(&mut self, context: &str) {
         let saved = self.saved;
         self.saved.clean = false;
+        if let Some(journaling) = &mut self.journaling {
+            let replayed = journaling.restart().unwrap();
+            assert!(!replayed.has_losses(), "{context}: {replayed:?}");
+        }
         let opened = Log::open(
             Arc::new(self.disk.clone()),
             DIR,
@@ -326,6 +347,7 @@ impl World {
         );
         let (mut log, report) = opened.unwrap_or_else(|error| panic!("{context}: {error}"));
         log.set_compacted_to(self.saved_compacted_to);
+        self.journaling.iter().for_each(|one| one.attach(&mut log));
         let end = log.log_end_offset().0;
         let range = self.flushed..=self.end;
         assert!(

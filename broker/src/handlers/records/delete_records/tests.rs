@@ -176,7 +176,7 @@ fn an_offline_partition_keeps_its_log_start() {
     assert_eq!(told(&broker, 2, "a", &[(0, 3)]), [(0, 3)]);
     let failing = Injection::always(Operation::Sync, InjectedError::Io).on("a-0");
     broker.disk.inject(failing);
-    broker.append("a", 0, &[b"x"]);
+    broker.append("a", 0, &[&vec![7; 300_000]]);
     broker.sync("a", 0);
     assert!(
         broker

@@ -74,7 +74,7 @@ fn partitions_are_told_with_their_true_sizes_in_every_version() {
 
 #[test]
 fn zeros_written_ahead_are_no_part_of_a_size() {
-    let broker = TestBroker::new();
+    let broker = TestBroker::with_config(&[("ottla.journal.bytes", "0")]);
     let from = &broker.broker.replicas.zeros_from_bytes;
     from.store(1_000, std::sync::atomic::Ordering::Relaxed);
     broker.create_topic("a", 1);

@@ -1,0 +1,127 @@
+//! A file of the write-ahead journal in `ottla storage dump`: a line for each batch and release.
+
+use std::io;
+
+use ottla_cluster_client::fault::Outcome;
+use ottla_protocol::batch::{BatchHeader, RecordBatchView};
+use ottla_storage::disk::Disk;
+use ottla_storage::journal::{self, ALL_SEGMENTS, FILES, Record, SALVAGED_SUFFIX};
+use ottla_storage::layout::SegmentFile;
+use serde_json::{Value, json};
+
+use super::super::directory::disk_fault;
+use super::{DumpArgs, Printer};
+
+const ENTRY: &[&str] = &[
+    "position",
+    "entry",
+    "partition",
+    "segment",
+    "segment_position",
+    "base_offset",
+    "last_offset",
+    "records",
+    "size_bytes",
+];
+const RECORD: &[&str] = &[
+    "partition",
+    "offset",
+    "timestamp",
+    "control",
+    "key",
+    "value",
+    "headers",
+];
+
+pub(super) fn is_journal(name: &str) -> bool {
+    FILES.contains(&name.strip_suffix(SALVAGED_SUFFIX).unwrap_or(name))
+}
+
+/// Whether the file is damaged.
+pub(super) fn dump(
+    args: &DumpArgs,
+    disk: &dyn Disk,
+    path: &str,
+    printer: &mut Printer,
+) -> Outcome<bool> {
+    let file = disk.open(path).map_err(|error| disk_fault(&error))?;
+    let (mut left, mut unreadable) = (args.limit.unwrap_or(u64::MAX), false);
+    let mut visit = |end: u64, record: Record<'_>| -> io::Result<()> {
+        let (place, batches) = match record {
+            Record::Append { place, batches } => (place, batches),
+            Record::Release { .. } if args.records || left == 0 => return Ok(()),
+            Record::Release { folder, below } => {
+                let segments = match below == ALL_SEGMENTS {
+                    true => "all".to_owned(),
+                    false => format!("below {below}"),
+                };
+                let cells = [
+                    Value::Null,
+                    json!("release"),
+                    json!(folder),
+                    json!(segments),
+                ];
+                printer.row(ENTRY, padded(cells));
+                return Ok(());
+            }
+        };
+        for (at, header) in headers(batches) {
+            let position = end - (batches.len() - at) as u64;
+            if left == 0 || header.last_offset().0 < args.from {
+                continue;
+            }
+            if !args.records {
+                left -= 1;
+                printer.row(ENTRY, batch_cells(position, &place, at, &header));
+                continue;
+            }
+            let mut row = |cells: Vec<Value>| {
+                printer.row(RECORD, [vec![json!(place.folder)], cells].concat());
+            };
+            unreadable |=
+                !super::records(&*file, position, &header, args.from, &mut left, &mut row)?;
+        }
+        Ok(())
+    };
+    let damaged = journal::records(disk, path, &mut visit).map_err(|error| disk_fault(&error))?;
+    for (from, until) in damaged.iter().map(|block| block.bytes) {
+        let mut cells = padded([json!(from), json!("damaged")]);
+        cells[ENTRY.len() - 1] = json!(until - from);
+        printer.row(ENTRY, cells);
+    }
+    Ok(unreadable || !damaged.is_empty())
+}
+
+fn padded(cells: impl IntoIterator<Item = Value>) -> Vec<Value> {
+    let nulls = std::iter::repeat(Value::Null);
+    cells.into_iter().chain(nulls).take(ENTRY.len()).collect()
+}
+
+/// Each batch with its position in the bytes.
+fn headers(batches: &[u8]) -> impl Iterator<Item = (usize, BatchHeader)> {
+    let mut next = 0;
+    std::iter::from_fn(move || {
+        let (at, batch) = (next, RecordBatchView::parse(&batches[next..]).ok()?);
+        next += batch.size_bytes();
+        Some((at, *batch.header()))
+    })
+}
+
+fn batch_cells(
+    position: u64,
+    place: &journal::Place<'_>,
+    at: usize,
+    header: &BatchHeader,
+) -> Vec<Value> {
+    vec![
+        json!(position),
+        json!("batch"),
+        json!(place.folder),
+        json!(SegmentFile::Log.name(place.base_offset)),
+        json!(u64::from(place.position) + at as u64),
+        json!(header.base_offset.0),
+        json!(header.last_offset().0),
+        json!(header.record_count),
+        json!(header.size_bytes()),
+    ]
+}

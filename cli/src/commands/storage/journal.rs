@@ -1,0 +1,62 @@
+//! The journal that a crash has left in a data directory, for `check` and `repair`.
+
+use std::sync::Arc;
+
+use ottla_cluster_client::fault::Outcome;
+use ottla_storage::disk::{Disk, write_file_atomically};
+use ottla_storage::journal::{self, Replayed};
+use ottla_storage::layout::SUSPECT_MARKER;
+use ottla_storage::log::inspect::{Finding, Severity, Subject};
+
+use super::directory::{Directory, disk_fault};
+
+/// From now on the directory shows its files as the next start will find them after its replay.
+pub(super) fn preview(directory: &mut Directory) -> Outcome<Replayed> {
+    let previewed = journal::preview(Arc::clone(&directory.disk));
+    let (overlay, replayed) = previewed.map_err(|error| disk_fault(&error))?;
+    if !replayed.files.is_empty() {
+        directory.disk = Arc::new(overlay);
+    }
+    Ok(replayed)
+}
+
+/// Replays and removes the journal, which would undo a repair.
+pub(super) fn replay(disk: &dyn Disk) -> Outcome<Replayed> {
+    let replay = || {
+        let replayed = journal::replay(disk)?;
+        if replayed.has_losses() || !replayed.recreated.is_empty() {
+            // The next start would have learned it from the journal.
+            write_file_atomically(disk, SUSPECT_MARKER, &[])?;
+        }
+        journal::remove_replayed(disk, &replayed)?;
+        Ok(replayed)
+    };
+    replay().map_err(|error: std::io::Error| disk_fault(&error))
+}
+
+/// With the folder of the partition that each is about, or `-`.
+pub(super) fn findings(replayed: &Replayed) -> Vec<(&str, Finding)> {
+    let finding = |path: &str, severity, bytes, what: String| Finding {
+        path: path.to_owned(),
+        severity,
+        subject: Subject::Journal,
+        bytes,
+        offsets: None,
+        readable_after: None,
+        what,
+    };
+    let restored = replayed.restored_bytes.iter().map(|(folder, bytes)| {
+        let what = format!("{bytes} bytes are only in the journal; a start or a repair replays it");
+        (&**folder, finding(folder, Severity::Note, None, what))
+    });
+    let incomplete = replayed.incomplete.iter().map(|folder| {
+        let what = "its files end before batches that the journal has for it".to_owned();
+        (&**folder, finding(folder, Severity::Damage, None, what))
+    });
+    let damaged = replayed.damaged.iter().map(|block| {
+        let what = "the journal is damaged: any partition may lack its last records".to_owned();
+        let bytes = Some(block.bytes);
+        ("-", finding(&block.path, Severity::Damage, bytes, what))
+    });
+    restored.chain(incomplete).chain(damaged).collect()
+}

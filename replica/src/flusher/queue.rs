@@ -1,0 +1,89 @@
+//! The jobs of one log directory in their order, and its flush timers.
+//!
+//! Checkpoints come by the thousand and need several syncs each. They get only some of the threads,
+//! and other jobs pass those that wait.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::Job;
+use crate::partition::Partition;
+
+/// So many partitions of one thread's round at most: the last one waits for all.
+const ROUND_MAX: usize = 32;
+
+#[derive(Default)]
+pub(super) struct Queue {
+    /// Both with their number in the order of all jobs.
+    jobs: VecDeque<(u64, Job)>,
+    checkpoints: VecDeque<(u64, Job)>,
+    pushed: u64,
+    pub(super) checkpoints_running: usize,
+    /// The number keeps equal times apart.
+    pub(super) timers: BTreeMap<(Instant, u64), Arc<Partition>>,
+    pub(super) timers_made: u64,
+}
+
+impl Job {
+    pub(super) fn is_checkpoint(&self) -> bool {
+        matches!(self, Job::Checkpoint(_) | Job::IdleCheckpoint(_))
+    }
+
+    fn is_own_sync(&self) -> bool {
+        matches!(self, Job::Flush(_) | Job::Sync(..))
+    }
+}
+
+impl Queue {
+    pub(super) fn push(&mut self, job: Job) {
+        self.pushed += 1;
+        match job.is_checkpoint() {
+            true => self.checkpoints.push_back((self.pushed, job)),
+            false => self.jobs.push_back((self.pushed, job)),
+        }
+    }
+
+    pub(super) fn push_first(&mut self, job: Job) {
+        self.jobs.push_front((0, job));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.jobs.is_empty() && self.checkpoints.is_empty()
+    }
+
+    pub(super) fn has_checkpoints(&self) -> bool {
+        !self.checkpoints.is_empty()
+    }
+
+    /// The oldest job.
+    pub(super) fn pop(&mut self) -> Option<Job> {
+        let first = |jobs: &VecDeque<(u64, Job)>| jobs.front().map_or(u64::MAX, |(at, _)| *at);
+        let oldest = match first(&self.checkpoints) < first(&self.jobs) {
+            true => self.checkpoints.pop_front(),
+            false => self.jobs.pop_front(),
+        };
+        oldest.map(|(_, job)| job)
+    }
+
+    /// The share of one of `threads` of the flushes that come next, or one other job. A checkpoint
+    /// counts as running from now on.
+    pub(super) fn take_round(&mut self, threads: usize) -> Vec<Job> {
+        let first = match self.checkpoints_running < threads.div_ceil(4) {
+            true => self.pop(),
+            false => self.jobs.pop_front().map(|(_, job)| job),
+        };
+        let Some(first) = first else {
+            return Vec::new();
+        };
+        self.checkpoints_running += usize::from(first.is_checkpoint());
+        let following = self.jobs.iter().take(ROUND_MAX * threads);
+        let more = match first.is_own_sync() {
+            true => following.take_while(|(_, job)| job.is_own_sync()).count(),
+            false => 0,
+        };
+        let share = (more + 1).div_ceil(threads).min(ROUND_MAX);
+        let rest = self.jobs.drain(..share - 1).map(|(_, job)| job);
+        [first].into_iter().chain(rest).collect()
+    }
+}

@@ -1,0 +1,378 @@
+//! The write-ahead journal of a log directory: one sync makes appends to many logs durable.
+//!
+//! A log writes its batches to its segment as always. A flush copies the bytes that are not durable
+//! yet into one block of the journal, together with those of other logs, and syncs only that. Two
+//! files take turns. When one is full it is sealed, the segments that it covers are synced, and it
+//! is recycled. After a crash [`replay`] writes back what the segments lack, before any log is
+//! opened. Format and reasons: `docs/adr/0031-one-journal-for-each-log-directory.md`.
+//!
+//! Invariants:
+//! - One block is written at a time, and no page of a synced block is written again. So only the
+//!   last block can be torn.
+//! - A file is recycled only after all segments that it covers are synced, and the older one first.
+//! - Whoever cuts, replaces or removes a segment, or renames a log's folder, calls
+//!   [`Journal::release`] first. A replay therefore brings nothing back.
+//! - After a failed sync of the journal nothing more is written to it.
+//!
+//! Deliberately absent: threads, time, and the choice of the flushes that use the journal.
+
+use std::collections::VecDeque;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use ottla_protocol::types::{Offset, TopicId};
+use parking_lot::Mutex;
+
+use crate::disk::{Disk, DiskFile};
+use crate::layout;
+
+mod covered;
+mod file;
+mod format;
+mod read;
+mod replay;
+
+use covered::Covered;
+use file::{JournalFile, WriteError};
+pub use format::Place;
+use format::{Block, Identity};
+pub use read::{DamagedBlock, Record, records};
+pub use replay::{Replayed, SALVAGED_SUFFIX, preview, remove_replayed, replay};
+
+/// The files of the journal, in the root of a log directory.
+pub const FILES: [&str; 2] = ["ottla-journal-0", "ottla-journal-1"];
+
+/// The appends of one commit should not be larger together.
+pub const COMMIT_BYTES_MAX: u64 = 4 << 20;
+
+/// A release with this bound covers all segments of a log.
+pub const ALL_SEGMENTS: Offset = Offset(i64::MAX);
+
+/// The journal takes at most this fraction of a small disk.
+const DISK_FRACTION: u64 = 16;
+
+/// What a log and the journal tell each other without a lock.
+#[derive(Default)]
+pub(crate) struct LogState {
+    /// Counts the log's releases: an append that was begun before one is refused.
+    pub(crate) releases: AtomicU64,
+    /// A sync of its files failed, so the journal may have the only durable copy.
+    pub(crate) sync_failed: AtomicBool,
+    /// The log was closed, and is synced.
+    pub(crate) is_closed: AtomicBool,
+}
+
+/// Whole batches in a segment that follow what is durable of it.
+pub(crate) struct Append {
+    pub(crate) folder: Arc<str>,
+    pub(crate) topic_id: TopicId,
+    pub(crate) base_offset: Offset,
+    pub(crate) file: Arc<dyn DiskFile>,
+    pub(crate) range: Range<u32>,
+    /// The folder, or a name in it, is not synced.
+    pub(crate) has_new_names: bool,
+    pub(crate) log: Arc<LogState>,
+    /// [`LogState::releases`] when the range was taken.
+    pub(crate) releases: u64,
+}
+
+/// What a commit did.
+#[derive(Debug, Default)]
+pub struct Committed {
+    /// Which appends are durable. The others need a sync of their own.
+    pub(crate) taken: Vec<bool>,
+    /// With headers and padding.
+    pub written_bytes: u64,
+    /// A file was sealed: somebody should call [`Journal::recycle`].
+    pub sealed: bool,
+}
+
+/// One use of one file.
+struct Generation {
+    file: JournalFile,
+    covered: Covered,
+}
+
+#[derive(Default)]
+struct Writer {
+    active: Option<Generation>,
+    sealed: Option<Generation>,
+    /// Recycled files, in the order of their sequence numbers.
+    spares: VecDeque<JournalFile>,
+    files_made: usize,
+    disk_bytes: u64,
+    block: Block,
+    /// The last attempt to recycle failed: a commit does not wait for another.
+    is_stuck: bool,
+    /// A sync of the journal failed, or it was closed.
+    is_stopped: bool,
+}
+
+/// The journal of one log directory. It has no files before its first commit.
+pub struct Journal {
+    disk: Arc<dyn Disk>,
+    /// In every block, and unknown to clients: a record's bytes cannot pass for a block.
+    salt: AtomicU64,
+    /// Of both files together; 0: the journal takes no appends.
+    size_bytes: AtomicU64,
+    /// Taken before `writer`.
+    recycling: Mutex<()>,
+    writer: Mutex<Writer>,
+}
+
+impl Journal {
+    /// The directory's earlier journal must be replayed and removed before the first commit.
+    pub fn new(disk: Arc<dyn Disk>) -> Journal {
+        Journal {
+            disk,
+            salt: AtomicU64::new(0),
+            size_bytes: AtomicU64::new(0),
+            recycling: Mutex::default(),
+            writer: Mutex::default(),
+        }
+    }
+
+    /// `salt` is a random number.
+    pub fn set_salt(&self, salt: u64) {
+        self.salt.store(salt, Ordering::Relaxed);
+    }
+
+    /// With 0 the journal takes no more appends, and keeps what it has until that is recycled.
+    pub fn set_size_bytes(&self, size_bytes: u64) {
+        self.size_bytes.store(size_bytes, Ordering::Relaxed);
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.size_bytes.load(Ordering::Relaxed) > 0
+    }
+
+    /// Makes the appends durable with one write and one sync. An error is a failed sync.
+    pub(crate) fn commit(&self, appends: &[&Append]) -> io::Result<Committed> {
+        let mut writer = self.writer.lock();
+        if self.is_full(&writer) && writer.sealed.is_some() && !writer.is_stuck {
+            // One sync of all segments takes less time than one for each.
+            drop(writer);
+            let _ = self.recycle();
+            writer = self.writer.lock();
+        }
+        let mut committed = Committed {
+            sealed: self.is_full(&writer) && writer.seal(),
+            ..Committed::default()
+        };
+        if self.is_full(&writer) || self.activate(&mut writer).is_err() {
+            return Ok(committed);
+        }
+        let step_bytes = self.file_bytes(&writer) / 4;
+        let Writer { active, block, .. } = &mut *writer;
+        let active = active.as_mut().expect("activate made one");
+        block.clear();
+        let taken: Vec<bool> = appends.iter().map(|one| copy(one, block)).collect();
+        if block.is_empty() {
+            return Ok(committed);
+        }
+        // Also a write that fails may reach the disk.
+        for (append, _) in appends.iter().zip(&taken).filter(|(_, taken)| **taken) {
+            active.covered.add(append);
+        }
+        match active.file.append(block, step_bytes) {
+            Ok(written_bytes) => {
+                (committed.taken, committed.written_bytes) = (taken, written_bytes)
+            }
+            Err(WriteError::Write(_)) => {}
+            Err(WriteError::Sync(error)) => {
+                writer.is_stopped = true;
+                return Err(error);
+            }
+        }
+        Ok(committed)
+    }
+
+    /// Whether a replay would write to the folder.
+    pub(crate) fn covers(&self, folder: &str) -> bool {
+        self.writer.lock().covers(folder, ALL_SEGMENTS)
+    }
+
+    /// Makes sure that no replay writes to the folder's segments with a base offset below `below`.
+    /// Those that stay must be synced. Blocks on the disk if the journal covers any of them.
+    pub fn release(&self, folder: &str, below: Offset) -> io::Result<()> {
+        let mut writer = self.writer.lock();
+        if !writer.covers(folder, below) {
+            return Ok(());
+        }
+        if self.activate(&mut writer).is_ok() {
+            let Writer { active, block, .. } = &mut *writer;
+            block.clear();
+            block.push_release(folder, below);
+            match active
+                .as_mut()
+                .expect("activate made one")
+                .file
+                .append(block, 0)
+            {
+                Ok(_) => {
+                    writer
+                        .generations()
+                        .for_each(|one| one.covered.remove(folder, below));
+                    return Ok(());
+                }
+                Err(WriteError::Write(_)) => {}
+                Err(WriteError::Sync(error)) => {
+                    writer.is_stopped = true;
+                    return Err(error);
+                }
+            }
+        }
+        // To recycle needs no room on the disk.
+        drop(writer);
+        self.recycle_while(|writer| writer.covers(folder, below))
+    }
+
+    /// Ends the use of the current file, unless the other one waits to be recycled. True if there
+    /// is a file for [`Journal::recycle`].
+    pub fn seal(&self) -> bool {
+        let mut writer = self.writer.lock();
+        writer.seal();
+        writer.sealed.is_some()
+    }
+
+    /// Syncs the segments that the sealed file covers, and makes the file ready for its next use.
+    /// Commits go on meanwhile. After an error the file keeps what it has.
+    pub fn recycle(&self) -> io::Result<()> {
+        let _recycling = self.recycling.lock();
+        let recycled = self.recycle_sealed();
+        self.writer.lock().is_stuck = recycled.is_err();
+        recycled
+    }
+
+    fn recycle_sealed(&self) -> io::Result<()> {
+        let writer = self.writer.lock();
+        let Some(sealed) = &writer.sealed else {
+            return Ok(());
+        };
+        let (mut file, covered) = (sealed.file.clone(), sealed.covered.clone());
+        drop(writer);
+        covered.sync(&*self.disk)?;
+        let writer = self.writer.lock();
+        // A log that was released meanwhile does not count.
+        let failed = writer.sealed.as_ref().and_then(|one| one.covered.failed());
+        if let Some(folder) = failed {
+            return Err(io::Error::other(format!("a sync in {folder} has failed")));
+        }
+        drop(writer);
+        // The other file comes between.
+        file.restart(self.identity(file.sequence() + 2))?;
+        let mut writer = self.writer.lock();
+        writer.sealed = None;
+        writer.spares.push_back(file);
+        Ok(())
+    }
+
+    fn recycle_while(&self, is_needed: impl Fn(&Writer) -> bool) -> io::Result<()> {
+        while is_needed(&self.writer.lock()) {
+            self.seal();
+            self.recycle()?;
+        }
+        Ok(())
+    }
+
+    /// For a clean shutdown: syncs what the journal covers and removes its files.
+    pub fn close(&self) -> io::Result<()> {
+        self.writer.lock().is_stopped = true;
+        self.recycle_while(|writer| writer.active.is_some() || writer.sealed.is_some())?;
+        let mut writer = self.writer.lock();
+        writer.spares.clear();
+        for path in &FILES[..writer.files_made] {
+            crate::log::remove_if_there(&*self.disk, path)?;
+        }
+        match std::mem::take(&mut writer.files_made) {
+            0 => Ok(()),
+            _ => self.disk.sync_dir(""),
+        }
+    }
+
+    fn file_bytes(&self, writer: &Writer) -> u64 {
+        let size_bytes = self.size_bytes.load(Ordering::Relaxed);
+        size_bytes.min(writer.disk_bytes / DISK_FRACTION) / 2
+    }
+
+    fn is_full(&self, writer: &Writer) -> bool {
+        let active = writer.active.as_ref();
+        active.is_some_and(|active| active.file.used_bytes() > self.file_bytes(writer))
+    }
+
+    fn identity(&self, sequence: u64) -> Identity {
+        let salt = self.salt.load(Ordering::Relaxed);
+        Identity { sequence, salt }
+    }
+
+    /// Makes sure that there is a file to write to.
+    fn activate(&self, writer: &mut Writer) -> io::Result<()> {
+        if writer.is_stopped {
+            return Err(io::Error::other("the journal is stopped"));
+        }
+        if writer.active.is_some() {
+            return Ok(());
+        }
+        let file = match writer.spares.pop_front() {
+            Some(file) => file,
+            None => self.make_file(writer)?,
+        };
+        let covered = Covered::default();
+        writer.active = Some(Generation { file, covered });
+        Ok(())
+    }
+
+    fn make_file(&self, writer: &mut Writer) -> io::Result<JournalFile> {
+        if writer.files_made == 0 {
+            // Earlier releases would ignore a journal.
+            layout::raise_format(&*self.disk)?;
+            writer.disk_bytes = self.disk.total_bytes()?;
+        }
+        let before = writer.sealed.as_ref().map_or(0, |one| one.file.sequence());
+        let path = FILES[writer.files_made];
+        let file = JournalFile::create(&*self.disk, path, self.identity(before + 1));
+        let file = file.inspect_err(|_| drop(self.disk.remove(path)))?;
+        writer.files_made += 1;
+        Ok(file)
+    }
+}
+
+impl Writer {
+    fn generations(&mut self) -> impl Iterator<Item = &mut Generation> {
+        self.active.iter_mut().chain(&mut self.sealed)
+    }
+
+    fn covers(&self, folder: &str, below: Offset) -> bool {
+        let mut generations = self.active.iter().chain(&self.sealed);
+        generations.any(|one| one.covered.contains(folder, below))
+    }
+
+    /// True if the active file is the sealed one now.
+    fn seal(&mut self) -> bool {
+        if self.sealed.is_some() || self.active.is_none() {
+            return false;
+        }
+        self.sealed = self.active.take();
+        self.block = Block::default();
+        true
+    }
+}
+
+/// Reads the batches from their segment into the block. False if the log was released since, or if
+/// they cannot be read as they were written: the log's own sync then decides.
+fn copy(append: &Append, block: &mut Block) -> bool {
+    let place = Place {
+        folder: &append.folder,
+        topic_id: append.topic_id,
+        base_offset: append.base_offset,
+        position: append.range.start,
+    };
+    let read = |into: &mut [u8]| {
+        let read = append.file.read_at(u64::from(place.position), into);
+        read.is_ok_and(|read| read == into.len()) && format::are_whole_batches(into)
+    };
+    append.log.releases.load(Ordering::Acquire) == append.releases
+        && block.push_append(&place, append.range.len(), read)
+}

@@ -1,0 +1,190 @@
+//! The bytes of the journal: blocks of records. Numbers are big-endian.
+//!
+//! ```text
+//! block    "OTJ1", CRC-32C of the rest u32, sequence u64, salt u64, length of the records u32,
+//!          records, zeros up to the next page
+//! append   1 u8, folder (length u8, UTF-8), topic id 16 bytes, base offset i64, position u32,
+//!          length u32, batches
+//! release  2 u8, folder (length u8, UTF-8), offset i64
+//! ```
+
+use bytes::{Buf, BufMut};
+use ottla_protocol::batch::RecordBatchView;
+use ottla_protocol::types::{Offset, TopicId};
+use uuid::Uuid;
+
+use super::read::Record;
+use crate::layout::{DirName, parse_dir};
+
+/// Blocks begin at multiples of this, and their buffers too, as direct I/O demands.
+pub(super) const PAGE_BYTES: usize = 4 << 10;
+pub(super) const HEADER_BYTES: usize = 28;
+/// Far more than any commit writes.
+const RECORDS_BYTES_MAX: usize = 64 << 20;
+const MAGIC: &[u8; 4] = b"OTJ1";
+const APPEND: u8 = 1;
+const RELEASE: u8 = 2;
+
+/// What the blocks of one use of a file have in common, and those of earlier uses lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Identity {
+    pub(super) sequence: u64,
+    pub(super) salt: u64,
+}
+
+/// Where batches belong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place<'a> {
+    pub folder: &'a str,
+    pub topic_id: TopicId,
+    /// Of the segment.
+    pub base_offset: Offset,
+    pub position: u32,
+}
+
+/// A block that is being put together.
+#[derive(Default)]
+pub(super) struct Block {
+    buffer: Vec<u8>,
+    /// Where the block begins in the buffer.
+    start: usize,
+}
+
+impl Block {
+    pub(super) fn clear(&mut self) {
+        self.buffer.clear();
+        self.start = self.aligned_start();
+        self.buffer.resize(self.start + HEADER_BYTES, 0);
+    }
+
+    fn aligned_start(&self) -> usize {
+        self.buffer.as_ptr().addr().wrapping_neg() % PAGE_BYTES
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.buffer.len() == self.start + HEADER_BYTES
+    }
+
+    /// With its padding.
+    pub(super) fn size_bytes(&self) -> u64 {
+        (self.buffer.len() - self.start).next_multiple_of(PAGE_BYTES) as u64
+    }
+
+    fn push_head(&mut self, tag: u8, folder: &str) {
+        self.buffer.put_u8(tag);
+        let len = u8::try_from(folder.len()).expect("a file system allows no longer name");
+        self.buffer.put_u8(len);
+        self.buffer.put_slice(folder.as_bytes());
+    }
+
+    /// `fill` gets `len` bytes for the batches. If it answers false the block stays as it was.
+    pub(super) fn push_append(
+        &mut self,
+        place: &Place<'_>,
+        len: usize,
+        fill: impl FnOnce(&mut [u8]) -> bool,
+    ) -> bool {
+        let before = self.buffer.len();
+        self.push_head(APPEND, place.folder);
+        self.buffer.put_slice(place.topic_id.0.as_bytes());
+        self.buffer.put_i64(place.base_offset.0);
+        self.buffer.put_u32(place.position);
+        self.buffer.put_u32(len as u32);
+        let start = self.buffer.len();
+        self.buffer.resize(start + len, 0);
+        let filled = fill(&mut self.buffer[start..]);
+        if !filled {
+            self.buffer.truncate(before);
+        }
+        filled
+    }
+
+    pub(super) fn push_release(&mut self, folder: &str, below: Offset) {
+        self.push_head(RELEASE, folder);
+        self.buffer.put_i64(below.0);
+    }
+
+    /// The block and zeros behind it, `len_bytes` in all, at an address that direct I/O takes.
+    pub(super) fn finish(&mut self, identity: Identity, len_bytes: usize) -> &[u8] {
+        let used = self.buffer.len() - self.start;
+        self.buffer.resize(len_bytes + PAGE_BYTES, 0);
+        // The buffer may have moved while it grew.
+        let start = self.aligned_start();
+        if start != self.start {
+            self.buffer
+                .copy_within(self.start..self.start + used, start);
+            self.buffer[start + used..].fill(0);
+            self.start = start;
+        }
+        let block = &mut self.buffer[start..start + len_bytes];
+        let mut header = &mut block[8..];
+        header.put_u64(identity.sequence);
+        header.put_u64(identity.salt);
+        header.put_u32((used - HEADER_BYTES) as u32);
+        let crc = crc32c::crc32c(&block[8..used]);
+        block[..4].copy_from_slice(MAGIC);
+        block[4..8].copy_from_slice(&crc.to_be_bytes());
+        block
+    }
+}
+
+/// What a block claims to be, and its length without padding.
+pub(super) fn parse_header(header: &[u8; HEADER_BYTES]) -> Option<(Identity, usize)> {
+    let mut rest = header.strip_prefix(MAGIC)?.get(4..)?;
+    let identity = Identity {
+        sequence: rest.get_u64(),
+        salt: rest.get_u64(),
+    };
+    let len = rest.get_u32() as usize;
+    (len <= RECORDS_BYTES_MAX).then_some((identity, HEADER_BYTES + len))
+}
+
+/// The records of a block whose header was parsed, each with where it ends in the block; `None` if
+/// the block is torn or damaged.
+pub(super) fn parse_block(block: &[u8]) -> Option<Vec<(Record<'_>, usize)>> {
+    if crc32c::crc32c(&block[8..]).to_be_bytes() != block[4..8] {
+        return None;
+    }
+    let (mut rest, mut records) = (&block[HEADER_BYTES..], Vec::new());
+    while !rest.is_empty() {
+        records.push((parse_record(&mut rest)?, block.len() - rest.len()));
+    }
+    Some(records)
+}
+
+fn parse_record<'a>(rest: &mut &'a [u8]) -> Option<Record<'a>> {
+    let (tag, len) = (rest.try_get_u8().ok()?, rest.try_get_u8().ok()?);
+    let folder = std::str::from_utf8(rest.split_off(..usize::from(len))?).ok()?;
+    if !matches!(parse_dir(folder), DirName::Partition(_)) {
+        return None;
+    }
+    match tag {
+        APPEND => {
+            let place = Place {
+                folder,
+                topic_id: TopicId(Uuid::from_u128(rest.try_get_u128().ok()?)),
+                base_offset: Offset(rest.try_get_i64().ok().filter(|base| *base >= 0)?),
+                position: rest.try_get_u32().ok()?,
+            };
+            let len = rest.try_get_u32().ok()? as usize;
+            let batches = rest.split_off(..len)?;
+            Some(Record::Append { place, batches })
+        }
+        RELEASE => {
+            let below = Offset(rest.try_get_i64().ok()?);
+            Some(Record::Release { folder, below })
+        }
+        _ => None,
+    }
+}
+
+/// Whether the bytes are batches with valid checksums, and nothing else.
+pub(super) fn are_whole_batches(mut bytes: &[u8]) -> bool {
+    while !bytes.is_empty() {
+        match RecordBatchView::parse(bytes) {
+            Ok(batch) if batch.crc_is_valid() => bytes = &bytes[batch.size_bytes()..],
+            _ => return false,
+        }
+    }
+    true
+}

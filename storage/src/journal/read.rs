@@ -1,0 +1,153 @@
+//! Reading the files of a journal: which blocks count, and which are damaged.
+//!
+//! A bad block is the torn end of a file unless a sound one follows it, because a block is written
+//! only after the one before it was synced.
+
+use std::io;
+use std::sync::Arc;
+
+use ottla_protocol::types::Offset;
+
+use super::FILES;
+use super::format::{self, HEADER_BYTES, Identity, PAGE_BYTES, Place};
+use crate::disk::{Disk, DiskFile};
+
+/// So much of a file is read at once.
+const READ_BYTES: usize = 1 << 20;
+
+/// One record of the journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Record<'a> {
+    Append {
+        place: Place<'a>,
+        batches: &'a [u8],
+    },
+    /// Earlier appends to the folder's segments with a base offset below `below` are void.
+    Release {
+        folder: &'a str,
+        below: Offset,
+    },
+}
+
+/// Bytes of a journal's file that were synced and cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DamagedBlock {
+    pub path: String,
+    pub bytes: (u64, u64),
+    /// How many records `visit` had seen before it.
+    pub(super) records_before: u64,
+}
+
+/// Shows the records of one file to `visit`, each with the position where it ends.
+pub fn records(
+    disk: &dyn Disk,
+    path: &str,
+    visit: &mut dyn FnMut(u64, Record<'_>) -> io::Result<()>,
+) -> io::Result<Vec<DamagedBlock>> {
+    let mut reader = Reader::new(disk.open(path)?)?;
+    let Some(identity) = reader.identity()? else {
+        return Ok(Vec::new());
+    };
+    let (mut position, mut seen, mut damaged) = (PAGE_BYTES as u64, 0, Vec::new());
+    let mut sound_to = position;
+    while position < reader.len_bytes {
+        let block = reader.block_at(position, Some(identity))?;
+        let parsed = block.and_then(|(_, block)| Some((block.len(), format::parse_block(block)?)));
+        let Some((len, records)) = parsed else {
+            position += PAGE_BYTES as u64;
+            continue;
+        };
+        if position > sound_to {
+            damaged.push(DamagedBlock {
+                path: path.to_owned(),
+                bytes: (sound_to, position),
+                records_before: seen,
+            });
+        }
+        for (record, end) in records {
+            visit(position + end as u64, record)?;
+            seen += 1;
+        }
+        position += len.next_multiple_of(PAGE_BYTES) as u64;
+        sound_to = position;
+    }
+    Ok(damaged)
+}
+
+/// The files that exist, the older one first.
+pub(super) fn files_in_order(disk: &dyn Disk) -> io::Result<Vec<&'static str>> {
+    let mut found = Vec::new();
+    for path in FILES {
+        if disk.exists(path)? {
+            let file = disk.open(path)?;
+            // After a failed sync the kernel may remember what the disk does not have.
+            file.forget_clean()?;
+            found.push((Reader::new(file)?.identity()?, path));
+        }
+    }
+    found.sort();
+    Ok(found.into_iter().map(|(_, path)| path).collect())
+}
+
+struct Reader {
+    file: Arc<dyn DiskFile>,
+    len_bytes: u64,
+    buffer: Vec<u8>,
+    /// Where the buffer's bytes are in the file.
+    start: u64,
+}
+
+impl Reader {
+    fn new(file: Arc<dyn DiskFile>) -> io::Result<Reader> {
+        Ok(Reader {
+            len_bytes: file.len_bytes()?,
+            file,
+            buffer: Vec::new(),
+            start: 0,
+        })
+    }
+
+    /// `None` where the file ends before them.
+    fn bytes(&mut self, position: u64, len: usize) -> io::Result<Option<&[u8]>> {
+        let end = position + len as u64;
+        if end > self.len_bytes {
+            return Ok(None);
+        }
+        if position < self.start || end > self.start + self.buffer.len() as u64 {
+            let rest = usize::try_from(self.len_bytes - position).unwrap_or(usize::MAX);
+            self.buffer.resize(len.max(READ_BYTES).min(rest), 0);
+            let read = self.file.read_at(position, &mut self.buffer)?;
+            self.buffer.truncate(read);
+            self.start = position;
+        }
+        let from = (position - self.start) as usize;
+        Ok(self.buffer.get(from..from + len))
+    }
+
+    /// What claims to be a block, of that identity if one is given.
+    fn block_at(
+        &mut self,
+        position: u64,
+        wanted: Option<Identity>,
+    ) -> io::Result<Option<(Identity, &[u8])>> {
+        let header = self.bytes(position, HEADER_BYTES)?;
+        let claim = header.and_then(|header| format::parse_header(header.try_into().ok()?));
+        match claim.filter(|(found, _)| wanted.is_none_or(|wanted| wanted == *found)) {
+            Some((found, len)) => Ok(self.bytes(position, len)?.map(|block| (found, block))),
+            None => Ok(None),
+        }
+    }
+
+    /// The first block names it. If that is torn or damaged the second one does, which never
+    /// begins with a client's bytes either.
+    fn identity(&mut self) -> io::Result<Option<Identity>> {
+        for position in [0, PAGE_BYTES as u64] {
+            if let Some((identity, block)) = self.block_at(position, None)?
+                && format::parse_block(block).is_some()
+            {
+                return Ok(Some(identity));
+            }
+        }
+        Ok(None)
+    }
+}

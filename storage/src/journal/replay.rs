@@ -1,0 +1,200 @@
+//! After a crash: writes into the segments what the journal has and they lack.
+//!
+//! A replay knows nothing of batches or offsets; the recovery of each log follows it. It writes
+//! only bytes that differ, so after a killed process it writes nothing, and it can be repeated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+
+use ottla_protocol::types::Offset;
+
+use super::covered::Covered;
+use super::format::Place;
+use super::read::{DamagedBlock, Record, files_in_order, records};
+use crate::disk::{Disk, DiskFile, OverlayDisk};
+use crate::layout::{LayoutError, SegmentFile, read_partition_metadata};
+use crate::log::write_partition_metadata;
+
+/// A journal that could not be replayed whole is kept with this suffix.
+pub const SALVAGED_SUFFIX: &str = ".salvaged";
+
+/// What a replay found and did.
+#[derive(Debug, Default)]
+pub struct Replayed {
+    /// The files of the journal, the older one first.
+    pub files: Vec<&'static str>,
+    /// The bytes that the segments lacked, by folder.
+    pub restored_bytes: BTreeMap<String, u64>,
+    /// Folders that were missing and were made again. Either a power cut took their names, or
+    /// somebody removed them with records that the journal does not have.
+    pub recreated: BTreeSet<String>,
+    /// Folders whose files end before batches that the journal has for them.
+    pub incomplete: BTreeSet<String>,
+    /// With these any log of the directory may have lost records.
+    pub damaged: Vec<DamagedBlock>,
+}
+
+impl Replayed {
+    /// Whether records are known to be lost, or may be.
+    pub fn has_losses(&self) -> bool {
+        !(self.incomplete.is_empty() && self.damaged.is_empty())
+    }
+}
+
+/// Replays the journal and syncs the segments. The journal stays until [`remove_replayed`].
+pub fn replay(disk: &dyn Disk) -> io::Result<Replayed> {
+    let replay = Replay::run(disk)?;
+    replay.covered.sync(disk)?;
+    Ok(replay.replayed)
+}
+
+/// The directory as a replay would leave it. Nothing is written to the disk.
+pub fn preview(disk: Arc<dyn Disk>) -> io::Result<(OverlayDisk, Replayed)> {
+    let overlay = OverlayDisk::new(disk);
+    let replayed = Replay::run(&overlay)?.replayed;
+    Ok((overlay, replayed))
+}
+
+/// Removes the files of a journal that was replayed; after losses they are kept under other names.
+pub fn remove_replayed(disk: &dyn Disk, replayed: &Replayed) -> io::Result<()> {
+    // One by one: the older file must not outlive the releases in the newer one.
+    for path in &replayed.files {
+        match replayed.has_losses() {
+            true => disk.rename(path, &format!("{path}{SALVAGED_SUFFIX}"))?,
+            false => disk.remove(path)?,
+        }
+        disk.sync_dir("")?;
+    }
+    Ok(())
+}
+
+/// What the first pass finds. Records are numbered through both files.
+#[derive(Default)]
+struct Releases {
+    /// The number and the bound of each release, by folder.
+    by_folder: BTreeMap<String, Vec<(u64, Offset)>>,
+    /// A release of the records before this one may be in a damaged block.
+    known_from: u64,
+}
+
+impl Releases {
+    fn find(disk: &dyn Disk, replayed: &mut Replayed) -> io::Result<Releases> {
+        let (mut releases, mut number) = (Releases::default(), 0);
+        for path in &replayed.files {
+            let first = number;
+            let damaged = records(disk, path, &mut |_, record| {
+                if let Record::Release { folder, below } = record {
+                    let known = releases.by_folder.entry(folder.to_owned()).or_default();
+                    // A later release covers what an earlier one with a lower bound does.
+                    known.retain(|(_, earlier)| *earlier > below);
+                    known.push((number, below));
+                }
+                number += 1;
+                Ok(())
+            })?;
+            if let Some(last) = damaged.last() {
+                releases.known_from = first + last.records_before;
+            }
+            replayed.damaged.extend(damaged);
+        }
+        Ok(releases)
+    }
+
+    fn voids(&self, number: u64, place: &Place<'_>) -> bool {
+        let mut releases = self.by_folder.get(place.folder).into_iter().flatten();
+        releases.any(|(later, below)| *later > number && place.base_offset < *below)
+    }
+}
+
+struct Replay<'a> {
+    disk: &'a dyn Disk,
+    covered: Covered,
+    replayed: Replayed,
+    found: Vec<u8>,
+}
+
+impl<'a> Replay<'a> {
+    fn run(disk: &'a dyn Disk) -> io::Result<Replay<'a>> {
+        let mut replay = Replay {
+            disk,
+            covered: Covered::default(),
+            replayed: Replayed::default(),
+            found: Vec::new(),
+        };
+        replay.replayed.files = files_in_order(disk)?;
+        let (releases, mut number) = (Releases::find(disk, &mut replay.replayed)?, 0);
+        for path in replay.replayed.files.clone() {
+            records(disk, path, &mut |_, record| {
+                if let Record::Append { place, batches } = record
+                    && !releases.voids(number, &place)
+                {
+                    replay.apply(&place, batches, number >= releases.known_from)?;
+                }
+                number += 1;
+                Ok(())
+            })?;
+        }
+        Ok(replay)
+    }
+
+    /// Without `may_overwrite` only zeros and the end of the file are filled in.
+    fn apply(&mut self, place: &Place<'_>, batches: &[u8], may_overwrite: bool) -> io::Result<()> {
+        let (position, folder) = (u64::from(place.position), place.folder);
+        let Some(file) = self.segment(place)? else {
+            return Ok(());
+        };
+        self.found.resize(batches.len(), 0);
+        let read = file.read_at(position, &mut self.found)?;
+        let found = &self.found[..read];
+        if found == batches {
+            return Ok(());
+        }
+        if read == 0 && file.len_bytes()? < position {
+            self.replayed.incomplete.insert(folder.to_owned());
+            return Ok(());
+        }
+        let agrees = |(found, wanted): (&u8, &u8)| found == wanted || *found == 0;
+        if may_overwrite || found.iter().zip(batches).all(agrees) {
+            file.write_at(position, &[IoSlice::new(batches)])?;
+            let restored = self.replayed.restored_bytes.entry(folder.to_owned());
+            *restored.or_default() += batches.len() as u64;
+        }
+        Ok(())
+    }
+
+    /// `None` if the folder is another topic's, or if the file is gone with its first batches.
+    fn segment(&mut self, place: &Place<'_>) -> io::Result<Option<Arc<dyn DiskFile>>> {
+        let (disk, folder, base) = (self.disk, place.folder, place.base_offset);
+        if let Some(file) = self.covered.segment(folder, base) {
+            return Ok(Some(Arc::clone(file)));
+        }
+        let path = format!("{folder}/{}", SegmentFile::Log.name(base));
+        let exists = disk.exists(&path)?;
+        if !exists && place.position > 0 {
+            self.replayed.incomplete.insert(folder.to_owned());
+            return Ok(None);
+        }
+        if !disk.exists(folder)? {
+            disk.create_dir(folder)?;
+            self.replayed.recreated.insert(folder.to_owned());
+        }
+        match read_partition_metadata(disk, folder) {
+            _ if place.topic_id.is_zero() => {}
+            Ok(Some(id)) if id == place.topic_id => {}
+            Ok(Some(_)) => return Ok(None),
+            Ok(None) | Err(LayoutError::Malformed { .. }) => {
+                write_partition_metadata(disk, folder, place.topic_id)?;
+            }
+            Err(error) => return Err(io::Error::other(error)),
+        }
+        let file = match exists {
+            true => disk.open(&path)?,
+            false => disk.create(&path)?,
+        };
+        // After a failed sync the kernel may remember what the disk does not have.
+        file.forget_clean()?;
+        self.covered.add_replayed(folder, base, &file);
+        Ok(Some(file))
+    }
+}
