@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use ottla_config::ListenerName;
 use ottla_protocol::frame::{FRAME_LEN_BYTES, Piece};
+use ottla_protocol::messages::ApiKey;
 use ottla_replica::purgatory::ConnectionSignal;
 use ottla_security::{Identity, Principal};
 use ottla_storage::disk::RecordData;
@@ -38,6 +39,10 @@ use patience::{Doing, Patience};
 
 /// Requests of one connection that are begun and not yet answered.
 const IN_FLIGHT_MAX: usize = 64;
+/// A small produce counts as a fraction of a request: librdkafka sends one for each partition, and
+/// 64 for each sync of a slow disk are too few.
+const REQUEST_WEIGHT: usize = 16;
+const PRODUCE_BYTES_PER_WEIGHT: usize = 16 << 10;
 /// Work per call of `process`, so that one connection never delays another.
 const FRAMES_PER_CALL: usize = 128;
 const BYTES_PER_CALL: usize = 1024 * 1024;
@@ -51,6 +56,7 @@ struct InFlight {
     id: RequestId,
     api: Option<&'static Api>,
     started: Instant,
+    weight: usize,
     meter: Option<Box<Meter>>,
     answer: Pending,
 }
@@ -87,6 +93,7 @@ pub struct Connection {
     /// On a listener with SASL.
     gate: Option<Box<Gate>>,
     in_flight: VecDeque<InFlight>,
+    in_flight_weight: usize,
     gather: Gather,
     throttle: Throttle,
     /// When a parked request must be looked at, or memory asked for again.
@@ -120,6 +127,7 @@ impl Connection {
             input,
             gate,
             in_flight: VecDeque::new(),
+            in_flight_weight: 0,
             gather: Gather::default(),
             throttle: Throttle::default(),
             work_deadline: None,
@@ -177,7 +185,7 @@ impl Connection {
 
     /// Nothing is read until one of the requests in flight is answered.
     pub fn is_full(&self) -> bool {
-        self.in_flight.len() >= IN_FLIGHT_MAX
+        self.in_flight_weight >= IN_FLIGHT_MAX * REQUEST_WEIGHT
     }
 
     fn has_room(&self) -> bool {
@@ -206,7 +214,7 @@ impl Connection {
 
     fn begin_requests(&mut self, now: Instant) -> bool {
         let (mut frames, mut bytes) = (0, 0);
-        while self.close.is_none() && self.in_flight.len() < IN_FLIGHT_MAX {
+        while self.close.is_none() && !self.is_full() {
             if self.output_bytes >= OUTPUT_BYTES_MAX {
                 return !self.input.is_empty();
             }
@@ -225,7 +233,7 @@ impl Connection {
                         .metrics
                         .received_bytes(frame.len() + FRAME_LEN_BYTES);
                     self.begin(frame, now);
-                    if self.in_flight.len() >= IN_FLIGHT_MAX {
+                    if self.is_full() {
                         self.append_gathered();
                         self.collect(now);
                     }
@@ -266,7 +274,8 @@ impl Connection {
     }
 
     fn begin(&mut self, frame: BytesMut, now: Instant) {
-        let number = self.client.note_request(frame.len() + FRAME_LEN_BYTES);
+        let frame_bytes = frame.len();
+        let number = self.client.note_request(frame_bytes + FRAME_LEN_BYTES);
         let id = self.broker.traces.request(self.client.connection, number);
         let _entered = id.enter();
         let caller = Caller {
@@ -295,10 +304,13 @@ impl Connection {
                 return;
             }
         };
+        let weight = weight(api, frame_bytes);
+        self.in_flight_weight += weight;
         self.in_flight.push_back(InFlight {
             id,
             api,
             started: now,
+            weight,
             meter,
             answer,
         });
@@ -354,6 +366,7 @@ impl Connection {
             .in_flight
             .pop_front_if(|request| request.answer.is_settled())
         {
+            self.in_flight_weight -= request.weight;
             if let Some(api) = request.api {
                 self.broker
                     .metrics
@@ -438,6 +451,7 @@ impl Connection {
     /// Nothing arrived for a while: gives back buffers that hold nothing.
     pub fn release_buffers(&mut self) {
         self.input.release();
+        self.in_flight.shrink_to(IN_FLIGHT_MAX);
     }
 
     /// True while [`Connection::release_buffers`] would give something back.
@@ -447,6 +461,15 @@ impl Connection {
 
     pub fn close_reason(&self) -> Option<CloseReason> {
         self.close
+    }
+}
+
+fn weight(api: Option<&Api>, frame_bytes: usize) -> usize {
+    match api.is_some_and(|api| api.key == ApiKey::Produce as i16) {
+        true => frame_bytes
+            .div_ceil(PRODUCE_BYTES_PER_WEIGHT)
+            .min(REQUEST_WEIGHT),
+        false => REQUEST_WEIGHT,
     }
 }
 

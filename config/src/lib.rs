@@ -268,6 +268,8 @@ pub struct Config {
     pub dirty_max_bytes: u64,
     /// Of the write-ahead journal of each log directory; 0: there is none.
     pub journal_bytes: u64,
+    /// Between the starts of two commits to a journal, at least.
+    pub journal_interval_ms: u64,
     /// `ottla.decompression.max.bytes` and `.ratio`: how far a batch may expand.
     pub record_limits: RecordLimits,
     /// How long a write of durability class `interval` may stay unflushed.
@@ -414,6 +416,7 @@ impl Config {
             max_open_files: 0,
             dirty_max_bytes: 0,
             journal_bytes: 0,
+            journal_interval_ms: 0,
             record_limits: RecordLimits::default(),
             durability_interval_ms: 0,
             state_memory_bytes: 0,

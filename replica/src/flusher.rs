@@ -247,6 +247,11 @@ impl FlushQueue {
 
     /// Queues the partitions of a line whose timers rang; returns when the next one rings.
     pub fn ring_timers_of(&self, line: usize, now: Instant) -> Option<Instant> {
+        let next = [self.ring_partitions(line, now), self.ring_commit(line, now)];
+        next.into_iter().flatten().min()
+    }
+
+    fn ring_partitions(&self, line: usize, now: Instant) -> Option<Instant> {
         loop {
             let partition = {
                 let mut queue = self.lines[line].queue.lock();
@@ -279,6 +284,7 @@ impl FlushQueue {
         let Some(is_checkpoint) = round.first().map(Job::is_checkpoint) else {
             return false;
         };
+        self.lines[line].pass_on_timer();
         self.run_round(round, line);
         if is_checkpoint {
             queue.lock().checkpoints_running -= 1;

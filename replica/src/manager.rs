@@ -4,7 +4,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use ottla_config::Config;
@@ -171,6 +171,8 @@ impl ReplicaManager {
         for dir in self.log_dirs.iter() {
             dir.journal.set_size_bytes(size_bytes);
         }
+        let interval = Duration::from_millis(self.live_config().journal_interval_ms);
+        self.flush.space_commits(interval);
     }
 
     /// From now on they hear of their partitions. Only the first call counts.

@@ -190,7 +190,7 @@ fn a_rule_of_states_that_is_broken_on_purpose_shows() {
 
 #[test]
 fn a_banks_accounts_add_up_at_every_time() {
-    let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(6, 60));
+    let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(18, 60));
     in_parallel(seeds, |seed| {
         let ran = bank::run(seed, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
         for (what, count) in ran {

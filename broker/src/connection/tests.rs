@@ -302,25 +302,28 @@ fn answers_keep_the_order_of_requests_whatever_is_ready_first() {
 }
 
 #[test]
-fn a_connection_with_64_requests_in_flight_stops_reading() {
-    let mut wire = wire("commit");
-    for _ in 0..64 {
-        assert!(wire.connection.wants_read());
-        wire.send(9, &produce(-1, 0, &batch(&["a"])));
+fn a_connection_with_64_requests_or_1024_small_produces_in_flight_stops_reading() {
+    for (value_bytes, most) in [(1, 1_024), (260_000, 64)] {
+        let mut wire = wire("commit");
+        let request = produce(-1, 0, &batch(&[&"a".repeat(value_bytes)]));
+        for _ in 0..most {
+            assert!(wire.connection.wants_read());
+            wire.send(9, &request);
+        }
+        assert!(!wire.connection.wants_read());
+        wire.send(0, &ApiVersionsRequest::default());
+        assert_eq!(
+            wire.connection.in_flight(),
+            most as usize,
+            "what was read already waits its turn"
+        );
+        wire.flush();
+        for id in 1..=most {
+            wire.answer::<ProduceResponse>(id, 9);
+        }
+        wire.answer::<ApiVersionsResponse>(most + 1, 0);
+        assert!(wire.connection.wants_read() && wire.connection.is_idle());
     }
-    assert!(!wire.connection.wants_read());
-    wire.send(0, &ApiVersionsRequest::default());
-    assert_eq!(
-        wire.connection.in_flight(),
-        64,
-        "what was read already waits its turn"
-    );
-    wire.flush();
-    for id in 1..=64 {
-        wire.answer::<ProduceResponse>(id, 9);
-    }
-    wire.answer::<ApiVersionsResponse>(65, 0);
-    assert!(wire.connection.wants_read() && wire.connection.is_idle());
 }
 
 #[test]

@@ -156,6 +156,15 @@ pub(super) const KEYS: &[Key] = &[
     .at_least(0)
     .cluster_wide()
     .sets(|c, v| c.journal_bytes = v.integer().unsigned_abs()),
+    long(
+        "ottla.journal.interval.ms",
+        "0",
+        "Least time between two syncs of a journal, for disks whose operations are limited or \
+         billed. An answer may wait that much longer.",
+    )
+    .between(0, 1_000)
+    .cluster_wide()
+    .sets(|c, v| c.journal_interval_ms = v.integer().unsigned_abs()),
     text(
         "ottla.log.format",
         "auto",

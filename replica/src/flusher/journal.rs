@@ -7,11 +7,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use ottla_storage::disk::is_out_of_descriptors;
 use ottla_storage::journal::COMMIT_BYTES_MAX;
 
-use super::{FlushQueue, Job};
+use super::{FlushQueue, Job, Line};
 use crate::log_dirs::LogDir;
 use crate::partition::{Flush, Partition};
 
@@ -28,11 +29,57 @@ type Begun = Vec<(Arc<Partition>, Flush)>;
 #[derive(Default)]
 pub(super) struct Due {
     partitions: VecDeque<Arc<Partition>>,
-    /// A [`Job::Commit`] is queued or runs.
+    /// A [`Job::Commit`] is queued or runs, or waits in `postponed`.
     has_job: bool,
+    /// `ottla.journal.interval.ms`, and when it has passed since the last commit.
+    interval: Duration,
+    not_before: Option<Instant>,
+    postponed: Option<Arc<LogDir>>,
+}
+
+impl Line {
+    /// For a thread that begins a job: it may be the only one that knows the commit's timer.
+    pub(super) fn pass_on_timer(&self) {
+        if self.due.lock().postponed.is_some() {
+            self.woken();
+        }
+    }
 }
 
 impl FlushQueue {
+    /// Sets the least time between two commits of a directory.
+    pub(crate) fn space_commits(&self, interval: Duration) {
+        for line in &self.lines {
+            line.due.lock().interval = interval;
+        }
+    }
+
+    /// Queues a line's postponed commit if its time has come, and otherwise answers that time.
+    pub(super) fn ring_commit(&self, line: usize, now: Instant) -> Option<Instant> {
+        let mut due = self.lines[line].due.lock();
+        let at = due.not_before.filter(|_| due.postponed.is_some())?;
+        if at > now {
+            return Some(at);
+        }
+        let dir = due.postponed.take()?;
+        drop(due);
+        self.push(Job::Commit(dir));
+        None
+    }
+
+    /// The partitions for a commit that begins now; `None`: it is too early, and a timer is set.
+    fn take_due(&self, line: &Line, dir: &Arc<LogDir>) -> Option<VecDeque<Arc<Partition>>> {
+        let (mut due, now) = (line.due.lock(), self.clock.now());
+        if due.not_before.is_some_and(|at| at > now) {
+            due.postponed = Some(Arc::clone(dir));
+            drop(due);
+            line.woken();
+            return None;
+        }
+        due.not_before = (!due.interval.is_zero()).then(|| now + due.interval);
+        Some(std::mem::take(&mut due.partitions))
+    }
+
     /// Queues the flush of a partition whose state has asked for one.
     pub(super) fn push_due(&self, partition: Arc<Partition>) {
         if let Some(job) = self.make_due(partition) {
@@ -54,7 +101,9 @@ impl FlushQueue {
     /// The calling thread must look at the directory's line again afterwards.
     pub(super) fn commit(&self, dir: Arc<LogDir>) {
         let line = &self.lines[self.line_of(&dir)];
-        let mut partitions = std::mem::take(&mut line.due.lock().partitions);
+        let Some(mut partitions) = self.take_due(line, &dir) else {
+            return;
+        };
         let busy = partitions.len() + line.own_syncs.load(Ordering::Relaxed);
         let max_bytes = match busy <= FEW {
             true => BYTES_MAX_OF_FEW,

@@ -208,6 +208,24 @@ fn the_journal_waits_for_its_level_and_leaves_a_full_disk_alone() {
 }
 
 #[test]
+fn commits_keep_the_configured_interval() {
+    let test = TestReplicas::with_config(&[("ottla.journal.interval.ms", "1000")]);
+    test.create_topic("t", 2);
+    let (flush, end) = (&test.replicas.flush, ottla_protocol::Offset(1));
+    let committed = [0, 1].map(|index| {
+        let partition = produce(&test, index);
+        test.settle();
+        partition.is_committed(end).unwrap()
+    });
+    assert_eq!(committed, [true, false]);
+    let at = flush.ring_timers_of(0, test.now).unwrap();
+    std::thread::sleep(at.saturating_duration_since(Instant::now()));
+    assert_eq!(flush.ring_timers_of(0, at), None);
+    test.settle();
+    assert!(test.partition("t", 1).is_committed(end).unwrap());
+}
+
+#[test]
 fn checkpoints_leave_threads_to_the_flushes_that_come_after_them() {
     let test = queued(3);
     let mut queue = Queue::default();

@@ -1,12 +1,5 @@
-//! The bytes of the journal: blocks of records. Numbers are big-endian.
-//!
-//! ```text
-//! block    "OTJ1", CRC-32C of the rest u32, sequence u64, salt u64, length of the records u32,
-//!          records, zeros up to the next page
-//! append   1 u8, folder (length u8, UTF-8), topic id 16 bytes, base offset i64, position u32,
-//!          length u32, batches
-//! release  2 u8, folder (length u8, UTF-8), offset i64
-//! ```
+//! The bytes of the journal: blocks of records, as
+//! `docs/adr/0031-one-journal-for-each-log-directory.md` describes them.
 
 use bytes::{Buf, BufMut};
 use ottla_protocol::batch::RecordBatchView;
