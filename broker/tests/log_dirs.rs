@@ -446,6 +446,7 @@ fn batch_bytes(path: &Path) -> u64 {
 #[test]
 fn the_told_size_is_that_of_the_batches_to_the_byte_through_rolls_zeros_moves_and_restarts() {
     let mut world = World::new(&["a", "b"]);
+    world.more.push(("ottla.journal.bytes", "0".to_owned()));
     world.more.push(("log.segment.bytes", "1048576".to_owned()));
     let running = world.start();
     let mut client = Client::connect(&running);

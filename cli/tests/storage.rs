@@ -205,7 +205,7 @@ fn zeros_that_a_killed_broker_had_written_ahead_are_worth_a_note_and_no_damage()
     let data = tempfile::tempdir().unwrap();
     let dir = data.path().to_str().unwrap();
     let log = data.path().join("orders-0/00000000000000000000.log");
-    let broker = Broker::start(data.path());
+    let broker = Broker::start_set(data.path(), &["ottla.journal.bytes=0"]);
     let create = ["topic", "create", "orders", "-p", "1"];
     assert!(broker.ottla(&create).status.success());
     for batch in 0..20 {

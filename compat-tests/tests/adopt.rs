@@ -557,7 +557,12 @@ fn zeros_at_the_end(file: &Path) -> Result<usize> {
 /// The folders of our partitions are put in the place of Kafka's.
 fn serve_by_kafka(killed: bool) -> Result<()> {
     let partitions = [("many", 0), ("many", 1), ("keyed", 0), ("codecs", 0)];
-    let ours = Broker::start_ours(|settings| settings.with("log.cleaner.backoff.ms", 200))?;
+    // Zeros are written ahead only without a journal.
+    let journal_bytes = if killed { 0 } else { 1 << 20 };
+    let ours = Broker::start_ours(|settings| {
+        let settings = settings.with("ottla.journal.bytes", journal_bytes);
+        settings.with("log.cleaner.backoff.ms", 200)
+    })?;
     fill(ours.bootstrap())?;
     fill_compacted(ours.bootstrap(), || {
         let (status, body) = post(&ours, "/admin/topics/keyed/compact")?;

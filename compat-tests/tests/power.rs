@@ -15,7 +15,6 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-const PARTITIONS: i32 = 3;
 /// Of class `interval` in these tests.
 const INTERVAL: Duration = Duration::from_millis(300);
 const SYNCS: &str = "ottla_flush_latency_seconds_count";
@@ -50,19 +49,32 @@ fn numbers(bootstrap: &str, topic: &str, partition: i32) -> Result<Vec<u64>> {
 #[test]
 fn power_cuts_lose_nothing_that_class_commit_acknowledged() -> Result<()> {
     require!(power::MOUNTS);
+    // The journal is recycled between two cuts, and so many logs are synced by one call.
+    commit_loses_nothing(20, 300_000, "ottla_journal_written_bytes_total")
+}
+
+#[test]
+fn power_cuts_lose_nothing_that_class_commit_acknowledged_without_a_journal() -> Result<()> {
+    require!(power::MOUNTS);
+    commit_loses_nothing(3, 0, "ottla_flush_zeros_written_bytes_total")
+}
+
+/// `written`: the metric that shows that the cuts have met what they are meant for.
+fn commit_loses_nothing(partitions: i32, journal_bytes: u64, written: &str) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut disk = Disk::new(folder.path())?;
-    let mut broker = Broker::start(settings(folder.path(), &disk)?)?;
+    let settings = settings(folder.path(), &disk)?.with("ottla.journal.bytes", journal_bytes);
+    let mut broker = Broker::start(settings)?;
     let bootstrap = broker.bootstrap().to_owned();
-    client::create_topic(&bootstrap, "kept", PARTITIONS, &[])?;
+    client::create_topic(&bootstrap, "kept", partitions, &[])?;
     let producer = Producer::patient(&bootstrap)?;
     let seed = rand::rngs::StdRng::from_os_rng().random::<u64>();
     println!("seed {seed}");
     let mut rng = rand::rngs::StdRng::seed_from_u64(seed);
     let next = AtomicU64::new(0);
-    let mut zeros = 0.0;
+    let mut bytes = 0.0;
     for round in 0..60 {
-        if round >= quick_or_long(5, 20) && zeros > 0.0 {
+        if round >= quick_or_long(5, 20) && bytes > 0.0 {
             break;
         }
         let stop = AtomicBool::new(false);
@@ -72,7 +84,7 @@ fn power_cuts_lose_nothing_that_class_commit_acknowledged() -> Result<()> {
             let sender = scope.spawn(|| -> Result<()> {
                 while !stop.load(Ordering::Relaxed) {
                     let number = next.fetch_add(1, Ordering::Relaxed);
-                    let partition = (number % PARTITIONS as u64) as i32;
+                    let partition = (number % partitions as u64) as i32;
                     producer.send_value("kept", partition, number.to_string().as_bytes())?;
                     std::thread::sleep(Duration::from_micros(50));
                 }
@@ -96,14 +108,14 @@ fn power_cuts_lose_nothing_that_class_commit_acknowledged() -> Result<()> {
         // Taken before reading: the producer goes on by itself.
         let deliveries = producer.deliveries.all();
         let mut stored = Vec::new();
-        for partition in 0..PARTITIONS {
+        for partition in 0..partitions {
             stored.push(numbers(&bootstrap, "kept", partition)?);
         }
         for delivery in &deliveries {
             let sent = number(&delivery.value)?;
             // A retry that the broker knew already: librdkafka does not learn the offset.
             let offset = match delivery.offset {
-                Ok(offset) if offset < 0 => (sent / PARTITIONS as u64) as i64,
+                Ok(offset) if offset < 0 => (sent / partitions as u64) as i64,
                 Ok(offset) => offset,
                 Err(code) => anyhow::bail!("{sent} was given up: {code}"),
             };
@@ -114,12 +126,11 @@ fn power_cuts_lose_nothing_that_class_commit_acknowledged() -> Result<()> {
             );
         }
         println!("cut {round}: {} acknowledged, 0 lost", deliveries.len());
-        zeros += metric(&broker, "ottla_flush_zeros_written_bytes_total")?;
+        bytes += metric(&broker, written)?;
     }
-    println!("{zeros} bytes of zeros were written ahead");
-    ensure!(zeros > 0.0, "no cut met zeros that were written ahead");
+    ensure!(bytes > 0.0, "{written} stayed at 0");
     producer.flush(Duration::from_secs(60))?;
-    let stored: usize = (0..PARTITIONS)
+    let stored: usize = (0..partitions)
         .map(|partition| Ok(numbers(&bootstrap, "kept", partition)?.len()))
         .sum::<Result<usize>>()?;
     let sent = next.load(Ordering::Relaxed);
@@ -127,6 +138,51 @@ fn power_cuts_lose_nothing_that_class_commit_acknowledged() -> Result<()> {
         stored as u64 == sent,
         "{stored} records are there of {sent} that were sent"
     );
+    broker.stop()?;
+    Ok(())
+}
+
+/// Runs `ottla storage` on a data directory, and answers what it printed.
+fn storage(command: &[&str], data: &Path) -> Result<String> {
+    let mut ottla = Command::new(ottla_testkit::broker::ottla_binary()?);
+    let output = ottla.arg("storage").args(command).arg(data).output()?;
+    ensure!(output.status.success(), "{command:?}: {output:?}");
+    Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
+}
+
+#[test]
+fn after_a_power_cut_the_storage_commands_find_the_records_in_the_journal() -> Result<()> {
+    require!(power::MOUNTS);
+    let folder = tempfile::tempdir()?;
+    let mut disk = Disk::new(folder.path())?;
+    let broker = Broker::start(settings(folder.path(), &disk)?)?;
+    let (bootstrap, data) = (broker.bootstrap().to_owned(), disk.path().join("data"));
+    client::create_topic(&bootstrap, "t", 1, &[])?;
+    let (acknowledged, _) = produce_one_by_one(&broker, "t", Duration::ZERO, 1)?;
+    let settings = cut(broker, &mut disk)?;
+    let (journal, batches) = (
+        data.join("ottla-journal-0"),
+        format!(" {acknowledged} batches"),
+    );
+    let checked = storage(&["check"], &data)?;
+    ensure!(checked.contains("only in the journal"), "{checked}");
+    ensure!(checked.contains(&batches), "{checked}");
+    let dumped = storage(&["dump", "--records", "-o", "ndjson"], &journal)?;
+    let records = dumped
+        .lines()
+        .filter(|line| line.contains(r#""partition":"t-0""#));
+    ensure!(records.count() == acknowledged, "{dumped}");
+    let planned = storage(&["repair", "--dry-run"], &data)?;
+    ensure!(planned.contains("restored from the journal") && journal.exists());
+    storage(&["repair"], &data)?;
+    ensure!(!journal.exists(), "it was replayed and is still there");
+    let checked = storage(&["check"], &data)?;
+    ensure!(
+        checked.contains(&batches) && !checked.contains("journal"),
+        "{checked}"
+    );
+    let broker = Broker::start(settings)?;
+    ensure!(numbers(&bootstrap, "t", 0)?.len() == acknowledged);
     broker.stop()?;
     Ok(())
 }
@@ -374,8 +430,14 @@ impl Drop for FailedSyncs {
 #[test]
 fn a_failed_sync_of_the_real_disk_acknowledges_nothing_and_keeps_what_was() -> Result<()> {
     require!(STRACE_ATTACH);
+    fail_syncs_of("ottla-journal-0", 1 << 20)?;
+    fail_syncs_of("t-0/00000000000000000000.log", 0)
+}
+
+fn fail_syncs_of(file: &str, journal_bytes: u64) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let broker = Broker::start(Settings::new(folder.path())?)?;
+    let settings = Settings::new(folder.path())?.with("ottla.journal.bytes", journal_bytes);
+    let broker = Broker::start(settings)?;
     let bootstrap = broker.bootstrap().to_owned();
     client::create_topic(&bootstrap, "t", 1, &[])?;
     let mut connection = ottla_compat_tests::wire::Raw::connect(&bootstrap)?;
@@ -385,12 +447,9 @@ fn a_failed_sync_of_the_real_disk_acknowledges_nothing_and_keeps_what_was() -> R
         let answer = ottla_compat_tests::batch::produce(&mut connection, "t", &batch)?;
         ensure!(answer.error == 0, "{answer:?}");
     }
-    let segment = broker
-        .settings()
-        .data()
-        .join("t-0/00000000000000000000.log");
-    ensure!(segment.exists(), "no segment at {}", segment.display());
-    let failing = FailedSyncs::begin(&broker, &segment)?;
+    let file = broker.settings().data().join(file);
+    ensure!(file.exists(), "there is no {}", file.display());
+    let failing = FailedSyncs::begin(&broker, &file)?;
     let mut refused = 0;
     for value in 20..25 {
         let sent = batch(&value.to_string());

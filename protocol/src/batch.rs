@@ -16,7 +16,7 @@ use crate::types::{LeaderEpoch, Offset, ProducerId};
 mod builder;
 mod checksum;
 pub use builder::BatchBuilder;
-use checksum::checksum;
+pub use checksum::checksum;
 
 #[cfg(test)]
 mod tests;

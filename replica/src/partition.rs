@@ -439,6 +439,10 @@ impl Partition {
     pub fn release_if_idle(&self, now_ms: i64) -> bool {
         self.with(|inner, effects| {
             let used = std::mem::take(&mut inner.used);
+            if !used {
+                inner.produces.shrink_to_fit();
+                inner.slowed.shrink_to_fit();
+            }
             let frees_more = inner.log_mut().is_ok_and(|log| {
                 log.expire_producers(now_ms);
                 !used && log.release_caches()

@@ -3,7 +3,8 @@
 /// Below this, to begin with wide registers takes longer than they save.
 const WIDE_BYTES_MIN: usize = 256;
 
-pub(super) fn checksum(bytes: &[u8]) -> u32 {
+/// Of any bytes.
+pub fn checksum(bytes: &[u8]) -> u32 {
     match bytes.len() >= WIDE_BYTES_MIN && multiplies_wide() {
         true => crc_fast::crc32_iscsi(bytes),
         false => crc32c::crc32c(bytes),

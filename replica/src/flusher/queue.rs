@@ -12,6 +12,8 @@ use crate::partition::Partition;
 
 /// So many partitions of one thread's round at most: the last one waits for all.
 const ROUND_MAX: usize = 32;
+/// An empty queue keeps room for so many.
+const KEPT_JOBS: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -74,6 +76,11 @@ impl Queue {
             false => self.jobs.pop_front().map(|(_, job)| job),
         };
         let Some(first) = first else {
+            // Thousands of jobs come seldom.
+            self.jobs.shrink_to(KEPT_JOBS);
+            if self.checkpoints.is_empty() {
+                self.checkpoints.shrink_to(KEPT_JOBS);
+            }
             return Vec::new();
         };
         self.checkpoints_running += usize::from(first.is_checkpoint());

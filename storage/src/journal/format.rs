@@ -2,7 +2,7 @@
 //! `docs/adr/0031-one-journal-for-each-log-directory.md` describes them.
 
 use bytes::{Buf, BufMut};
-use ottla_protocol::batch::RecordBatchView;
+use ottla_protocol::batch::{RecordBatchView, checksum};
 use ottla_protocol::types::{Offset, TopicId};
 use uuid::Uuid;
 
@@ -35,39 +35,48 @@ pub struct Place<'a> {
     pub position: u32,
 }
 
-/// A block that is being put together.
+/// A block that is being put together, at an address that direct I/O takes.
 #[derive(Default)]
 pub(super) struct Block {
     buffer: Vec<u8>,
-    /// Where the block begins in the buffer.
+    /// Where the block begins in the buffer, and how long it is so far.
     start: usize,
+    len: usize,
 }
 
 impl Block {
     pub(super) fn clear(&mut self) {
-        self.buffer.clear();
-        self.start = self.aligned_start();
-        self.buffer.resize(self.start + HEADER_BYTES, 0);
+        self.len = 0;
+        self.extend(HEADER_BYTES);
     }
 
-    fn aligned_start(&self) -> usize {
-        self.buffer.as_ptr().addr().wrapping_neg() % PAGE_BYTES
+    /// The next bytes of the block; they hold anything.
+    fn extend(&mut self, more: usize) -> &mut [u8] {
+        let len = self.len + more;
+        if self.start + len > self.buffer.len() {
+            let mut larger = vec![0; len + len / 2 + 2 * PAGE_BYTES];
+            let start = larger.as_ptr().addr().wrapping_neg() % PAGE_BYTES;
+            larger[start..][..self.len].copy_from_slice(&self.buffer[self.start..][..self.len]);
+            (self.buffer, self.start) = (larger, start);
+        }
+        let from = std::mem::replace(&mut self.len, len);
+        &mut self.buffer[self.start..][from..len]
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.buffer.len() == self.start + HEADER_BYTES
+        self.len == HEADER_BYTES
     }
 
     /// With its padding.
     pub(super) fn size_bytes(&self) -> u64 {
-        (self.buffer.len() - self.start).next_multiple_of(PAGE_BYTES) as u64
+        self.len.next_multiple_of(PAGE_BYTES) as u64
     }
 
     fn push_head(&mut self, tag: u8, folder: &str) {
-        self.buffer.put_u8(tag);
         let len = u8::try_from(folder.len()).expect("a file system allows no longer name");
-        self.buffer.put_u8(len);
-        self.buffer.put_slice(folder.as_bytes());
+        let mut head = self.extend(2 + folder.len());
+        head.put_slice(&[tag, len]);
+        head.put_slice(folder.as_bytes());
     }
 
     /// `fill` gets `len` bytes for the batches. If it answers false the block stays as it was.
@@ -77,44 +86,35 @@ impl Block {
         len: usize,
         fill: impl FnOnce(&mut [u8]) -> bool,
     ) -> bool {
-        let before = self.buffer.len();
+        let before = self.len;
         self.push_head(APPEND, place.folder);
-        self.buffer.put_slice(place.topic_id.0.as_bytes());
-        self.buffer.put_i64(place.base_offset.0);
-        self.buffer.put_u32(place.position);
-        self.buffer.put_u32(len as u32);
-        let start = self.buffer.len();
-        self.buffer.resize(start + len, 0);
-        let filled = fill(&mut self.buffer[start..]);
+        let mut rest = self.extend(32 + len);
+        rest.put_slice(place.topic_id.0.as_bytes());
+        rest.put_i64(place.base_offset.0);
+        rest.put_u32(place.position);
+        rest.put_u32(len as u32);
+        let filled = fill(rest);
         if !filled {
-            self.buffer.truncate(before);
+            self.len = before;
         }
         filled
     }
 
     pub(super) fn push_release(&mut self, folder: &str, below: Offset) {
         self.push_head(RELEASE, folder);
-        self.buffer.put_i64(below.0);
+        self.extend(8).put_i64(below.0);
     }
 
-    /// The block and zeros behind it, `len_bytes` in all, at an address that direct I/O takes.
+    /// The block and zeros behind it, `len_bytes` in all.
     pub(super) fn finish(&mut self, identity: Identity, len_bytes: usize) -> &[u8] {
-        let used = self.buffer.len() - self.start;
-        self.buffer.resize(len_bytes + PAGE_BYTES, 0);
-        // The buffer may have moved while it grew.
-        let start = self.aligned_start();
-        if start != self.start {
-            self.buffer
-                .copy_within(self.start..self.start + used, start);
-            self.buffer[start + used..].fill(0);
-            self.start = start;
-        }
-        let block = &mut self.buffer[start..start + len_bytes];
+        let used = self.len;
+        self.extend(len_bytes - used).fill(0);
+        let block = &mut self.buffer[self.start..][..len_bytes];
         let mut header = &mut block[8..];
         header.put_u64(identity.sequence);
         header.put_u64(identity.salt);
         header.put_u32((used - HEADER_BYTES) as u32);
-        let crc = crc32c::crc32c(&block[8..used]);
+        let crc = checksum(&block[8..used]);
         block[..4].copy_from_slice(MAGIC);
         block[4..8].copy_from_slice(&crc.to_be_bytes());
         block
@@ -135,7 +135,7 @@ pub(super) fn parse_header(header: &[u8; HEADER_BYTES]) -> Option<(Identity, usi
 /// The records of a block whose header was parsed, each with where it ends in the block; `None` if
 /// the block is torn or damaged.
 pub(super) fn parse_block(block: &[u8]) -> Option<Vec<(Record<'_>, usize)>> {
-    if crc32c::crc32c(&block[8..]).to_be_bytes() != block[4..8] {
+    if checksum(&block[8..]).to_be_bytes() != block[4..8] {
         return None;
     }
     let (mut rest, mut records) = (&block[HEADER_BYTES..], Vec::new());

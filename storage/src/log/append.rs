@@ -386,6 +386,10 @@ impl Log {
     pub(super) fn add_segment(&mut self, base: Offset, now_ms: i64) -> Result<(), LogError> {
         let segment = Segment::create(&*self.disk, &self.dir, base, now_ms)?;
         self.directory.changes += 1;
+        if self.segments.is_empty() {
+            // Most logs of a broker with many have one.
+            self.segments.reserve_exact(1);
+        }
         self.segments.push(segment);
         self.written_back = 0;
         Ok(())
