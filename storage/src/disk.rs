@@ -91,6 +91,9 @@ pub struct DirEntry {
     pub len_bytes: u64,
 }
 
+/// Counts until its last clone is dropped.
+pub type UnsyncedPermit = Arc<dyn Send + Sync>;
+
 /// One log directory.
 pub trait Disk: Send + Sync + 'static {
     /// Creates an empty file; fails with `AlreadyExists` if the name is taken.
@@ -122,6 +125,11 @@ pub trait Disk: Send + Sync + 'static {
     /// Closes descriptors of files that nobody used since the last call, where very many are open:
     /// what is used again is opened again. For somebody who calls it every few seconds; a hint.
     fn close_idle(&self) {}
+    /// Permission to keep one more file unsynced for long, and so open; `None` where descriptors are too
+    /// few for that.
+    fn permit_unsynced(&self) -> Option<UnsyncedPermit> {
+        Some(Arc::new(()))
+    }
     /// What is left for us; less than what is free where the system keeps a reserve.
     fn free_bytes(&self) -> io::Result<u64>;
     /// The size of the whole file system.

@@ -34,13 +34,21 @@ pub(super) trait Evict: Send + Sync {
 /// The limits of one process.
 pub struct Budget {
     pub(super) files: Arc<Pool>,
+    /// Files that a journal leaves unsynced. They cannot be closed without a sync, so they may have
+    /// only a part of the descriptors.
+    pub(super) unsynced: Arc<Pool>,
     pub(super) maps: Arc<Pool>,
 }
 
 impl Budget {
     pub fn new(open_files_max: usize, maps_max: usize) -> Arc<Budget> {
         let (files, maps) = (Pool::new(open_files_max), Pool::new(maps_max));
-        Arc::new(Budget { files, maps })
+        let unsynced = Pool::new(unsynced_max(open_files_max));
+        Arc::new(Budget {
+            files,
+            unsynced,
+            maps,
+        })
     }
 
     /// Half of what this process may open, half of what it may map.
@@ -54,6 +62,7 @@ impl Budget {
     /// Changes how many descriptors of data files may be held, and closes those that are too many.
     pub fn set_open_files_max(&self, max: usize) {
         self.files.set_max(max);
+        self.unsynced.set_max(unsynced_max(max));
     }
 
     pub fn open_files_max(&self) -> usize {
@@ -69,6 +78,10 @@ impl Budget {
     pub fn maps(&self) -> usize {
         self.maps.held.load(Relaxed)
     }
+}
+
+fn unsynced_max(open_files_max: usize) -> usize {
+    open_files_max - open_files_max / 8
 }
 
 /// So many holders that are gone are not worth looking for.

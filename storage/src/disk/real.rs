@@ -18,7 +18,9 @@ use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Timespec, Timestamps
 use rustix::io::Errno;
 
 use super::budget::Budget;
-use super::{DirEntry, Disk, DiskFile, NoMemoryToOpen, check_path, is_out_of_descriptors};
+use super::{
+    DirEntry, Disk, DiskFile, NoMemoryToOpen, UnsyncedPermit, check_path, is_out_of_descriptors,
+};
 use crate::sync::{AtomicU64, Mutex};
 
 mod file;
@@ -342,6 +344,10 @@ impl Disk for RealDisk {
                 surplus -= 1;
             }
         }
+    }
+
+    fn permit_unsynced(&self) -> Option<UnsyncedPermit> {
+        Some(Arc::new(self.shared.budget.unsynced.take()?))
     }
 
     fn free_bytes(&self) -> io::Result<u64> {

@@ -27,7 +27,7 @@ use super::zeros::ZerosMark;
 use super::{Log, Timeline, metadata};
 use crate::checkpoint::{LEADER_EPOCHS, format_leader_epochs};
 use crate::disk::{
-    Disk, DiskFile, WHOLE_FILE_BYTES, is_out_of_descriptors, parent, same_error,
+    Disk, DiskFile, UnsyncedPermit, WHOLE_FILE_BYTES, is_out_of_descriptors, parent, same_error,
     write_file_atomically,
 };
 use crate::journal::{Append, LogState};
@@ -63,6 +63,7 @@ pub struct FlushWork {
     /// What the journal can take instead of the syncs, and whether it has.
     pub(super) append: Option<Append>,
     pub(super) is_journaled: bool,
+    pub(super) permit: Option<UnsyncedPermit>,
 }
 
 /// The files of a checkpoint.
@@ -235,6 +236,7 @@ impl Log {
             state: self.journal.as_ref().map(|link| Arc::clone(&link.state)),
             append: None,
             is_journaled: false,
+            permit: None,
         };
         if self.poisoned {
             return work;
@@ -377,6 +379,9 @@ impl Log {
             return;
         }
         self.durable = self.durable.max(work.end);
+        if let Some(link) = &mut self.journal {
+            link.permit = work.permit.filter(|_| work.is_journaled);
+        }
         if work.is_journaled {
             return;
         }

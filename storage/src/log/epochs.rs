@@ -46,6 +46,10 @@ impl EpochHistory {
         {
             self.entries.pop();
         }
+        if self.entries.is_empty() {
+            // Most logs of a broker with many have one.
+            self.entries.reserve_exact(1);
+        }
         self.entries.push(EpochEntry {
             epoch,
             start_offset,

@@ -12,6 +12,7 @@ use ottla_protocol::types::Offset;
 
 use super::error::LogError;
 use super::{FlushWork, Log};
+use crate::disk::UnsyncedPermit;
 use crate::journal::{ALL_SEGMENTS, Append, Committed, Journal, LogState};
 
 /// A place in a log's files: the base offset of a segment, and a position in it.
@@ -22,6 +23,8 @@ pub(super) type FilePosition = (Offset, u32);
 pub(super) struct JournalLink {
     journal: Arc<Journal>,
     pub(super) state: Arc<LogState>,
+    /// From a flush through the journal until the next sync of the log's own files.
+    pub(super) permit: Option<UnsyncedPermit>,
 }
 
 impl JournalLink {
@@ -46,7 +49,11 @@ impl Log {
     pub fn use_journal(&mut self, journal: Arc<Journal>) {
         self.durable = self.files_end();
         let state = Arc::default();
-        self.journal = Some(JournalLink { journal, state });
+        self.journal = Some(JournalLink {
+            journal,
+            state,
+            permit: None,
+        });
     }
 
     pub(super) fn files_end(&self) -> FilePosition {
@@ -78,7 +85,12 @@ impl Log {
             log: Arc::clone(&link.state),
             releases: link.state.releases.load(Ordering::Acquire),
         };
+        let permit = link
+            .permit
+            .clone()
+            .or_else(|| self.disk.permit_unsynced())?;
         let mut work = self.begin_flush();
+        work.permit = Some(permit);
         work.append = Some(append);
         Some(work)
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, Operation};
-use ottla_storage::disk::{Disk, MemoryDisk, read_file};
-use ottla_storage::journal::{self, ALL_SEGMENTS, FILES, Replayed};
+use ottla_storage::disk::{Budget, Disk, MemoryDisk, RealDisk, read_file};
+use ottla_storage::journal::{self, ALL_SEGMENTS, FILES, Journal, Replayed};
 use ottla_storage::layout::FORMAT_STAMP;
 use ottla_storage::log::{AppendAt, FlushWork, Log, LogConfig, OpenLog, Origin};
 use rand::rngs::StdRng;
@@ -36,6 +36,18 @@ fn folder(index: usize) -> String {
     format!("t-{index}")
 }
 
+fn append(log: &mut Log, value: &[u8]) -> io::Result<()> {
+    let mut batch = BatchBuilder::new();
+    batch.append(1, None, Some(value), &[]);
+    let at = AppendAt {
+        leader_epoch: LeaderEpoch(0),
+        now_ms: 1,
+        origin: Origin::Client,
+    };
+    let appended = log.append(batch.build().unwrap(), &at);
+    appended.map(drop).map_err(io::Error::other)
+}
+
 impl Directory {
     fn new(logs: usize, size_bytes: u64) -> Directory {
         let disk = MemoryDisk::with_seed(size_bytes);
@@ -60,15 +72,7 @@ impl Directory {
     }
 
     fn append(&mut self, index: usize, value: &[u8]) -> io::Result<()> {
-        let mut batch = BatchBuilder::new();
-        batch.append(1, None, Some(value), &[]);
-        let at = AppendAt {
-            leader_epoch: LeaderEpoch(0),
-            now_ms: 1,
-            origin: Origin::Client,
-        };
-        let appended = self.logs[index].append(batch.build().unwrap(), &at);
-        appended.map_err(io::Error::other)?;
+        append(&mut self.logs[index], value)?;
         let segment = format!("{}/00000000000000000000.log", folder(index));
         self.written[index] = read_file(&self.disk, &segment, u64::MAX)?;
         Ok(())
@@ -446,6 +450,31 @@ fn a_folder_that_was_removed_after_a_crash_is_reported() {
         assert_eq!(replayed.incomplete.contains("t-0"), is_recycled);
         assert_eq!(replayed.recreated.contains("t-0"), !is_recycled);
     }
+}
+
+#[test]
+fn on_a_real_disk_the_journal_takes_no_more_logs_than_can_stay_open() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = Arc::new(RealDisk::open(root.path(), &Budget::new(16, 16)).unwrap());
+    let journal = Arc::new(Journal::new(disk.clone()));
+    journal.set_size_bytes(LARGE);
+    let mut logs = Vec::new();
+    let mut taken = 0;
+    for index in 0..20 {
+        let (name, config) = (folder(index), LogConfig::default());
+        let mut log = Log::create(disk.clone(), &name, TopicId::ZERO, config).unwrap();
+        log.use_journal(Arc::clone(&journal));
+        append(&mut log, b"x").unwrap();
+        if let Some(mut work) = log.begin_journal_flush(u32::MAX) {
+            FlushWork::commit(&journal, &mut [&mut work]).unwrap();
+            taken += u32::from(work.is_journaled());
+            log.finish_flush(work, Ok(()));
+        }
+        logs.push(log);
+    }
+    assert_eq!(taken, 14);
+    logs[0].sync_everything().unwrap();
+    assert!(logs[19].begin_journal_flush(u32::MAX).is_some());
 }
 
 /// All files of the partitions, with their bytes.
