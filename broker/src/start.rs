@@ -20,6 +20,7 @@ mod directories;
 mod ending;
 mod followers;
 mod leaders;
+mod memory;
 mod secured;
 mod signing_keys;
 pub mod state;

@@ -172,6 +172,13 @@ fn after_a_power_cut_the_storage_commands_find_the_records_in_the_journal() -> R
         .lines()
         .filter(|line| line.contains(r#""partition":"t-0""#));
     ensure!(records.count() == acknowledged, "{dumped}");
+    let away = data.join("away");
+    std::fs::rename(&journal, &away)?;
+    for command in ["check", "repair"] {
+        let refused = storage(&[command], &data).expect_err("the journal is missing");
+        ensure!(refused.to_string().contains("file is missing"), "{refused}");
+    }
+    std::fs::rename(&away, &journal)?;
     let planned = storage(&["repair", "--dry-run"], &data)?;
     ensure!(planned.contains("restored from the journal") && journal.exists());
     storage(&["repair"], &data)?;

@@ -264,8 +264,9 @@ pub struct Config {
     pub tail_memory_bytes: u64,
     /// Budget of open segment files; 0: derived from the process's descriptor limit.
     pub max_open_files: usize,
-    /// What may wait for the disk of one log directory before producers are slowed.
-    pub dirty_max_bytes: u64,
+    /// What may wait for the disk of one log directory before producers are slowed; `None`: by the
+    /// size of the memory.
+    pub dirty_max_bytes: Option<u64>,
     /// Of the write-ahead journal of each log directory; 0: there is none.
     pub journal_bytes: u64,
     /// Between the starts of two commits to a journal, at least.
@@ -414,7 +415,7 @@ impl Config {
             io_threads: 0,
             tail_memory_bytes: 0,
             max_open_files: 0,
-            dirty_max_bytes: 0,
+            dirty_max_bytes: None,
             journal_bytes: 0,
             journal_interval_ms: 0,
             record_limits: RecordLimits::default(),

@@ -35,6 +35,10 @@ use space::Space;
 pub use space::{NoRoom, Room};
 pub use watchdog::{PROBE_INTERVAL, Watchdog};
 
+const DIRTY_BYTES_MIN: u64 = 256 << 20;
+/// A clean stop must write it, also on a slow disk.
+const DIRTY_BYTES_MAX: u64 = 1 << 30;
+
 /// One directory that holds logs.
 pub struct LogDir {
     /// As configured: for people and for DescribeLogDirs.
@@ -398,8 +402,11 @@ impl LogDirs {
         self.dirs.iter().find(|dir| !dir.is_online())
     }
 
-    /// How much may wait for the disk of each.
-    pub fn limit_dirty(&self, bytes: u64) {
+    /// How much may wait for the disk of each. Without a configured number they share a tenth of
+    /// the memory, which is half of what makes the kernel hold up every writer.
+    pub(crate) fn limit_dirty(&self, configured: Option<u64>, memory_bytes: u64) {
+        let share = memory_bytes / 10 / self.dirs.len() as u64;
+        let bytes = configured.unwrap_or_else(|| share.clamp(DIRTY_BYTES_MIN, DIRTY_BYTES_MAX));
         self.dirs.iter().for_each(|dir| dir.dirty.set_limit(bytes));
     }
 
@@ -509,6 +516,20 @@ mod tests {
         assert_eq!(counts(), [3, 3, 2], "0 to 2, then the first of two equals");
         drop(seats);
         assert_eq!(counts(), [0, 0, 0]);
+    }
+
+    #[test]
+    fn the_budget_of_dirty_bytes_follows_the_memory_unless_it_is_configured() {
+        let dirs = dirs(2);
+        let mut share = crate::dirty::DirtyShare::new(&dirs.nowhere().dirty);
+        share.appended(400 << 20);
+        let is_spent = |configured, memory_bytes| {
+            dirs.limit_dirty(configured, memory_bytes);
+            share.is_spent()
+        };
+        assert!(is_spent(None, 0) && is_spent(None, 6 << 30));
+        assert!(!is_spent(None, 10 << 30));
+        assert!(is_spent(Some(1), 10 << 30));
     }
 
     #[test]

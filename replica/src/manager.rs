@@ -2,7 +2,7 @@
 //!
 //! It knows no tokio, no files and no clocks; whoever builds it hands in the seams.
 
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -89,6 +89,8 @@ pub struct ReplicaManager {
     /// How large a segment is before zeros are written ahead of small syncs; smaller in the
     /// simulator.
     pub zeros_from_bytes: AtomicU32,
+    /// Of the machine; 0 while nobody has said.
+    memory_bytes: AtomicU64,
     tenants: OnceLock<Box<dyn Tenants>>,
     ended: OnceLock<String>,
     on_end: OnceLock<OnEnd>,
@@ -115,7 +117,7 @@ impl ReplicaManager {
         let tail_bytes = usize::try_from(config.tail_memory_bytes).unwrap_or(usize::MAX);
         let node_id = BrokerId(config.node_id);
         let live = live_config(&config, node_id, &seams.image);
-        seams.log_dirs.limit_dirty(live.dirty_max_bytes);
+        seams.log_dirs.limit_dirty(live.dirty_max_bytes, 0);
         seams.log_dirs.cordon(&live.cordoned_log_dirs);
         let flush = FlushQueue::new(
             Arc::clone(&seams.clock),
@@ -147,6 +149,7 @@ impl ReplicaManager {
             strays: Strays::default(),
             tail_budget: TailBudget::new(tail_bytes),
             zeros_from_bytes: AtomicU32::new(ZEROS_FROM_BYTES),
+            memory_bytes: AtomicU64::new(0),
             tenants: OnceLock::new(),
             ended: OnceLock::new(),
             on_end: OnceLock::new(),
@@ -159,6 +162,13 @@ impl ReplicaManager {
             dir.journal.set_salt(replicas.rng.lock().random());
         }
         replicas
+    }
+
+    /// Says how much memory the broker and its page cache may have.
+    pub fn set_memory_bytes(&self, bytes: u64) {
+        self.memory_bytes.store(bytes, Ordering::Relaxed);
+        self.log_dirs
+            .limit_dirty(self.live_config().dirty_max_bytes, bytes);
     }
 
     /// Turns the journals on once the cluster's level allows them. Those of the last run must have
@@ -230,7 +240,9 @@ impl ReplicaManager {
     /// Takes over what `image` sets for this broker or for all of them.
     pub(crate) fn configure(&self, image: &MetadataImage) {
         let live = live_config(&self.config, self.node_id, image);
-        self.log_dirs.limit_dirty(live.dirty_max_bytes);
+        let memory_bytes = self.memory_bytes.load(Ordering::Relaxed);
+        self.log_dirs
+            .limit_dirty(live.dirty_max_bytes, memory_bytes);
         self.log_dirs.cordon(&live.cordoned_log_dirs);
         self.live.store(live);
     }

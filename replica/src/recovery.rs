@@ -428,6 +428,9 @@ fn replay_journal(dir: &LogDir) -> std::io::Result<Replayed> {
         let (file, bytes) = (&block.path, block.bytes);
         tracing::error!(log_dir, file, ?bytes, "the journal was damaged");
     }
+    for file in &replayed.missing {
+        tracing::error!(log_dir, file, "a file of the journal is missing");
+    }
     if replayed.has_losses() {
         trust::mark_suspect(dir);
     }

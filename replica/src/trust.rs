@@ -100,7 +100,7 @@ impl JournalEvidence {
         folder: &str,
     ) -> JournalEvidence {
         JournalEvidence {
-            is_damaged: journals.clone().any(|one| !one.damaged.is_empty()),
+            is_damaged: journals.clone().any(|one| one.is_damaged()),
             is_incomplete: journals.clone().any(|one| one.incomplete.contains(folder)),
             made_folder: journals.clone().any(|one| one.recreated.contains(folder)),
         }
@@ -130,7 +130,7 @@ impl LogEvidence<'_> {
         } else if is_short {
             Some("its log ends before the offset that the checkpoint file says was on the disk")
         } else if self.journal.is_damaged {
-            Some("the journal of its log directory was damaged")
+            Some("the journal of its log directory was damaged or removed")
         } else if self.journal.is_incomplete {
             Some("its files end before records that the journal has for it")
         } else {

@@ -50,8 +50,8 @@ pub const COMMIT_BYTES_MAX: u64 = 4 << 20;
 /// A release with this bound covers all segments of a log.
 pub const ALL_SEGMENTS: Offset = Offset(i64::MAX);
 
-/// The journal takes at most this fraction of a small disk.
-const DISK_FRACTION: u64 = 16;
+/// The files take at most this fraction of a small disk, and reserve as much again.
+const DISK_FRACTION: u64 = 32;
 
 /// What a log and the journal tell each other without a lock.
 #[derive(Default)]
@@ -176,6 +176,13 @@ impl Journal {
         for (append, _) in appends.iter().zip(&taken).filter(|(_, taken)| **taken) {
             active.covered.add(append);
         }
+        if active
+            .file
+            .reserve(block, active.covered.overhead_bytes())
+            .is_err()
+        {
+            return Ok(committed);
+        }
         match active.file.append(block, step_bytes) {
             Ok(written_bytes) => {
                 (committed.taken, committed.written_bytes) = (taken, written_bytes)
@@ -283,13 +290,8 @@ impl Journal {
         self.recycle_while(|writer| writer.active.is_some() || writer.sealed.is_some())?;
         let mut writer = self.writer.lock();
         writer.spares.clear();
-        for path in &FILES[..writer.files_made] {
-            crate::log::remove_if_there(&*self.disk, path)?;
-        }
-        match std::mem::take(&mut writer.files_made) {
-            0 => Ok(()),
-            _ => self.disk.sync_dir(""),
-        }
+        let mut made = FILES[..std::mem::take(&mut writer.files_made)].iter();
+        made.try_for_each(|path| file::remove(&*self.disk, path, None))
     }
 
     fn file_bytes(&self, writer: &Writer) -> u64 {
@@ -333,7 +335,7 @@ impl Journal {
         let before = writer.sealed.as_ref().map_or(0, |one| one.file.sequence());
         let path = FILES[writer.files_made];
         let file = JournalFile::create(&*self.disk, path, self.identity(before + 1));
-        let file = file.inspect_err(|_| drop(self.disk.remove(path)))?;
+        let file = file.inspect_err(|_| drop(file::remove(&*self.disk, path, None)))?;
         writer.files_made += 1;
         Ok(file)
     }

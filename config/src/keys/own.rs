@@ -74,14 +74,14 @@ pub(super) const KEYS: &[Key] = &[
     .sets(|c, v| c.record_limits.ratio = v.integer().unsigned_abs()),
     long(
         "ottla.dirty.max.bytes",
-        "268435456",
+        "-1",
         "Most bytes per log directory that classes interval and memory may have waiting for the \
          disk; beyond, a batch is answered when it is on the disk, so that producers go at its \
-         speed.",
+         speed. With -1 the directories share a tenth of the memory, 256 MiB to 1 GiB each.",
     )
-    .at_least(0)
+    .at_least(-1)
     .cluster_wide()
-    .sets(|c, v| c.dirty_max_bytes = v.integer().unsigned_abs()),
+    .sets(|c, v| c.dirty_max_bytes = u64::try_from(v.integer()).ok()),
     long(
         "ottla.disk.reject.free.bytes",
         "-1",
@@ -151,7 +151,7 @@ pub(super) const KEYS: &[Key] = &[
         "ottla.journal.bytes",
         "134217728",
         "Most bytes of the write-ahead journal of each log directory, which lets one sync serve all \
-         its partitions; at most a sixteenth of the disk. With 0 each partition is synced by itself.",
+         its partitions; at most 1/32 of the disk. With 0 each partition is synced by itself.",
     )
     .at_least(0)
     .cluster_wide()

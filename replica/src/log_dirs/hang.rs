@@ -14,6 +14,9 @@ use std::time::Duration;
 
 use crate::sync::{AtomicBool, AtomicU32, AtomicUsize, Condvar, Mutex, MutexGuard};
 
+/// Together about 50 microseconds.
+const SPINS: u32 = 16;
+const PAUSES_OF_A_SPIN: u32 = 128;
 /// A wait is cut into pieces: whoever waits beside the one who gave up first gives up as well.
 const PIECE: Duration = Duration::from_millis(10);
 
@@ -146,6 +149,14 @@ impl Hang {
 
     #[cold]
     fn wait_for<'a, T>(&self, mutex: &'a Mutex<T>) -> Option<MutexGuard<'a, T>> {
+        // Most holders are in one short write. The lock itself soon yields the core, and where all
+        // cores are busy the thread and its connections then wait for milliseconds.
+        for _ in 0..SPINS {
+            (0..PAUSES_OF_A_SPIN).for_each(|_| std::hint::spin_loop());
+            if let Some(guard) = mutex.try_lock() {
+                return Some(guard);
+            }
+        }
         let patience = self.patience.load(SeqCst);
         if patience == 0 {
             return Some(mutex.lock());

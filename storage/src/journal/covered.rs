@@ -15,6 +15,9 @@ use crate::log::sync_partition_metadata;
 /// what other programs have written there, so a few logs are synced one by one.
 const SINGLY_MAX: usize = 16;
 
+/// What a log needs beside its batches: a folder, `partition.metadata` and a part of a block.
+const LOG_BYTES: u64 = 12 << 10;
+
 /// By folder.
 #[derive(Clone, Default)]
 pub(super) struct Covered(BTreeMap<Arc<str>, CoveredLog>);
@@ -66,6 +69,11 @@ impl Covered {
                 self.0.remove(folder);
             }
         }
+    }
+
+    /// The room that a replay may need beside that of the batches.
+    pub(super) fn overhead_bytes(&self) -> u64 {
+        self.0.len() as u64 * LOG_BYTES
     }
 
     /// A folder in which a sync has failed.

@@ -2,14 +2,16 @@
 //!
 //! Its first block has no records and names the current use of the file. A sync of bytes that
 //! overwrite others need not write the file's metadata, so the file grows in steps of zeros, and
-//! keeps its length when it is recycled.
+//! keeps its length when it is recycled. Behind its end it reserves the room that a replay needs:
+//! a power cut takes the unwritten segments' room, and others may fill the disk before the start.
+//! An empty marker beside it tells a start that the file must be there.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use super::format::{Block, Identity, PAGE_BYTES};
 use crate::disk::{Disk, DiskFile};
-use crate::log::open_or_create;
+use crate::log::{open_or_create, remove_if_there};
 
 /// The longest step of zeros. The commit that brings them waits for them.
 const STEP_BYTES_MAX: u64 = 256 << 10;
@@ -27,6 +29,23 @@ pub(super) struct JournalFile {
     /// Where the next block goes.
     position: u64,
     len_bytes: u64,
+    reserved_bytes: u64,
+}
+
+/// It is there only while the file of the journal is.
+pub(super) fn marker(path: &str) -> String {
+    format!(".{path}.exists")
+}
+
+/// Removes a file of the journal, or gives it another name.
+pub(super) fn remove(disk: &dyn Disk, path: &str, kept_as: Option<&str>) -> io::Result<()> {
+    remove_if_there(disk, &marker(path))?;
+    disk.sync_dir("")?;
+    match kept_as {
+        Some(name) if disk.exists(path)? => disk.rename(path, name)?,
+        _ => remove_if_there(disk, path)?,
+    }
+    disk.sync_dir("")
 }
 
 impl JournalFile {
@@ -40,6 +59,7 @@ impl JournalFile {
             identity,
             position: 0,
             len_bytes: 0,
+            reserved_bytes: 0,
         };
         created.file.set_direct(true);
         match created.restart(identity) {
@@ -50,6 +70,8 @@ impl JournalFile {
             }
             other => other?,
         }
+        disk.sync_dir("")?;
+        open_or_create(disk, &marker(path))?;
         disk.sync_dir("")?;
         Ok(created)
     }
@@ -73,11 +95,28 @@ impl JournalFile {
         }
     }
 
+    /// Reserves room for a replay of all blocks, this one included. The next sync saves that.
+    pub(super) fn reserve(&mut self, block: &Block, overhead_bytes: u64) -> io::Result<()> {
+        let end = self.position + block.size_bytes();
+        let needed = self.len_bytes.max(end + end.min(STEP_BYTES_MAX)) + end + overhead_bytes;
+        if needed <= self.reserved_bytes {
+            return Ok(());
+        }
+        let wanted = needed + needed / 8;
+        if let Err(error) = self.file.preallocate(wanted) {
+            // A failure may have released what earlier blocks rely on.
+            let _ = self.file.preallocate(self.reserved_bytes);
+            return Err(error);
+        }
+        self.reserved_bytes = wanted;
+        Ok(())
+    }
+
     /// Writes and syncs a block, and answers how many bytes it wrote. Where the file must grow,
     /// up to `step_bytes` of zeros follow.
     pub(super) fn append(&mut self, block: &mut Block, step_bytes: u64) -> Result<u64, WriteError> {
         let end = self.position + block.size_bytes();
-        let step_bytes = step_bytes.min(STEP_BYTES_MAX);
+        let step_bytes = step_bytes.min(STEP_BYTES_MAX).min(end);
         // Beside a large block the metadata costs little.
         let zeros_bytes = match end > self.len_bytes && block.size_bytes() < step_bytes / 4 {
             true => step_bytes - step_bytes % PAGE_BYTES as u64,

@@ -12,6 +12,7 @@ use ottla_protocol::types::Offset;
 use super::covered::Covered;
 use super::format::Place;
 use super::read::{DamagedBlock, Record, files_in_order, records};
+use super::{FILES, file};
 use crate::disk::{Disk, DiskFile, OverlayDisk};
 use crate::layout::{LayoutError, SegmentFile, read_partition_metadata};
 use crate::log::write_partition_metadata;
@@ -33,17 +34,31 @@ pub struct Replayed {
     pub incomplete: BTreeSet<String>,
     /// With these any log of the directory may have lost records.
     pub damaged: Vec<DamagedBlock>,
+    /// Files of the journal that somebody has removed; the same holds for these.
+    pub missing: Vec<&'static str>,
 }
 
 impl Replayed {
     /// Whether records are known to be lost, or may be.
     pub fn has_losses(&self) -> bool {
-        !(self.incomplete.is_empty() && self.damaged.is_empty())
+        self.is_damaged() || !self.incomplete.is_empty()
+    }
+
+    /// Whether any log may have lost records.
+    pub fn is_damaged(&self) -> bool {
+        !(self.damaged.is_empty() && self.missing.is_empty())
     }
 }
 
 /// Replays the journal and syncs the segments. The journal stays until [`remove_replayed`].
 pub fn replay(disk: &dyn Disk) -> io::Result<Replayed> {
+    for path in FILES {
+        if disk.exists(path)? {
+            // Gives the segments the room that was reserved for them; on a read-only disk none.
+            let file = disk.open(path)?;
+            let _ = file.trim(file.len_bytes()?);
+        }
+    }
     let replay = Replay::run(disk)?;
     replay.covered.sync(disk)?;
     Ok(replay.replayed)
@@ -59,12 +74,9 @@ pub fn preview(disk: Arc<dyn Disk>) -> io::Result<(OverlayDisk, Replayed)> {
 /// Removes the files of a journal that was replayed; after losses they are kept under other names.
 pub fn remove_replayed(disk: &dyn Disk, replayed: &Replayed) -> io::Result<()> {
     // One by one: the older file must not outlive the releases in the newer one.
-    for path in &replayed.files {
-        match replayed.has_losses() {
-            true => disk.rename(path, &format!("{path}{SALVAGED_SUFFIX}"))?,
-            false => disk.remove(path)?,
-        }
-        disk.sync_dir("")?;
+    for path in replayed.files.iter().chain(&replayed.missing) {
+        let salvaged = format!("{path}{SALVAGED_SUFFIX}");
+        file::remove(disk, path, replayed.has_losses().then_some(&salvaged))?;
     }
     Ok(())
 }
@@ -98,6 +110,9 @@ impl Releases {
             }
             replayed.damaged.extend(damaged);
         }
+        if !replayed.missing.is_empty() {
+            releases.known_from = u64::MAX;
+        }
         Ok(releases)
     }
 
@@ -123,6 +138,11 @@ impl<'a> Replay<'a> {
             found: Vec::new(),
         };
         replay.replayed.files = files_in_order(disk)?;
+        for path in FILES {
+            if !replay.replayed.files.contains(&path) && disk.exists(&file::marker(path))? {
+                replay.replayed.missing.push(path);
+            }
+        }
         let (releases, mut number) = (Releases::find(disk, &mut replay.replayed)?, 0);
         for path in replay.replayed.files.clone() {
             records(disk, path, &mut |_, record| {

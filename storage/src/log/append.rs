@@ -18,6 +18,8 @@ use crate::disk::DiskFile;
 
 /// Dirty data is handed to write-back in pieces of this size.
 const WRITE_BACK_BYTES: u32 = 8 << 20;
+/// One call for a whole piece takes milliseconds, and appends to the file may wait for it.
+const WRITE_BACK_STEP_BYTES: u64 = 1 << 20;
 
 /// Who appends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +80,12 @@ impl WriteBack {
 
     /// Starts the write-back; for a thread that may block. A hint: failures show at the sync.
     pub fn start(&self) -> io::Result<()> {
-        self.file.start_write_back(self.range.clone())
+        let Range { start, end } = self.range;
+        let mut steps = (start..end).step_by(WRITE_BACK_STEP_BYTES as usize);
+        steps.try_for_each(|from| {
+            let until = end.min(from + WRITE_BACK_STEP_BYTES);
+            self.file.start_write_back(from..until)
+        })
     }
 
     /// Waits until it is over.

@@ -33,7 +33,7 @@ pub use expired::Kept;
 pub use format::{Edge, Heritage, Removals, Span};
 pub use shrink::Shrinking;
 pub use timeline::{Reached, Timeline};
-pub(super) use window::close_window;
+pub(super) use window::{close_window, compacted_below};
 
 /// What the state of a topic needs to know of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

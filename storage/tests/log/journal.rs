@@ -340,6 +340,37 @@ fn a_disk_that_runs_full_at_any_byte_loses_nothing() {
 }
 
 #[test]
+fn a_replay_finds_room_on_a_disk_that_others_have_filled() {
+    const AMPLE_BYTES: u64 = 1 << 30;
+    for (logs, rounds) in [(1, 3), (3, 40), (60, 5)] {
+        let mut directory = Directory::new(logs, LARGE);
+        directory.disk.set_capacity_bytes(Some(AMPLE_BYTES));
+        directory.rounds(rounds).unwrap();
+        directory.crash(Crash::PowerLossOfAllUnsynced);
+        let used_bytes = AMPLE_BYTES - directory.disk.free_bytes().unwrap();
+        directory.disk.set_capacity_bytes(Some(used_bytes));
+        assert!(!directory.reopen("no room").restored_bytes.is_empty());
+    }
+}
+
+#[test]
+fn a_file_of_the_journal_that_was_removed_is_reported() {
+    for path in FILES {
+        let mut directory = Directory::new(1, SIZES_BYTES[1]);
+        while !directory.disk.exists(FILES[1]).unwrap() {
+            directory.append(0, b"x").unwrap();
+            directory.flush().unwrap();
+            directory.journaling.journal.seal();
+        }
+        directory.crash(Crash::PowerLossOfAllUnsynced);
+        directory.disk.remove(path).unwrap();
+        assert!(directory.open().has_losses(), "{path}");
+        directory.crash(Crash::PowerLossOfAllUnsynced);
+        assert!(!directory.open().has_losses(), "it is told once");
+    }
+}
+
+#[test]
 fn a_failed_sync_of_the_journal_acknowledges_nothing_and_ends_its_use() {
     for crash in crashes(8) {
         let mut directory = Directory::new(2, LARGE);
@@ -462,7 +493,8 @@ fn on_a_real_disk_the_journal_takes_no_more_logs_than_can_stay_open() {
     let mut taken = 0;
     for index in 0..20 {
         let (name, config) = (folder(index), LogConfig::default());
-        let mut log = Log::create(disk.clone(), &name, TopicId::ZERO, config).unwrap();
+        let mut log =
+            Log::create(disk.clone(), &name, TopicId(Uuid::from_u128(7)), config).unwrap();
         log.use_journal(Arc::clone(&journal));
         append(&mut log, b"x").unwrap();
         if let Some(mut work) = log.begin_journal_flush(u32::MAX) {

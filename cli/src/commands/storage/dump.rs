@@ -54,6 +54,7 @@ pub(crate) fn run(args: &DumpArgs, output: OutputFormat) -> Outcome {
     for path in &args.paths {
         let (root, name) = split(path)?;
         let disk = open(&root)?;
+        journal::hint_at(&root);
         let files = match &name {
             Some(name) => vec![name.clone()],
             None => dump::files(&*disk, "").map_err(|error| disk_fault(&error))?,

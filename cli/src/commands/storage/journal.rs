@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_cluster_client::fault::Outcome;
+use ottla_cluster_client::fault::{Exit, Fault, Outcome};
 use ottla_storage::disk::{Disk, write_file_atomically};
 use ottla_storage::journal::{self, Replayed};
 use ottla_storage::layout::SUSPECT_MARKER;
@@ -18,6 +18,22 @@ pub(super) fn preview(directory: &mut Directory) -> Outcome<Replayed> {
         directory.disk = Arc::new(overlay);
     }
     Ok(replayed)
+}
+
+/// After a repair no start would report these losses, so the operator must accept them.
+pub(super) fn refuse_losses(directory: &Directory) -> Outcome {
+    let previewed = journal::preview(Arc::clone(&directory.disk));
+    let (_, replayed) = previewed.map_err(|error| disk_fault(&error))?;
+    let mut found = findings(&replayed).into_iter();
+    let Some((_, lost)) = found.find(|(_, one)| one.severity == Severity::Damage) else {
+        return Ok(());
+    };
+    let what = "the journal cannot be replayed whole, and nothing was changed";
+    let fault = Fault::new("E1506", Exit::Unhealthy, what).why(lost.to_string());
+    Err(fault.hint(
+        "a start of the broker replays the rest and reports the loss; --skip-damaged or --truncate \
+         does that now, without a later report",
+    ))
 }
 
 /// Replays and removes the journal, which would undo a repair.
@@ -58,5 +74,10 @@ pub(super) fn findings(replayed: &Replayed) -> Vec<(&str, Finding)> {
         let bytes = Some(block.bytes);
         ("-", finding(&block.path, Severity::Damage, bytes, what))
     });
-    restored.chain(incomplete).chain(damaged).collect()
+    let missing = replayed.missing.iter().map(|path| {
+        let what = "the file is missing: any partition may lack its last records".to_owned();
+        ("-", finding(path, Severity::Damage, None, what))
+    });
+    let lost = incomplete.chain(damaged).chain(missing);
+    restored.chain(lost).collect()
 }

@@ -43,7 +43,10 @@ pub(crate) struct RepairArgs {
 pub(crate) fn run(args: &RepairArgs, output: OutputFormat) -> Outcome {
     let mut directory = Directory::lock_data(&args.dir)?;
     let mut table = table();
-    replay_journal(&mut directory, args.dry_run, &mut table)?;
+    if !(args.truncate || args.skip_damaged) {
+        journal::refuse_losses(&directory)?;
+    }
+    let restored = replay_journal(&mut directory, args.dry_run, &mut table)?;
     let disk: &dyn Disk = &*directory.disk;
     let partitions = directory.partitions(&args.topics)?;
     let checkpoints = Checkpoints::read(disk);
@@ -81,6 +84,11 @@ pub(crate) fn run(args: &RepairArgs, output: OutputFormat) -> Outcome {
     }
     table.print(output);
     let done = if args.dry_run { "would be" } else { "were" };
+    if restored > 0 {
+        say(&format!(
+            "the records of {restored} partitions {done} restored from the journal"
+        ));
+    }
     say(&format!(
         "{mended} of {} partitions {done} repaired",
         partitions.len()
@@ -107,8 +115,8 @@ fn unrepaired(refused: &[String], others: bool) -> Outcome {
     ))
 }
 
-/// For all partitions, whichever are to be repaired.
-fn replay_journal(directory: &mut Directory, dry_run: bool, table: &mut Table) -> Outcome {
+/// For all partitions, whichever are to be repaired; answers how many got records back.
+fn replay_journal(directory: &mut Directory, dry_run: bool, table: &mut Table) -> Outcome<usize> {
     let replayed = match dry_run {
         true => journal::preview(directory)?,
         false => journal::replay(&*directory.disk)?,
@@ -134,7 +142,7 @@ fn replay_journal(directory: &mut Directory, dry_run: bool, table: &mut Table) -
             json!(kept),
         ]);
     }
-    Ok(())
+    Ok(replayed.restored_bytes.len())
 }
 
 /// A checkpoint that cannot be read promises nothing; a start does without, and writes it anew.

@@ -8,7 +8,7 @@ use ottla_protocol::types::Offset;
 
 use super::format::Edge;
 use super::timeline::{Files, Timeline};
-use crate::disk::{Disk, write_file_atomically};
+use crate::disk::{Disk, read_file, write_file_atomically};
 use crate::log::checkpoint::open_or_create;
 use crate::log::error::LogError;
 
@@ -21,6 +21,13 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 pub(in crate::log) fn close_window(disk: &dyn Disk, dir: &str) -> Result<(), LogError> {
     let path = format!("{dir}/{AFTER_COMPACTION}");
     write_file_atomically(disk, &path, &[0]).map_err(|error| LogError::io(path, error))
+}
+
+/// How far a log that is not open was compacted; zero if its file does not say.
+pub(in crate::log) fn compacted_below(disk: &dyn Disk, dir: &str) -> Offset {
+    let bytes = read_file(disk, &format!("{dir}/{AFTER_COMPACTION}"), FILE_BYTES_MAX);
+    let edges = bytes.ok().and_then(|bytes| Edge::decode(&bytes));
+    edges.map_or(Offset::ZERO, |(edge, _)| edge.below)
 }
 
 impl Timeline {

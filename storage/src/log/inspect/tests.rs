@@ -233,3 +233,40 @@ fn each_derived_file_is_held_against_the_log() {
         assert_eq!(finding.severity, Severity::Derived, "{finding}");
     }
 }
+
+#[test]
+fn a_snapshot_from_before_the_first_segment_is_not_compared_with_the_log() {
+    let disk = MemoryDisk::new();
+    let mut log = sound(&disk);
+    let early = segments(&disk, ".snapshot")[0].clone();
+    let bytes = read_file(&disk, &early, 1 << 20).unwrap();
+    let log_start_offset = log.log_end_offset();
+    log.seal_active_segment(1_000).unwrap();
+    log.close().unwrap();
+    log.advance_log_start_offset(log_start_offset).unwrap();
+    let old = log.delete_segments_below_log_start().unwrap();
+    old.remove().unwrap();
+    crate::disk::write_file_atomically(&disk, &early, &bytes).unwrap();
+    let expected = Expected {
+        log_start_offset,
+        ..Expected::default()
+    };
+    let check = check_partition(&disk, "t-0", expected, &mut |_| {}).unwrap();
+    assert!(check.severity() <= Some(Severity::Note), "{check:?}");
+}
+
+#[test]
+fn the_window_tells_of_a_compaction_that_the_checkpoint_file_has_missed() {
+    let disk = MemoryDisk::new();
+    let log = sound(&disk);
+    let second = segments(&disk, ".log")[1].clone();
+    disk.open(&second).unwrap().truncate(0).unwrap();
+    let is_damaged = || checked(&disk, 0).severity() == Some(Severity::Damage);
+    assert!(is_damaged());
+    let edge = crate::log::Edge {
+        below: log.active_segment_base().unwrap(),
+        ..Default::default()
+    };
+    log.timeline().note_compaction(edge, Offset::ZERO).unwrap();
+    assert!(!is_damaged());
+}

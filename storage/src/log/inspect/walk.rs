@@ -16,6 +16,7 @@ use crate::disk::{Disk, read_file};
 use crate::layout::{self, SegmentFile};
 use crate::log::epochs::EpochHistory;
 use crate::log::error::{Fault, LogError};
+use crate::log::history::compacted_below;
 use crate::log::index::{self, AbortedTransaction, SegmentIndex};
 use crate::log::producers::{Producers, SOME_TIME, snapshot};
 use crate::log::scan::{Found, Scan, ScanError, WALK_BYTES};
@@ -46,6 +47,8 @@ pub(crate) struct Walk<'a> {
     told: u64,
     segments: Vec<(Offset, u64)>,
     snapshots: BTreeSet<Offset>,
+    /// Of the first segment.
+    start: Offset,
     /// The offset after the last batch.
     end: Offset,
     epochs: Vec<EpochRun>,
@@ -88,6 +91,12 @@ impl<'a> Walk<'a> {
         let start = segments
             .first()
             .map_or(expected.log_start_offset, |first| first.0);
+        // The checkpoint file learns of a compaction seconds after it, and the window before it.
+        let compacted_to = expected.compacted_to.max(compacted_below(disk, dir));
+        let expected = Expected {
+            compacted_to,
+            ..expected
+        };
         let mut walk = Walk {
             disk,
             dir,
@@ -97,6 +106,7 @@ impl<'a> Walk<'a> {
             told: 0,
             segments,
             snapshots,
+            start,
             end: start,
             epochs: Vec::new(),
             producers: Producers::default(),
@@ -499,8 +509,8 @@ impl<'a> Walk<'a> {
             let bytes = self.snapshot_bytes(offset);
             self.snapshots.remove(&offset);
             let path = path(self.dir, offset, SegmentFile::ProducerSnapshot);
-            // In a damaged log nobody can say what the state was.
-            let comparable = self.damaged.is_empty() && !self.gaps;
+            // In a damaged log, or before its first segment, nobody can say what the state was.
+            let comparable = self.damaged.is_empty() && !self.gaps && offset >= self.start;
             let problem = match bytes {
                 None => Some("the file cannot be read"),
                 Some(_) if reached.0 == i64::MAX && offset > self.end => {

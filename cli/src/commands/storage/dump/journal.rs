@@ -1,6 +1,7 @@
 //! A file of the write-ahead journal in `ottla storage dump`: a line for each batch and release.
 
 use std::io;
+use std::path::Path;
 
 use ottla_cluster_client::fault::Outcome;
 use ottla_protocol::batch::{BatchHeader, RecordBatchView};
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::super::directory::disk_fault;
 use super::{DumpArgs, Printer};
+use crate::output::say;
 
 const ENTRY: &[&str] = &[
     "position",
@@ -35,6 +37,17 @@ const RECORD: &[&str] = &[
 
 pub(super) fn is_journal(name: &str) -> bool {
     FILES.contains(&name.strip_suffix(SALVAGED_SUFFIX).unwrap_or(name))
+}
+
+/// For a partition's folder, whose segments are shown as they are.
+pub(super) fn hint_at(folder: &Path) {
+    let journal = folder.join("..").join(FILES[0]);
+    if journal.exists() {
+        say(&format!(
+            "after a power cut the last records may be only in the journal, {}",
+            journal.display()
+        ));
+    }
 }
 
 /// Whether the file is damaged.
