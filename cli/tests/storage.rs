@@ -32,9 +32,10 @@ fn produce(broker: &Broker, topic: &str, lines: &str) {
     assert!(child.wait().unwrap().success());
 }
 
-/// Twenty batches in one partition, and a broker that is gone without a word.
+/// Twenty batches in one partition, and a broker that is gone without a word. It has no journal,
+/// which would undo the damage that these tests do.
 fn directory(data: &Path) -> PathBuf {
-    let broker = Broker::start(data);
+    let broker = Broker::start_set(data, &["ottla.journal.bytes=0"]);
     assert!(
         broker
             .ottla(&["topic", "create", "orders", "-p", "1"])

@@ -136,7 +136,8 @@ fn commit_loses_nothing(partitions: i32, journal_bytes: u64, written: &str) -> R
     let sent = next.load(Ordering::Relaxed);
     ensure!(
         stored as u64 == sent,
-        "{stored} records are there of {sent} that were sent"
+        "{stored} records are there of {sent} that were sent: {}",
+        storage(&["dump", "-o", "csv"], &disk.path().join("data"))?
     );
     broker.stop()?;
     Ok(())

@@ -20,7 +20,8 @@ fn progress(broker: &Broker) -> Result<(u16, serde_json::Value)> {
 fn partitions_are_served_as_their_logs_are_opened_and_ready_tells_how_many() -> Result<()> {
     require!(STRACE);
     let folder = tempfile::tempdir()?;
-    let broker = Broker::start(Settings::new(folder.path())?)?;
+    // A replay would read the slow log before any is opened.
+    let broker = Broker::start(Settings::new(folder.path())?.with("ottla.journal.bytes", 0))?;
     let bootstrap = broker.bootstrap().to_owned();
     client::create_topic(&bootstrap, "t", 2, &[])?;
     for partition in 0..2 {

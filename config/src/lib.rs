@@ -181,6 +181,17 @@ pub struct MonitoringConfig {
     pub traces_sample_ratio: f64,
 }
 
+/// How appends get to the disk of each log directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskWrites {
+    /// What may wait for the disk before producers are slowed; `None`: by the size of the memory.
+    pub dirty_max_bytes: Option<u64>,
+    /// Of the write-ahead journal; 0: there is none.
+    pub journal_bytes: u64,
+    /// Between the starts of two commits to the journal, at least.
+    pub journal_interval_ms: u64,
+}
+
 /// Everything the broker reads from its configuration, typed. Fields carry the names of their keys;
 /// where Kafka says -1 for "no limit", the field is an `Option`.
 #[derive(Clone, Debug)]
@@ -264,13 +275,7 @@ pub struct Config {
     pub tail_memory_bytes: u64,
     /// Budget of open segment files; 0: derived from the process's descriptor limit.
     pub max_open_files: usize,
-    /// What may wait for the disk of one log directory before producers are slowed; `None`: by the
-    /// size of the memory.
-    pub dirty_max_bytes: Option<u64>,
-    /// Of the write-ahead journal of each log directory; 0: there is none.
-    pub journal_bytes: u64,
-    /// Between the starts of two commits to a journal, at least.
-    pub journal_interval_ms: u64,
+    pub disk_writes: DiskWrites,
     /// `ottla.decompression.max.bytes` and `.ratio`: how far a batch may expand.
     pub record_limits: RecordLimits,
     /// How long a write of durability class `interval` may stay unflushed.
@@ -415,9 +420,7 @@ impl Config {
             io_threads: 0,
             tail_memory_bytes: 0,
             max_open_files: 0,
-            dirty_max_bytes: None,
-            journal_bytes: 0,
-            journal_interval_ms: 0,
+            disk_writes: DiskWrites::default(),
             record_limits: RecordLimits::default(),
             durability_interval_ms: 0,
             state_memory_bytes: 0,

@@ -117,7 +117,9 @@ impl ReplicaManager {
         let tail_bytes = usize::try_from(config.tail_memory_bytes).unwrap_or(usize::MAX);
         let node_id = BrokerId(config.node_id);
         let live = live_config(&config, node_id, &seams.image);
-        seams.log_dirs.limit_dirty(live.dirty_max_bytes, 0);
+        seams
+            .log_dirs
+            .limit_dirty(live.disk_writes.dirty_max_bytes, 0);
         seams.log_dirs.cordon(&live.cordoned_log_dirs);
         let flush = FlushQueue::new(
             Arc::clone(&seams.clock),
@@ -168,20 +170,20 @@ impl ReplicaManager {
     pub fn set_memory_bytes(&self, bytes: u64) {
         self.memory_bytes.store(bytes, Ordering::Relaxed);
         self.log_dirs
-            .limit_dirty(self.live_config().dirty_max_bytes, bytes);
+            .limit_dirty(self.live_config().disk_writes.dirty_max_bytes, bytes);
     }
 
     /// Turns the journals on once the cluster's level allows them. Those of the last run must have
     /// been replayed.
     pub(crate) fn size_journals(&self, image: &MetadataImage) {
         let size_bytes = match Level::of(image) >= Level::JOURNAL {
-            true => self.live_config().journal_bytes,
+            true => self.live_config().disk_writes.journal_bytes,
             false => 0,
         };
         for dir in self.log_dirs.iter() {
             dir.journal.set_size_bytes(size_bytes);
         }
-        let interval = Duration::from_millis(self.live_config().journal_interval_ms);
+        let interval = Duration::from_millis(self.live_config().disk_writes.journal_interval_ms);
         self.flush.space_commits(interval);
     }
 
@@ -242,7 +244,7 @@ impl ReplicaManager {
         let live = live_config(&self.config, self.node_id, image);
         let memory_bytes = self.memory_bytes.load(Ordering::Relaxed);
         self.log_dirs
-            .limit_dirty(live.dirty_max_bytes, memory_bytes);
+            .limit_dirty(live.disk_writes.dirty_max_bytes, memory_bytes);
         self.log_dirs.cordon(&live.cordoned_log_dirs);
         self.live.store(live);
     }

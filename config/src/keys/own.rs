@@ -81,7 +81,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(-1)
     .cluster_wide()
-    .sets(|c, v| c.dirty_max_bytes = u64::try_from(v.integer()).ok()),
+    .sets(|c, v| c.disk_writes.dirty_max_bytes = u64::try_from(v.integer()).ok()),
     long(
         "ottla.disk.reject.free.bytes",
         "-1",
@@ -155,7 +155,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide()
-    .sets(|c, v| c.journal_bytes = v.integer().unsigned_abs()),
+    .sets(|c, v| c.disk_writes.journal_bytes = v.integer().unsigned_abs()),
     long(
         "ottla.journal.interval.ms",
         "0",
@@ -164,7 +164,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .between(0, 1_000)
     .cluster_wide()
-    .sets(|c, v| c.journal_interval_ms = v.integer().unsigned_abs()),
+    .sets(|c, v| c.disk_writes.journal_interval_ms = v.integer().unsigned_abs()),
     text(
         "ottla.log.format",
         "auto",

@@ -159,7 +159,7 @@ fn a_folder_that_goes_during_a_flush_is_a_failure_only_if_the_partition_is_still
     }
 }
 
-/// The syncs and the journal's bytes that it takes to flush a record of this size in each partition.
+/// The syncs and the journal's bytes of flushing a record of this size in each partition.
 fn cost(test: &TestReplicas, partitions: i32, record_bytes: usize) -> (u64, u64) {
     let before = test.replicas.metrics.snapshot();
     for index in 0..partitions {

@@ -122,6 +122,10 @@ impl Releases {
     }
 }
 
+fn in_folder(folder: &str, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{folder}: {error}"))
+}
+
 struct Replay<'a> {
     disk: &'a dyn Disk,
     covered: Covered,
@@ -149,7 +153,8 @@ impl<'a> Replay<'a> {
                 if let Record::Append { place, batches } = record
                     && !releases.voids(number, &place)
                 {
-                    replay.apply(&place, batches, number >= releases.known_from)?;
+                    let applied = replay.apply(&place, batches, number >= releases.known_from);
+                    applied.map_err(|error| in_folder(place.folder, &error))?;
                 }
                 number += 1;
                 Ok(())
@@ -165,7 +170,11 @@ impl<'a> Replay<'a> {
             return Ok(());
         };
         self.found.resize(batches.len(), 0);
-        let read = file.read_at(position, &mut self.found)?;
+        let read = match file.read_at(position, &mut self.found) {
+            // An unreadable sector is written anew.
+            Err(_) if may_overwrite => 0,
+            read => read?,
+        };
         let found = &self.found[..read];
         if found == batches {
             return Ok(());

@@ -273,8 +273,8 @@ impl Log {
         work.truncations != self.truncations
     }
 
-    /// [`Log::begin_flush`], and the files that let the next start trust everything up to here. Wanted every
-    /// few dozen megabytes, every few seconds, and after a roll.
+    /// [`Log::begin_flush`], and the files that let the next start trust everything up to here.
+    /// Wanted every few dozen megabytes, every few seconds, and after a roll.
     pub fn begin_checkpoint(&self) -> FlushWork {
         self.checkpoint_work(false)
     }

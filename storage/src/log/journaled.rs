@@ -45,7 +45,7 @@ impl Drop for Log {
 }
 
 impl Log {
-    /// From now on flushes may use this journal, which is that of the log's disk. The log is synced.
+    /// From now on flushes may use the journal of the log's disk. The log is synced.
     pub fn use_journal(&mut self, journal: Arc<Journal>) {
         self.durable = self.files_end();
         let state = Arc::default();

@@ -439,6 +439,16 @@ fn a_damaged_block_is_reported_and_the_journal_is_kept() {
 }
 
 #[test]
+fn a_replay_writes_over_batches_that_it_cannot_read() {
+    let mut directory = Directory::new(1, LARGE);
+    directory.rounds(3).unwrap();
+    directory.crash(Crash::Process);
+    let unreadable = Injection::once(Operation::Read, InjectedError::Io);
+    directory.disk.inject(unreadable.on(SEGMENT));
+    assert_eq!(directory.reopen("unreadable").restored_bytes.len(), 1);
+}
+
+#[test]
 fn a_damaged_first_block_costs_nothing() {
     let mut directory = Directory::new(1, LARGE);
     directory.rounds(4).unwrap();

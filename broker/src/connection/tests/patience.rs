@@ -66,7 +66,7 @@ fn a_client_that_waits_for_its_answer_is_not_idle() {
 fn requests_that_nobody_can_still_wait_for_do_not_keep_their_connection() {
     let mut wire = wire("commit");
     let unsynced = produce(-1, 0, &batch(&["a"]));
-    for _ in 1..IN_FLIGHT_MAX {
+    for _ in 1..IN_FLIGHT_MAX * REQUEST_WEIGHT {
         wire.send(9, &unsynced);
     }
     wire.sleep(10 * IDLE_MS);
