@@ -195,6 +195,26 @@ fn after_a_power_cut_the_storage_commands_find_the_records_in_the_journal() -> R
     Ok(())
 }
 
+#[test]
+fn a_broker_starts_after_a_power_cut_on_a_disk_that_another_program_has_filled() -> Result<()> {
+    require!(power::MOUNTS);
+    let folder = tempfile::tempdir()?;
+    let mut disk = Disk::new(folder.path())?;
+    let settings = settings(folder.path(), &disk)?.with("ottla.disk.reject.free.bytes", 0);
+    let broker = Broker::start(settings)?;
+    let bootstrap = broker.bootstrap().to_owned();
+    client::create_topic(&bootstrap, "t", 1, &[])?;
+    let (acknowledged, _) = produce_one_by_one(&broker, "t", Duration::ZERO, 10)?;
+    let settings = cut(broker, &mut disk)?;
+    let mut filler = Command::new("fallocate");
+    let filled = filler.args(["-l", "1G"]).arg(disk.path().join("filler"));
+    ensure!(!filled.output()?.status.success(), "the disk has room left");
+    let broker = Broker::start(settings)?;
+    ensure!(numbers(&bootstrap, "t", 0)?.len() == acknowledged);
+    broker.kill()?;
+    Ok(())
+}
+
 /// Produces one record after another for `run_for`, and until the broker has synced `syncs` times.
 /// Returns how many were acknowledged, and how many of those before the last sync began.
 fn produce_one_by_one(

@@ -41,7 +41,7 @@ use crate::sync::{AtomicUsize, Mutex};
 use journal::Due;
 use queue::Queue;
 
-/// How often it is told that descriptors are scarce.
+/// How often it is told that descriptors or room are scarce.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// Work that may wait for the disk.
@@ -99,7 +99,7 @@ pub struct FlushQueue {
     dirs: LogDirs,
     /// Threads that share a line.
     threads: AtomicUsize,
-    /// When it was last told that descriptors are scarce.
+    /// When it was last told that descriptors or room are scarce.
     told_scarce: Mutex<Option<Instant>>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
@@ -369,6 +369,15 @@ impl FlushQueue {
         }
     }
 
+    fn is_time_to_tell(&self) -> bool {
+        let (mut told, now) = (self.told_scarce.lock(), self.clock.now());
+        let is_time = told.is_none_or(|at| now.saturating_duration_since(at) >= TELL_EVERY);
+        if is_time {
+            *told = Some(now);
+        }
+        is_time
+    }
+
     fn failed(&self, partition: &Partition, error: &std::io::Error) {
         if !is_out_of_descriptors(error) {
             partition.log_dir().report("a sync", error);
@@ -378,10 +387,7 @@ impl FlushQueue {
             );
             return;
         }
-        let now = self.clock.now();
-        let mut told = self.told_scarce.lock();
-        if told.is_none_or(|at| now.saturating_duration_since(at) >= TELL_EVERY) {
-            *told = Some(now);
+        if self.is_time_to_tell() {
             tracing::warn!(
                 partition = ?partition, %error,
                 "no descriptor was left for a sync: it is tried again, and producers wait; raise \

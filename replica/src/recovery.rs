@@ -44,10 +44,13 @@ pub enum RecoveryError {
     #[error("the log directory cannot be listed: {0}")]
     List(#[source] std::io::Error),
     #[error(
-        "the journal of the log directory cannot be replayed; do not remove it, as it may have the \
-         only copy of acknowledged records: {0}"
+        "the journal of {path} may have the only copy of acknowledged records, and cannot be \
+         replayed; make room or mend the disk, and start again: {source}"
     )]
-    Journal(#[source] std::io::Error),
+    Journal {
+        path: Arc<str>,
+        source: std::io::Error,
+    },
 }
 
 /// One partition to open.
@@ -485,7 +488,10 @@ fn look_at(
     let disk = &*dir.disk;
     let evidence = DirEvidence::read(replicas, dir).map_err(RecoveryError::List)?;
     let clean = layout::take_clean_shutdown(disk)?;
-    let replayed = replay_journal(dir).map_err(RecoveryError::Journal)?;
+    let replayed = replay_journal(dir).map_err(|source| RecoveryError::Journal {
+        path: Arc::clone(&dir.path),
+        source,
+    })?;
     let clean = clean && replayed.restored_bytes.is_empty();
     let synced = !clean && sync_once(disk);
     let (folders, futures) = sort_out(replicas, image, dir)?;

@@ -163,6 +163,11 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Reserves space for the first `len_bytes`; the length stays as it is. All or nothing: a full
     /// disk takes nothing, and space reserved before may be released. Never beside a write.
     fn preallocate(&self, len_bytes: u64) -> io::Result<()>;
+    /// The same, but a failure keeps what was reserved before, and perhaps a part of the rest. Only
+    /// for a pinned file.
+    fn preallocate_more(&self, len_bytes: u64) -> io::Result<()> {
+        self.preallocate(len_bytes)
+    }
     /// Cuts or extends (with zeroes) to `len_bytes`; releases space reserved beyond it.
     fn truncate(&self, len_bytes: u64) -> io::Result<()>;
     /// The same where nobody was ever shown a byte of what is cut off: views need no care.

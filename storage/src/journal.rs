@@ -39,6 +39,7 @@ use file::{JournalFile, WriteError};
 pub use format::Place;
 use format::{Block, Identity};
 pub use read::{DamagedBlock, Record, records};
+pub(crate) use replay::release_reserve;
 pub use replay::{Replayed, SALVAGED_SUFFIX, preview, remove_replayed, replay};
 
 /// The files of the journal, in the root of a log directory.
@@ -85,6 +86,8 @@ pub struct Committed {
     pub(crate) taken: Vec<bool>,
     /// With headers and padding.
     pub written_bytes: u64,
+    /// Why the journal could not be written, so that it took none.
+    pub write_error: Option<io::Error>,
     /// A file was sealed: somebody should call [`Journal::recycle`].
     pub sealed: bool,
 }
@@ -161,7 +164,11 @@ impl Journal {
             sealed: self.is_full(&writer) && writer.seal(),
             ..Committed::default()
         };
-        if self.is_full(&writer) || self.activate(&mut writer).is_err() {
+        if self.is_full(&writer) || writer.is_stopped {
+            return Ok(committed);
+        }
+        if let Err(error) = self.activate(&mut writer) {
+            committed.write_error = Some(error);
             return Ok(committed);
         }
         let step_bytes = self.file_bytes(&writer) / 4;
@@ -176,18 +183,13 @@ impl Journal {
         for (append, _) in appends.iter().zip(&taken).filter(|(_, taken)| **taken) {
             active.covered.add(append);
         }
-        if active
-            .file
-            .reserve(block, active.covered.overhead_bytes())
-            .is_err()
-        {
-            return Ok(committed);
-        }
-        match active.file.append(block, step_bytes) {
+        let reserved = active.file.reserve(block, active.covered.overhead_bytes());
+        let reserved = reserved.map_err(WriteError::Write);
+        match reserved.and_then(|()| active.file.append(block, step_bytes)) {
             Ok(written_bytes) => {
                 (committed.taken, committed.written_bytes) = (taken, written_bytes)
             }
-            Err(WriteError::Write(_)) => {}
+            Err(WriteError::Write(error)) => committed.write_error = Some(error),
             Err(WriteError::Sync(error)) => {
                 writer.is_stopped = true;
                 return Err(error);

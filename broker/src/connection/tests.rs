@@ -327,6 +327,24 @@ fn a_connection_with_64_requests_or_1024_small_produces_in_flight_stops_reading(
 }
 
 #[test]
+fn a_batch_behind_one_that_came_before_its_log_was_open_is_to_be_sent_again() {
+    let numbered = |sequence| batch(&["a"]).producer(ottla_protocol::ProducerId(1), 0, sequence);
+    let mut before = wire("commit");
+    assert_eq!(before.produce(0, &numbered(0)), (0, 0));
+    let (disks, image) = (before.world.disks.clone(), before.world.image());
+    disks[0].crash(ottla_storage::disk::memory::Crash::Process);
+    let (world, recovery) = TestBroker::starting(&disks, image);
+    let mut wire = wire_to(&Arc::new(world), ConnectionSignal::new(|| {}));
+    assert_eq!(wire.produce(0, &numbered(1)).0, 6);
+    while recovery.open_next() {}
+    recovery.finish();
+    assert_eq!(wire.produce(0, &numbered(2)).0, 6);
+    assert_eq!(wire.produce(0, &numbered(1)), (0, 1));
+    wire.sleep(1_000);
+    assert_eq!(wire.produce(0, &numbered(3)).0, 45, "a real gap");
+}
+
+#[test]
 fn one_call_does_a_bounded_amount_of_work() {
     let mut wire = wire("memory");
     let mut frames = BytesMut::new();

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use ottla_config::ListenerName;
@@ -139,6 +140,8 @@ pub struct Client {
     /// Name and version.
     software: OnceLock<(String, String)>,
     is_known: AtomicBool,
+    /// When a produce last came for a partition that this broker did not serve.
+    turned_away: Mutex<Option<Instant>>,
     requests: AtomicU64,
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
@@ -149,6 +152,16 @@ impl Client {
     pub fn identity(&self) -> Arc<Identity> {
         let user = self.speaks_for.get().cloned();
         user.unwrap_or_else(|| self.identity.load_full())
+    }
+
+    pub(crate) fn note_turned_away(&self, now: Instant) {
+        *self.turned_away.lock() = Some(now);
+    }
+
+    /// Whether requests may still come that were sent before the client learned of such a refusal.
+    pub(crate) fn was_just_turned_away(&self, now: Instant) -> bool {
+        let at = *self.turned_away.lock();
+        at.is_some_and(|at| now.saturating_duration_since(at) < Duration::from_secs(1))
     }
 
     /// False when it speaks for somebody already.
@@ -176,6 +189,7 @@ impl Client {
             client_id: OnceLock::new(),
             software: OnceLock::new(),
             is_known: AtomicBool::new(false),
+            turned_away: Mutex::default(),
             requests: AtomicU64::new(0),
             received_bytes: AtomicU64::new(0),
             sent_bytes: AtomicU64::new(0),

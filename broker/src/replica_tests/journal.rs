@@ -115,6 +115,17 @@ fn a_failed_sync_of_the_journal_takes_its_directory_offline_and_acknowledges_not
 }
 
 #[test]
+fn a_write_to_the_journal_that_the_device_fails_takes_the_directory_offline() {
+    for (error, online) in [(InjectedError::NoSpace, 2), (InjectedError::Io, 1)] {
+        let test = TestBroker::with_disks(2, &[]);
+        test.create_topic("t", 2);
+        test.disks[1].inject(Injection::once(Operation::Write, error).on("ottla-journal"));
+        produce(&test, 1, b"x");
+        assert_eq!(test.replicas.log_dirs.online().count(), online);
+    }
+}
+
+#[test]
 fn a_damaged_journal_is_reported_for_the_only_replica() {
     let test = TestBroker::new();
     test.create_topic("t", 1);

@@ -150,8 +150,9 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "ottla.journal.bytes",
         "134217728",
-        "Most bytes of the write-ahead journal of each log directory, which lets one sync serve all \
-         its partitions; at most 1/32 of the disk. With 0 each partition is synced by itself.",
+        "Size up to which the write-ahead journal of each log directory grows, at most 1/32 of the \
+         disk; it shrinks only at a restart. It lets one sync serve all partitions. With 0 each \
+         partition is synced by itself.",
     )
     .at_least(0)
     .cluster_wide()

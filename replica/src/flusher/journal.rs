@@ -145,6 +145,15 @@ impl FlushQueue {
                 return;
             }
         };
+        if let Some(error) = &committed.write_error {
+            dir.report("a write to the journal", error);
+            if self.is_time_to_tell() {
+                tracing::warn!(
+                    log_dir = %dir.path, %error,
+                    "the journal could not be written: partitions sync by themselves meanwhile"
+                );
+            }
+        }
         if committed.written_bytes > 0 {
             self.metrics.flush(took, true);
             self.metrics.wrote_journal(committed.written_bytes);

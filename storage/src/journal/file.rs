@@ -103,11 +103,7 @@ impl JournalFile {
             return Ok(());
         }
         let wanted = needed + needed / 8;
-        if let Err(error) = self.file.preallocate(wanted) {
-            // A failure may have released what earlier blocks rely on.
-            let _ = self.file.preallocate(self.reserved_bytes);
-            return Err(error);
-        }
+        self.file.preallocate_more(wanted)?;
         self.reserved_bytes = wanted;
         Ok(())
     }

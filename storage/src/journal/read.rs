@@ -44,7 +44,7 @@ pub fn records(
     path: &str,
     visit: &mut dyn FnMut(u64, Record<'_>) -> io::Result<()>,
 ) -> io::Result<Vec<DamagedBlock>> {
-    let mut reader = Reader::new(disk.open(path)?)?;
+    let mut reader = Reader::new(disk.open(path)?, path)?;
     let Some(identity) = reader.identity()? else {
         return Ok(Vec::new());
     };
@@ -82,14 +82,19 @@ pub(super) fn files_in_order(disk: &dyn Disk) -> io::Result<Vec<&'static str>> {
             let file = disk.open(path)?;
             // After a failed sync the kernel may remember what the disk does not have.
             file.forget_clean()?;
-            found.push((Reader::new(file)?.identity()?, path));
+            found.push((Reader::new(file, path)?.identity()?, path));
         }
     }
     found.sort();
     Ok(found.into_iter().map(|(_, path)| path).collect())
 }
 
+pub(super) fn at_path(path: &str, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{path}: {error}"))
+}
+
 struct Reader {
+    path: String,
     file: Arc<dyn DiskFile>,
     len_bytes: u64,
     buffer: Vec<u8>,
@@ -98,8 +103,9 @@ struct Reader {
 }
 
 impl Reader {
-    fn new(file: Arc<dyn DiskFile>) -> io::Result<Reader> {
+    fn new(file: Arc<dyn DiskFile>, path: &str) -> io::Result<Reader> {
         Ok(Reader {
+            path: path.to_owned(),
             len_bytes: file.len_bytes()?,
             file,
             buffer: Vec::new(),
@@ -116,7 +122,8 @@ impl Reader {
         if position < self.start || end > self.start + self.buffer.len() as u64 {
             let rest = usize::try_from(self.len_bytes - position).unwrap_or(usize::MAX);
             self.buffer.resize(len.max(READ_BYTES).min(rest), 0);
-            let read = self.file.read_at(position, &mut self.buffer)?;
+            let read = self.file.read_at(position, &mut self.buffer);
+            let read = read.map_err(|error| at_path(&self.path, &error))?;
             self.buffer.truncate(read);
             self.start = position;
         }

@@ -11,7 +11,7 @@ use ottla_protocol::types::Offset;
 
 use super::covered::Covered;
 use super::format::Place;
-use super::read::{DamagedBlock, Record, files_in_order, records};
+use super::read::{DamagedBlock, Record, at_path, files_in_order, records};
 use super::{FILES, file};
 use crate::disk::{Disk, DiskFile, OverlayDisk};
 use crate::layout::{LayoutError, SegmentFile, read_partition_metadata};
@@ -50,15 +50,16 @@ impl Replayed {
     }
 }
 
+/// Frees the room that the journal has reserved for its replay, as far as the disk allows.
+pub(crate) fn release_reserve(disk: &dyn Disk) {
+    for file in FILES.iter().filter_map(|path| disk.open(path).ok()) {
+        let _ = file.len_bytes().and_then(|len_bytes| file.trim(len_bytes));
+    }
+}
+
 /// Replays the journal and syncs the segments. The journal stays until [`remove_replayed`].
 pub fn replay(disk: &dyn Disk) -> io::Result<Replayed> {
-    for path in FILES {
-        if disk.exists(path)? {
-            // Gives the segments the room that was reserved for them; on a read-only disk none.
-            let file = disk.open(path)?;
-            let _ = file.trim(file.len_bytes()?);
-        }
-    }
+    release_reserve(disk);
     let replay = Replay::run(disk)?;
     replay.covered.sync(disk)?;
     Ok(replay.replayed)
@@ -122,10 +123,6 @@ impl Releases {
     }
 }
 
-fn in_folder(folder: &str, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{folder}: {error}"))
-}
-
 struct Replay<'a> {
     disk: &'a dyn Disk,
     covered: Covered,
@@ -154,7 +151,7 @@ impl<'a> Replay<'a> {
                     && !releases.voids(number, &place)
                 {
                     let applied = replay.apply(&place, batches, number >= releases.known_from);
-                    applied.map_err(|error| in_folder(place.folder, &error))?;
+                    applied.map_err(|error| at_path(place.folder, &error))?;
                 }
                 number += 1;
                 Ok(())

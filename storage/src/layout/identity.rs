@@ -17,6 +17,9 @@ use super::{
 };
 use crate::disk::{Budget, DirectoryLock, Disk, RealDisk, write_file_atomically};
 
+/// More than a start writes before it opens the logs.
+const START_BYTES: u64 = 1 << 20;
+
 /// The identity of one log directory; printed as Kafka prints its ids.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DirectoryId(pub Uuid);
@@ -94,6 +97,10 @@ pub fn open(
             crate::disk::LockError::Io(error) => LayoutError::io(".lock", error),
             held => LayoutError::Locked(held),
         })?;
+        // The metadata is written before the journal is replayed.
+        if disk.free_bytes().is_ok_and(|free| free < START_BYTES) {
+            crate::journal::release_reserve(&disk);
+        }
         let (identity, fresh) = prepare(&disk, wanted, new)?;
         let disk = Arc::new(disk);
         Ok(LogDir {

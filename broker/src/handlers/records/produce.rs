@@ -105,6 +105,7 @@ struct Produce {
     acks: i16,
     version: i16,
     sender: Sender,
+    follows_refusal: bool,
     transactional_id: Option<String>,
     expected_end: Option<Offset>,
     correlation_id: i32,
@@ -218,10 +219,7 @@ fn append_all(
                     let batch = records.take(asked, view);
                     produce.take(&partition, asked.index, batch, (ctx.now, now_ms), waits)
                 }
-                Err((error, leader)) => Outcome {
-                    current_leader: leader,
-                    ..Outcome::failed(asked.index, error)
-                },
+                Err(missing) => Outcome::turned_away(ctx, asked.index, missing),
             };
             produce.partitions.push(outcome);
         }
@@ -293,6 +291,7 @@ impl Produce {
             acks: view.acks,
             version: ctx.version,
             sender: sender(ctx),
+            follows_refusal: ctx.client.was_just_turned_away(ctx.now),
             transactional_id: None,
             expected_end: view.expected_end,
             correlation_id: ctx.correlation_id,
@@ -383,7 +382,14 @@ impl Produce {
     fn refused(&self, partition: &Arc<Partition>, index: i32, refused: &Refused) -> Outcome {
         // What was gathered is appended while the connection is at a later request.
         let _entered = self.id.map(RequestId::enter);
-        let code = refused.error_code();
+        let code = match refused.error_code() {
+            // The batch before it came a moment before its log was open. librdkafka answers a gap
+            // with a new epoch, in which it sends again what other partitions have stored.
+            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if self.follows_refusal => {
+                ErrorCode::NOT_LEADER_OR_FOLLOWER
+            }
+            code => code,
+        };
         // Whose records nobody could read goes on losing them until somebody looks.
         let invalid = matches!(code, ErrorCode::INVALID_RECORD | ErrorCode::CORRUPT_MESSAGE);
         let seldom = || self.broker.refused.admit(self.broker.clock.now());
@@ -506,6 +512,20 @@ impl Outcome {
             awaits: None,
             slowed: None,
             opening: None,
+        }
+    }
+
+    fn turned_away(
+        ctx: &RequestContext<'_>,
+        index: i32,
+        (error, current_leader): (ErrorCode, Option<CurrentLeader>),
+    ) -> Outcome {
+        if error == ErrorCode::NOT_LEADER_OR_FOLLOWER {
+            ctx.client.note_turned_away(ctx.now);
+        }
+        Outcome {
+            current_leader,
+            ..Outcome::failed(index, error)
         }
     }
 

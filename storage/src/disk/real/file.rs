@@ -550,6 +550,13 @@ impl DiskFile for PinnedFile {
     fn is_resident(&self, range: Range<u64>) -> bool {
         self.file.is_resident(range)
     }
+    fn preallocate_more(&self, len_bytes: u64) -> io::Result<()> {
+        let flags = FallocateFlags::KEEP_SIZE;
+        match rustix::fs::fallocate(self.open.to_write()?, flags, 0, len_bytes) {
+            Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
     fn set_direct(&self, is_direct: bool) {
         let flags = match is_direct {
             true => OFlags::DIRECT,
