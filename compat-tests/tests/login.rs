@@ -251,12 +251,11 @@ fn nothing_is_served_without_a_session() -> Result<()> {
         );
         ensure!(raw.is_closed_by_peer());
     }
-    ensure!(
-        broker
-            .http_get("/metrics")?
-            .1
-            .contains("\"bad_frame_length\"} 1")
-    );
+    // The connection is counted after it is closed.
+    ottla_testkit::wait::until_true("the count of bad frames", || {
+        let (_, metrics) = broker.http_get("/metrics")?;
+        Ok(metrics.contains("\"bad_frame_length\"} 1"))
+    })?;
     let began = Instant::now();
     ensure!(log_in(&mut connect()?, "PLAIN", "\0nobody\0")? == 58);
     ensure!(began.elapsed() >= Duration::from_millis(100));

@@ -125,8 +125,8 @@ pub trait Disk: Send + Sync + 'static {
     /// Closes descriptors of files that nobody used since the last call, where very many are open:
     /// what is used again is opened again. For somebody who calls it every few seconds; a hint.
     fn close_idle(&self) {}
-    /// Permission to keep one more file unsynced for long, and so open; `None` where descriptors are
-    /// too few for that.
+    /// Permission to keep one more file unsynced for long, and so open; `None` where descriptors
+    /// are too few for that.
     fn permit_unsynced(&self) -> Option<UnsyncedPermit> {
         Some(Arc::new(()))
     }

@@ -444,7 +444,8 @@ fn a_replay_writes_over_batches_that_it_cannot_read() {
     directory.rounds(3).unwrap();
     directory.crash(Crash::Process);
     let unreadable = Injection::once(Operation::Read, InjectedError::Io);
-    directory.disk.inject(unreadable.on(SEGMENT));
+    // The look for the file and its opening count as reads.
+    directory.disk.inject(unreadable.on(SEGMENT).skip(2));
     assert_eq!(directory.reopen("unreadable").restored_bytes.len(), 1);
 }
 
