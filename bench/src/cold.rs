@@ -60,7 +60,11 @@ pub(crate) fn chill(folder: &Path) -> Result<()> {
             chill(&path)?;
             continue;
         }
-        let file = File::open(path)?;
+        let file = match File::open(path) {
+            // A checkpoint has removed an old snapshot.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            file => file?,
+        };
         file.sync_all()?;
         rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
     }
