@@ -47,7 +47,7 @@ jobs:
             ~/.cache/ottla/rocksdb
             ~/.cache/ottla/kafka
             ~/.cache/ottla/released
-          key: ottla-${{ hashFiles('rocksdb-sys/**', 'scripts/kafka-jars') }}
+          key: ottla-${{ hashFiles('storage/rocksdb-sys/**', 'scripts/kafka-jars') }}
       - run: rustup component add clippy rustfmt
       # The clone belongs to the runner's user, the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

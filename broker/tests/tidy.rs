@@ -202,7 +202,8 @@ fn every_module_file_is_declared_by_its_parent() {
 fn every_test_file_is_a_module_or_a_test_target() {
     let mut unused = Vec::new();
     for file in files(&[".rs"]) {
-        let [member, "tests", name] = file.path.split('/').collect::<Vec<_>>()[..] else {
+        let in_tests = file.path.split_once("/tests/");
+        let Some((member, name)) = in_tests.filter(|(_, name)| !name.contains('/')) else {
             continue;
         };
         let read = |path: &str| fs::read_to_string(root().join(member).join(path));

@@ -6,7 +6,7 @@ use std::path::Path;
 /// Crate folder -> the crates of ours that it may depend on.
 const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
-    ("security", &[]),
+    ("libs/security", &[]),
     ("client", &["ottla-security", "ottla-protocol"]),
     (
         "cluster-client",
@@ -19,9 +19,9 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("state", &["ottla-protocol", "ottla-storage"]),
-    ("schema", &[]),
+    ("services/schema", &[]),
     (
-        "archive",
+        "services/archive",
         &[
             "ottla-security",
             "ottla-coordinator",
@@ -31,9 +31,9 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-cluster-client",
         ],
     ),
-    ("link", &["ottla-protocol", "ottla-cluster-client"]),
+    ("services/link", &["ottla-protocol", "ottla-cluster-client"]),
     (
-        "registry",
+        "services/registry",
         &["ottla-protocol", "ottla-cluster-client", "ottla-schema"],
     ),
     ("storage", &["ottla-protocol"]),
@@ -43,11 +43,11 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["ottla-security", "ottla-protocol", "ottla-storage"],
     ),
     (
-        "config",
+        "libs/config",
         &["ottla-security", "ottla-protocol", "ottla-coordinator"],
     ),
     (
-        "metrics",
+        "libs/metrics",
         &["ottla-protocol", "ottla-storage", "ottla-coordinator"],
     ),
     (
@@ -77,7 +77,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "http",
+        "services/http",
         &[
             "ottla-schema",
             "ottla-registry",
@@ -114,7 +114,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "sim",
+        "testing/sim",
         &[
             "ottla-state",
             "ottla-protocol",
@@ -139,9 +139,9 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-cluster-client",
         ],
     ),
-    ("testkit", &[]),
+    ("testing/testkit", &[]),
     (
-        "fuzz",
+        "testing/fuzz",
         &[
             "ottla-protocol",
             "ottla-schema",
@@ -152,7 +152,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("compat-tests", &["ottla-testkit"]),
-    ("rocksdb-sys", &[]),
+    ("storage/rocksdb-sys", &[]),
 ];
 
 /// Crates of others that a pure crate must not even depend on.
@@ -166,8 +166,8 @@ const PURE: &[(&str, &[&str])] = &[
         &["tokio", "socket2", "axum", "rustix", "parking_lot"],
     ),
     ("controller", &["tokio", "socket2", "axum", "rustix"]),
-    ("config", &["tokio", "socket2", "axum", "parking_lot"]),
-    ("metrics", &["tokio", "socket2", "axum", "rustix"]),
+    ("libs/config", &["tokio", "socket2", "axum", "parking_lot"]),
+    ("libs/metrics", &["tokio", "socket2", "axum", "rustix"]),
     ("replica", &["tokio", "socket2", "axum"]),
 ];
 
@@ -236,18 +236,18 @@ const LOGIC: &[&str] = &[
     "client/src",
     "storage/src",
     "state/src",
-    "schema/src",
+    "services/schema/src",
     "controller/src",
-    "config/src",
-    "metrics/src",
+    "libs/config/src",
+    "libs/metrics/src",
     "replica/src",
     "broker/src",
-    "sim/src",
+    "testing/sim/src",
 ];
 /// The edges inside those folders.
 const EDGES: &[&str] = &[
     // An `Instant` has no other source; the simulator adds virtual time to one.
-    "sim/src/clock.rs",
+    "testing/sim/src/clock.rs",
     "client/src/blocking.rs",
     "client/src/provider.rs",
     "storage/src/disk",
@@ -259,10 +259,10 @@ const EDGES: &[&str] = &[
     "broker/src/start",
     "replica/src/clock.rs",
     "broker/src/logging",
-    "config/src/load",
+    "libs/config/src/load",
     "broker/src/server",
-    "sim/src/bin",
-    "sim/src/main.rs",
+    "testing/sim/src/bin",
+    "testing/sim/src/main.rs",
 ];
 
 pub(crate) const NAMES: &[NameRule] = &[
@@ -377,11 +377,12 @@ fn is_named_path(token: &str) -> bool {
 /// Whether `path`, as named in `from`, is a file seen from the root, from that file, or its crate.
 pub(crate) fn path_exists(root: &Path, from: &str, path: &str) -> bool {
     let here = root.join(from);
-    let crate_folder = root.join(from.split('/').next().unwrap_or_default());
+    let crate_folder = here.ancestors().find(|it| it.join("Cargo.toml").exists());
+    let crate_folder = crate_folder.unwrap_or(root);
     let bases = [
         root,
         here.parent().unwrap_or(root),
-        &crate_folder,
+        crate_folder,
         &crate_folder.join("src"),
     ];
     bases.iter().any(|base| base.join(path).exists())

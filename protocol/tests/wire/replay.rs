@@ -1,7 +1,7 @@
 //! The requests of every API the broker serves: the corpus that fuzzing left is replayed, and
 //! mutated for as long as `OTTLA_FUZZ_SECONDS` says.
 //!
-//! `fuzz/apis.txt` is the list of targets. It is generated from the broker's table of
+//! `testing/fuzz/apis.txt` is the list of targets. It is generated from the broker's table of
 //! APIs, and a test of the broker keeps the two equal.
 
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
 //! A topic whose logs are lists of batches, and the plain replay that answers are compared with.
-//! Real logs, clocks and failovers are in `sim/`; here tables and files are tiny instead.
+//! Real logs, clocks and failovers are in `testing/sim/`; here tables and files are tiny instead.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -13,10 +13,9 @@ pub const TIME_LIMIT: Duration = Duration::from_secs(90);
 pub fn root() -> PathBuf {
     let here = std::env::var("CARGO_MANIFEST_DIR");
     let here = here.unwrap_or_else(|_| env!("CARGO_MANIFEST_DIR").to_owned());
-    let parent = Path::new(&here).parent();
-    parent
-        .expect("the crate lies in the workspace")
-        .to_path_buf()
+    let mut folders = Path::new(&here).ancestors();
+    let root = folders.find(|folder| folder.join("Cargo.lock").exists());
+    root.expect("the crate is in the workspace").to_path_buf()
 }
 
 /// The cache outside the clone where `scripts/clients` puts things.

@@ -4,9 +4,9 @@ use ottla_schema::{Format, Schema};
 
 /// Each pair has a line `old: SCHEMA` and a line `new: SCHEMA`. In the order of `Format::ALL`.
 const PAIRS: [&str; 3] = [
-    include_str!("../../schema/tests/pairs/json.txt"),
-    include_str!("../../schema/tests/pairs/protobuf.txt"),
-    include_str!("../../schema/tests/pairs/avro.txt"),
+    include_str!("../../../services/schema/tests/pairs/json.txt"),
+    include_str!("../../../services/schema/tests/pairs/protobuf.txt"),
+    include_str!("../../../services/schema/tests/pairs/avro.txt"),
 ];
 
 fn split(data: &[u8]) -> (&[u8], &[u8]) {

@@ -20,7 +20,7 @@ are counted for themselves. With more groups than `ottla.metrics.group.limit`, t
 are left out first. `GET /metrics?detail=partition` answers with all, and `ottla_metrics_left_out`
 says what an answer leaves out.
 
-This page is generated from the table in `metrics/src/table.rs`.
+This page is generated from the table in `libs/metrics/src/table.rs`.
 
 | name | type | unit | labels | meaning |
 |---|---|---|---|---|

@@ -10,7 +10,7 @@ use ottla_protocol::fetch_view::FetchRequest;
 use ottla_protocol::guard::{Budget, check_request};
 use ottla_protocol::produce_view::ProduceView;
 
-#[path = "../../protocol/tests/wire/any.rs"]
+#[path = "../../../protocol/tests/wire/any.rs"]
 #[allow(dead_code, reason = "the tests of the protocol use the rest")]
 mod any;
 

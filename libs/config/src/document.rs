@@ -18,7 +18,7 @@ win. `ottla config check FILE` says what each line of a file means here. Every k
 describes is known and described; keys whose meaning is not served yet say so under *meaning*.
 
 *Change* tells who may change a key while the broker runs: `-` nobody, `broker` for one broker,
-`cluster` for one or for all. This page is generated from the tables in `config/src/keys/`.
+`cluster` for one or for all. This page is generated from the tables in `libs/config/src/keys/`.
 ";
 
 /// The whole page.

@@ -72,7 +72,7 @@ fn start() -> (Http, Starting) {
 #[test]
 fn the_page_of_the_routes_equals_their_table() {
     for (name, page) in document::pages() {
-        let path = format!("{}/../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
+        let path = format!("{}/../../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
         if std::env::var_os("UPDATE").is_some() {
             std::fs::write(&path, &page).unwrap();
         }

@@ -1,5 +1,5 @@
 //! What we answer to DescribeConfigs against what Apache Kafka 4.4.0 itself answers, key by key.
-//! The facts in `config/tests/data/kafka_4_4_configs.tsv` were measured on a freshly formatted
+//! The facts in `libs/config/tests/data/kafka_4_4_configs.tsv` were measured on a freshly formatted
 //! single node; every wanted difference is named below with its reason.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -22,11 +22,11 @@ const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; \
 
 macro_rules! files {
     ($($kind:ident: $($name:literal)+;)+) => {
-        &[$($(($name, $kind, include_str!(concat!("../../console/", $name)))),+),+]
+        &[$($(($name, $kind, include_str!(concat!("../console/", $name)))),+),+]
     };
 }
 
-const PAGE: &str = include_str!("../../console/index.html");
+const PAGE: &str = include_str!("../console/index.html");
 const FILES: &[(&str, &str, &str)] = files! {
     STYLE: "style.css";
     PICTURE: "icon.svg";

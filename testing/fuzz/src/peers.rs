@@ -20,7 +20,7 @@ pub(crate) fn frames(data: &[u8]) {
 }
 
 pub(crate) fn frame_seeds() -> Vec<Vec<u8>> {
-    let lines = include_str!("../../broker/src/peers/word/golden.txt").lines();
+    let lines = include_str!("../../../broker/src/peers/word/golden.txt").lines();
     let messages = lines.filter_map(|line| Some(line.split_once(' ')?.1));
     let after_a_greeting = |json: &str| [&[1, 2], json.as_bytes()].concat();
     messages.map(after_a_greeting).collect()
@@ -36,7 +36,7 @@ pub(crate) fn metadata(data: &[u8]) {
 }
 
 pub(crate) fn metadata_seeds() -> Vec<Vec<u8>> {
-    let lines = include_str!("../../controller/tests/golden/records.txt").lines();
+    let lines = include_str!("../../../controller/tests/golden/records.txt").lines();
     let byte = |hex: &str, at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
     let bytes = |hex: &str| (0..hex.len()).step_by(2).map(|at| byte(hex, at)).collect();
     lines

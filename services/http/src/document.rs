@@ -14,7 +14,7 @@ const INTRODUCTION: &str = "\
 Every route with an example; [http.md](../http.md) has the rules and limits. The examples build on
 each other and run as they stand against a new `ottla dev`; `...` marks what is left out. A broker
 tells the form of each answer at `/docs` and `/openapi.json`. This page is generated from the table
-in `http/src/table.rs`.
+in `services/http/src/table.rs`.
 
 Beside its own answers a route may give these:
 
@@ -25,7 +25,7 @@ const OF_REGISTRY: &str = "\
 
 Every route with an example; [schemas/rest.md](../schemas/rest.md) has addresses, rights and error
 codes. The examples build on each other and run as they stand against a new `ottla dev`; `...` marks
-what is left out. This page is generated from the table in `http/src/registry/table.rs`.
+what is left out. This page is generated from the table in `services/http/src/registry/table.rs`.
 
 Beside its own answers a route may give these:
 

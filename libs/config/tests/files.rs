@@ -1,4 +1,4 @@
-//! Configurations as people bring them, as data files in `config/tests/data/files`: what goes in,
+//! Configurations as people bring them, as data files in `libs/config/tests/data/files`: what goes in,
 //! and below `---- result` what comes out. `UPDATE=1 cargo test -p ottla-config --test it files::`
 //! rewrites the results.
 
