@@ -44,4 +44,5 @@ pub mod strays;
 pub mod sync;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod task;
 pub mod trust;

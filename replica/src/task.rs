@@ -1,0 +1,72 @@
+//! The interface between a background task and the executor that runs it.
+//!
+//! A task does the work that is due and says when it wants to run again. It owns no thread: the
+//! server runs it on one, and the simulator runs it at a virtual time. The table of all tasks is in
+//! `broker/src/tasks.rs`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::sync::{Condvar, Mutex};
+
+/// One instance of a background duty. It holds the parts of the broker that it works on.
+pub trait Task: Send {
+    /// Does the work that is due and returns the latest time at which to run again. With `None`,
+    /// the task runs again only when it is notified. A task may be run early at any time.
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant>;
+
+    /// The notifier through which other code wakes this task, if there is one.
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        None
+    }
+}
+
+/// What a running task may ask of the executor.
+pub trait Executor {
+    fn now(&self) -> Instant;
+
+    /// Whether the broker is shutting down. A task that runs for long checks this between steps.
+    fn is_stopping(&self) -> bool;
+
+    /// Sleeps for `duration`, to throttle a task. Returns false if the broker is shutting down.
+    fn sleep(&self, duration: Duration) -> bool;
+}
+
+/// Wakes the tasks that work on a queue. Each notification wakes one waiting thread, and a
+/// notification that finds no waiting thread is kept.
+#[derive(Debug, Default)]
+pub struct Notifier {
+    permits: Mutex<u32>,
+    notified: Condvar,
+}
+
+impl Notifier {
+    pub fn notify(&self) {
+        let mut permits = self.permits.lock();
+        *permits = permits.saturating_add(1);
+        drop(permits);
+        self.notified.notify_one();
+    }
+
+    /// Wakes every thread that waits now or later. The executor calls it to stop the tasks.
+    pub fn close(&self) {
+        *self.permits.lock() = u32::MAX / 2;
+        self.notified.notify_all();
+    }
+
+    /// Blocks until there is a notification or `deadline` has passed.
+    pub fn wait_until(&self, deadline: Instant) {
+        let mut permits = self.permits.lock();
+        while *permits == 0 {
+            if self.notified.wait_until(&mut permits, deadline).timed_out() {
+                return;
+            }
+        }
+        *permits -= 1;
+    }
+
+    /// Takes all notifications without blocking, and returns whether there was one.
+    pub fn take(&self) -> bool {
+        std::mem::take(&mut *self.permits.lock()) > 0
+    }
+}
