@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::{Instant, SystemTime};
 
 use anyhow::{Result, ensure};
-use ottla_cluster_client::values::epoch_ms;
+use ottla_client::values::epoch_ms;
 use rand::SeedableRng as _;
 use rand::seq::SliceRandom as _;
 

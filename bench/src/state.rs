@@ -2,9 +2,9 @@
 //! The log is in the page cache. Apache Kafka has nothing to put beside it.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_cluster_client::cluster::{Access, ClientOptions, Cluster};
-use ottla_cluster_client::fault::Fault;
-use ottla_cluster_client::state::Remote;
+use ottla_client::cluster::{Access, ClientOptions, Cluster};
+use ottla_client::fault::Fault;
+use ottla_client::state::Remote;
 use ottla_state::question::Via;
 use ottla_state::topic::{Moment, delete_snapshots, take_snapshots};
 use ottla_state::{At, Digest, StateError};

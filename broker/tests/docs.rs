@@ -45,7 +45,10 @@ fn the_page_of_the_protocol_equals_its_table() {
 
 #[test]
 fn the_fuzz_targets_are_the_apis_that_are_served() {
-    check("../../testing/fuzz/apis.txt", &api::document::fuzz_targets());
+    check(
+        "../../testing/fuzz/apis.txt",
+        &api::document::fuzz_targets(),
+    );
 }
 
 /// The rules of clients are written by hand: what is checked is that their tests are there.

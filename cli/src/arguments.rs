@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
-use ottla_cluster_client::cluster::{ClientOptions, Cluster};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::values::{duration, key_value};
+use ottla_client::cluster::{ClientOptions, Cluster};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::values::{duration, key_value};
 use ottla_config::load::{Entry, Providers, read_properties};
 
 use crate::http::{Address, Origin};

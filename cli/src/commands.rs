@@ -31,7 +31,7 @@ pub(crate) mod transact;
 pub(crate) mod transaction;
 pub(crate) mod user;
 
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use regex::Regex;

@@ -18,7 +18,7 @@ mod tips;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_client::fault::{Fault, Outcome};
 
 use arguments::ClientArgs;
 use commands::{

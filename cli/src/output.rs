@@ -3,9 +3,9 @@
 //! A command builds one [`Table`]; the chosen [`OutputFormat`] decides what comes out. Standard
 //! output carries data only; progress and hints go to standard error.
 
-use ottla_cluster_client::consumer::place::Place;
-use ottla_cluster_client::csv;
-use ottla_cluster_client::values::show_time;
+use ottla_client::consumer::place::Place;
+use ottla_client::csv;
+use ottla_client::values::show_time;
 use std::ffi::OsStr;
 use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
@@ -13,7 +13,7 @@ use std::sync::OnceLock;
 use clap::ValueEnum;
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use serde_json::{Map, Value};
 
 use crate::tips::runnable;

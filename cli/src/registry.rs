@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::{Content, Reference, Registered};
 use ottla_schema::{Referenced, Schema};

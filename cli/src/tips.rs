@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use ottla_cluster_client::values::shell_word;
+use ottla_client::values::shell_word;
 
 use crate::commands::scripts;
 

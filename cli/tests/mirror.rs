@@ -6,11 +6,11 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_cluster_client::cluster::offsets::{At, Leaders};
-use ottla_cluster_client::cluster::{Access, ClientOptions, Cluster, str_bytes, topic_name};
-use ottla_cluster_client::configuration::{Resource, change};
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::mirror::{Limits, MIRROR_OF, Stretch, may_pass};
+use ottla_client::cluster::offsets::{At, Leaders};
+use ottla_client::cluster::{Access, ClientOptions, Cluster, str_bytes, topic_name};
+use ottla_client::configuration::{Resource, change};
+use ottla_client::fault::Outcome;
+use ottla_client::mirror::{Limits, MIRROR_OF, Stretch, may_pass};
 use ottla_protocol::messages as api;
 use ottla_protocol::{BatchBuilder, LeaderEpoch, Offset, ProducerId};
 use ottla_storage::log::{Heritage, Marker, Span};

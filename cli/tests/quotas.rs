@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_broker::api;
 use ottla_broker::quotas::stamp::stamp;
-use ottla_cluster_client::cluster::topic_name;
+use ottla_client::cluster::topic_name;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};

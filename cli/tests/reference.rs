@@ -84,7 +84,7 @@ fn text_below(path: &Path) -> String {
 #[test]
 fn every_id_in_the_source_and_every_code_of_kafkas_is_explained_once() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let source = ["cli", "cluster-client", "http"]
+    let source = ["cli", "client", "services/http"]
         .map(|name| text_below(&root.join(name).join("src")))
         .concat();
     let id = Regex::new("\"(E[0-9]{4})\"").unwrap();

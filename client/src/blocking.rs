@@ -1,5 +1,4 @@
 //! A connection over TCP that waits for each answer.
-#![allow(clippy::disallowed_types, clippy::disallowed_methods)] // the one door to sockets here
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};

@@ -1,25 +1,38 @@
-//! One connection to a broker, seen from the client.
+//! A blocking Kafka client, for Ottla and for any other Kafka cluster.
 //!
-//! [`Connection`] is a machine without a socket: requests become bytes to write, bytes that were
-//! read become answers. [`blocking::Client`] is the door to it for whoever may wait. Every answer
-//! passes the wire guard as a request would: what is on the other end is not known. Deliberately
-//! absent: metadata, leaders and retries, which belong to whoever has several connections.
+//! It has three layers. [`Connection`] is the protocol of one connection without a socket, and
+//! [`blocking::Client`] puts it on a socket. [`cluster::Cluster`] finds brokers, leaders and
+//! coordinators. The producer, the consumer and the administrative calls build on that. Every
+//! response passes the wire guard, because the other end is not trusted. The crate prints nothing.
 
-#![cfg_attr(
-    test,
-    allow(
-        clippy::unwrap_used,
-        clippy::disallowed_methods,
-        clippy::disallowed_types
-    )
-)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod acls;
 pub mod blocking;
+pub mod cluster;
+pub mod configuration;
 mod connection;
+pub mod consumer;
+pub mod csv;
+pub mod cut;
+pub mod fault;
+pub mod group;
+pub mod health;
 mod login;
+pub mod mirror;
 mod produce;
+pub mod producer;
 pub mod provider;
 pub mod proxy;
+pub mod quotas;
+pub mod record;
+pub mod row;
+pub mod state;
 pub mod stream;
+mod time;
+pub mod topics;
+pub mod users;
+pub mod values;
+mod view;
 
 pub use connection::{ClientError, Connection, Software};

@@ -1,6 +1,5 @@
 //! What is asked of an identity provider: a token for a client, the signing keys for a broker.
 //! Time and size are bounded, and only the configured address is asked: no redirect, no proxy.
-#![allow(clippy::disallowed_types, clippy::disallowed_methods)] // an edge: files, sockets, a clock
 
 use std::io::{self, Read};
 use std::sync::{Arc, LazyLock, PoisonError};

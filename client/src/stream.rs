@@ -1,5 +1,4 @@
 //! The socket of a blocking client, with or without TLS.
-#![allow(clippy::disallowed_types, clippy::disallowed_methods)] // the one door to sockets here
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -42,7 +42,7 @@ pub mod retention;
 pub mod scrubber;
 pub mod strays;
 pub mod sync;
+pub mod task;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-pub mod task;
 pub mod trust;

@@ -7,14 +7,12 @@ use std::path::Path;
 const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("libs/security", &[]),
-    ("client", &["ottla-security", "ottla-protocol"]),
     (
-        "cluster-client",
+        "client",
         &[
             "ottla-security",
             "ottla-storage",
             "ottla-protocol",
-            "ottla-client",
             "ottla-state",
         ],
     ),
@@ -28,13 +26,13 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-protocol",
             "ottla-storage",
             "ottla-state",
-            "ottla-cluster-client",
+            "ottla-client",
         ],
     ),
-    ("services/link", &["ottla-protocol", "ottla-cluster-client"]),
+    ("services/link", &["ottla-protocol", "ottla-client"]),
     (
         "services/registry",
-        &["ottla-protocol", "ottla-cluster-client", "ottla-schema"],
+        &["ottla-protocol", "ottla-client", "ottla-schema"],
     ),
     ("storage", &["ottla-protocol"]),
     ("coordinator", &["ottla-protocol"]),
@@ -84,7 +82,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-security",
             "ottla-state",
             "ottla-protocol",
-            "ottla-cluster-client",
+            "ottla-client",
             "ottla-controller",
             "ottla-config",
             "ottla-metrics",
@@ -101,7 +99,6 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-registry",
             "ottla-security",
             "ottla-state",
-            "ottla-cluster-client",
             "ottla-http",
             "ottla-protocol",
             "ottla-client",
@@ -136,7 +133,6 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-client",
             "ottla-storage",
             "ottla-state",
-            "ottla-cluster-client",
         ],
     ),
     ("testing/testkit", &[]),
@@ -233,7 +229,10 @@ impl NameRule {
 /// Where logic lives: nothing here may see a clock, a disk, a socket or chance.
 const LOGIC: &[&str] = &[
     "protocol/src",
-    "client/src",
+    "client/src/connection",
+    "client/src/login.rs",
+    "client/src/produce.rs",
+    "client/src/proxy.rs",
     "storage/src",
     "state/src",
     "services/schema/src",
@@ -248,8 +247,6 @@ const LOGIC: &[&str] = &[
 const EDGES: &[&str] = &[
     // An `Instant` has no other source; the simulator adds virtual time to one.
     "testing/sim/src/clock.rs",
-    "client/src/blocking.rs",
-    "client/src/provider.rs",
     "storage/src/disk",
     "storage/src/image/rocks.rs",
     "broker/src/net",

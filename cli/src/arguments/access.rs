@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ottla_cluster_client::cluster::Access;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::Access;
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::SecurityProtocol;
 use ottla_security::sasl::Login;
 use ottla_security::tls::{KEYS, Settings};

@@ -4,9 +4,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use clap::{Args, Subcommand};
-use ottla_cluster_client::acls;
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::acls;
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::rights::super_users;
 use ottla_security::acl::{
     Acl, Acls, CLUSTER, Decision, Operation, PatternType, Permission, Policy, ResourceType,

@@ -8,10 +8,10 @@ mod file;
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::configuration::{Resource, change};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::topics;
+use ottla_client::cluster::Cluster;
+use ottla_client::configuration::{Resource, change};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::topics;
 use ottla_protocol::error::ErrorCode;
 use serde_json::json;
 

@@ -2,8 +2,8 @@
 
 use clap::{Args, Subcommand};
 use ottla_archive::store::Store;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::values::key_value;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::values::key_value;
 
 use crate::arguments::ClientArgs;
 use crate::commands::whole_names;

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand, value_parser};
-use ottla_cluster_client::consumer::place::Place;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::values::duration;
+use ottla_client::consumer::place::Place;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::values::duration;
 
 use super::consume::feed::{Feed, OpenFeed, Step};
 use super::group::delete::delete_one;

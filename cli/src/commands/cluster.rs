@@ -8,7 +8,7 @@ mod strays;
 mod upgrade;
 
 use clap::Subcommand;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
 

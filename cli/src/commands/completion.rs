@@ -2,7 +2,7 @@
 
 use clap::{Args, Command};
 use clap_complete::{Shell, generate};
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 
 use crate::output::put;
 

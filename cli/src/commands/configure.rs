@@ -1,12 +1,12 @@
 //! Showing and changing the configuration of one resource: the same for topics and for brokers.
 
 use clap::Args;
-use ottla_cluster_client::cluster::{Cluster, str_bytes};
-use ottla_cluster_client::configuration::{
+use ottla_client::cluster::{Cluster, str_bytes};
+use ottla_client::configuration::{
     Changed, Resource, SOURCE_DEFAULT, SOURCE_TOPIC, change, describe, source_name,
 };
-use ottla_cluster_client::fault::{Fault, Outcome};
-use ottla_cluster_client::values::{config_value, key_value};
+use ottla_client::fault::{Fault, Outcome};
+use ottla_client::values::{config_value, key_value};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use serde_json::json;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use clap::{Args, ValueEnum};
-use ottla_cluster_client::consumer::place::Place;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::consumer::place::Place;
+use ottla_client::fault::Outcome;
 use ottla_protocol::error::ErrorCode;
 
 use crate::arguments::ClientArgs;

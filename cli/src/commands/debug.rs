@@ -10,11 +10,11 @@ use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 use flate2::write::GzEncoder;
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::configuration::{Resource, source_name};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::health;
-use ottla_cluster_client::values::{epoch_ms, show_time};
+use ottla_client::cluster::Cluster;
+use ottla_client::configuration::{Resource, source_name};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::health;
+use ottla_client::values::{epoch_ms, show_time};
 use ottla_protocol::messages::describe_quorum_response::ReplicaState;
 use serde_json::{Map, Value, json};
 

@@ -9,7 +9,7 @@ use std::time::Instant;
 use clap::Args;
 use ottla_broker::logging::Output;
 use ottla_broker::start::Storage;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 use ottla_config::load::Sources;
 use ottla_http::REGISTRY_KEY;
 

@@ -9,12 +9,12 @@ use std::time::Instant;
 
 use clap::Args;
 use ottla_client::blocking::Client;
-use ottla_cluster_client::cluster::{ClientOptions, Cluster, Connection};
-use ottla_cluster_client::consumer::place::Place;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::health::troubles;
-use ottla_cluster_client::record::Record;
-use ottla_cluster_client::topics::{create, delete_all, new_topic};
+use ottla_client::cluster::{ClientOptions, Cluster, Connection};
+use ottla_client::consumer::place::Place;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::health::troubles;
+use ottla_client::record::Record;
+use ottla_client::topics::{create, delete_all, new_topic};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::health::NOT_AUTHORIZED;
 use ottla_protocol::messages::MetadataResponse;

@@ -4,7 +4,7 @@
 //! Each line of the two tables is `codes | what it means | what to do`.
 
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::error::ErrorCode;
 use serde_json::json;
 

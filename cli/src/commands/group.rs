@@ -13,10 +13,10 @@ mod remove_member;
 pub(super) mod seek;
 
 use clap::Subcommand;
-use ottla_cluster_client::cluster::{Cluster, closest};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::group::refused;
-use ottla_cluster_client::group::view::GroupView;
+use ottla_client::cluster::{Cluster, closest};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::group::refused;
+use ottla_client::group::view::GroupView;
 
 use crate::arguments::ClientArgs;
 use crate::commands::whole_names;

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use ottla_cluster_client::cluster::{ClientOptions, Cluster};
-use ottla_cluster_client::fault::{Fault, Outcome};
-use ottla_cluster_client::values::{epoch_ms, show_time};
+use ottla_client::cluster::{ClientOptions, Cluster};
+use ottla_client::fault::{Fault, Outcome};
+use ottla_client::values::{epoch_ms, show_time};
 use ottla_link::admin::{self, Status};
 use ottla_link::definition::Link;
 use ottla_link::report::{Health, Progress};

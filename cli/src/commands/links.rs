@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 
 use super::scripts;
 use crate::files::not_made;

@@ -15,9 +15,9 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::record::Record;
-use ottla_cluster_client::values::key_value;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::record::Record;
+use ottla_client::values::key_value;
 use ottla_protocol::batch::Compression;
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use serde_json::json;
 
 use crate::arguments::{BOOTSTRAP, CLIENT_ID, ClientArgs, client_options};

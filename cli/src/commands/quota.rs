@@ -1,9 +1,9 @@
 //! `ottla quota`: how much users, client ids and addresses may ask of each broker.
 
 use clap::{Args, Subcommand};
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::quotas::{self, Quota, all};
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::quotas::{self, Quota, all};
 use ottla_security::quota::{ENTITY_TYPES, Entity, Part, QuotaError};
 use serde_json::{Value, json};
 

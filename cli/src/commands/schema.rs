@@ -7,7 +7,7 @@ mod lines;
 mod show;
 
 use clap::Subcommand;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
 use crate::registry::Registry;

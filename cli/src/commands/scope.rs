@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_cluster_client::cluster::offsets::At;
-use ottla_cluster_client::cluster::{Cluster, name_of};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::offsets::At;
+use ottla_client::cluster::{Cluster, name_of};
+use ottla_client::fault::{Exit, Fault, Outcome};
 
 /// Topics, and their partitions where only some are meant.
 pub(crate) type Scope = BTreeMap<String, Option<BTreeSet<i32>>>;

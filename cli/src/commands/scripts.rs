@@ -22,9 +22,9 @@ use std::time::{Duration, Instant};
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Args, Command, CommandFactory, Parser};
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::values::key_value;
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::values::key_value;
 
 use super::server;
 use crate::arguments::{BOOTSTRAP, Properties, client_options, properties};

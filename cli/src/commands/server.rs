@@ -15,7 +15,7 @@ use ottla_archive::past::Served;
 use ottla_broker::logging::{self, Output};
 use ottla_broker::net::BindError;
 use ottla_broker::start::{EndError, Running, StartError, Starting, Storage};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::load::{LoadError, Loaded, Sources};
 use ottla_config::{Config, LogFormat, Origin};
 use ottla_controller::ControllerError;

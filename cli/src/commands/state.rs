@@ -19,8 +19,8 @@ mod view;
 mod writer;
 
 use clap::{Args, Subcommand};
-use ottla_cluster_client::cut;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::cut;
+use ottla_client::fault::Outcome;
 use ottla_state::At;
 
 use crate::arguments::ClientArgs;

@@ -11,7 +11,7 @@ mod journal;
 mod repair;
 
 use clap::Subcommand;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 
 use crate::output::OutputFormat;
 

@@ -8,8 +8,8 @@ use std::io::IsTerminal;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use ottla_cluster_client::fault::{Fault, Outcome};
-use ottla_cluster_client::values::{duration, epoch_ms, show_time};
+use ottla_client::fault::{Fault, Outcome};
+use ottla_client::values::{duration, epoch_ms, show_time};
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;

@@ -12,8 +12,8 @@ pub(super) mod replicas;
 mod trim;
 
 use clap::Subcommand;
-use ottla_cluster_client::cluster::{Cluster, name_of};
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::cluster::{Cluster, name_of};
+use ottla_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
 use crate::commands::whole_names;

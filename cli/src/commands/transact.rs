@@ -8,11 +8,11 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ottla_cluster_client::cluster::name_of;
-use ottla_cluster_client::cluster::offsets::{At, EARLIEST, LATEST};
-use ottla_cluster_client::consumer::reader::{Reader, Reading, spans};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::record::Record;
+use ottla_client::cluster::name_of;
+use ottla_client::cluster::offsets::{At, EARLIEST, LATEST};
+use ottla_client::consumer::reader::{Reader, Reading, spans};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::record::Record;
 
 use crate::arguments::ClientArgs;
 use crate::commands::produce::sender::{Sender, SenderOptions};

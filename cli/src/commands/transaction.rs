@@ -1,10 +1,10 @@
 //! `ottla transaction`: what transactional producers have open, and an end for what hangs.
 
 use clap::{Args, Subcommand};
-use ottla_cluster_client::cluster::offsets::At;
-use ottla_cluster_client::cluster::transactions::Transactions;
-use ottla_cluster_client::cluster::{Cluster, str_bytes, topic_name};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::offsets::At;
+use ottla_client::cluster::transactions::Transactions;
+use ottla_client::cluster::{Cluster, str_bytes, topic_name};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::messages as api;
 use serde_json::json;
 

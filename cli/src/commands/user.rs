@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use ottla_cluster_client::cluster::str_bytes;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::users::{alter, credentials};
+use ottla_client::cluster::str_bytes;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::users::{alter, credentials};
 use ottla_protocol::messages::AlterUserScramCredentialsRequest;
 use ottla_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,

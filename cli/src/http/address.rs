@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Fault, Outcome};
 use ottla_security::Secret;
 use percent_encoding::percent_decode_str;
 use ureq::http::Uri;

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::codec::{Decoder, Missing, Source};
 use ottla_schema::Schema;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Args;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_schema::{Format, Schema};
 use serde_json::Value;

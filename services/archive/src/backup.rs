@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::types::TopicId;
 
 use crate::catalog::{Catalog, Hole};

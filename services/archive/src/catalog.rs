@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use serde_json::{Value, json};
 
 use crate::format::VERSION;

@@ -17,8 +17,8 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use std::{io, thread};
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::Outcome;
 use ottla_protocol::types::TopicId;
 
 use crate::format::{Manifest, Topic};

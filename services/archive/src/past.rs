@@ -18,7 +18,7 @@ mod window;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::types::TopicId;
 use ottla_state::question::Basis;
 use ottla_state::topic::{Moment, Window};

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 use ottla_protocol::types::TopicId;
 
 use crate::catalog::{Catalog, DAMAGED, Pruned, folder};

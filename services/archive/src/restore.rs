@@ -13,8 +13,8 @@ pub mod target;
 
 use std::collections::BTreeMap;
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::Outcome;
 
 use crate::catalog::Catalog;
 use plan::Plan;

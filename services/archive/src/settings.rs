@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cluster_client::cluster::{Cluster, name_of};
-use ottla_cluster_client::configuration::{self, Resource};
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::quotas::{self, Quota};
-use ottla_cluster_client::users::User;
-use ottla_cluster_client::{acls, users};
+use ottla_client::cluster::{Cluster, name_of};
+use ottla_client::configuration::{self, Resource};
+use ottla_client::fault::Outcome;
+use ottla_client::quotas::{self, Quota};
+use ottla_client::users::User;
+use ottla_client::{acls, users};
 use ottla_protocol::error::ErrorCode;
 use ottla_security::acl::Acl;
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_client::fault::{Fault, Outcome};
 use ottla_protocol::types::TopicId;
 use parking_lot::Mutex;
 

@@ -8,7 +8,7 @@ use axum::body::{Bytes, HttpBody as _, to_bytes};
 use axum::extract::{self, FromRequest, FromRequestParts, RawPathParams, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
-use ottla_cluster_client::fault::Fault;
+use ottla_client::fault::Fault;
 use ottla_config::text::as_utf8;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::topic_name;

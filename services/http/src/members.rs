@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use ottla_broker::panics;
-use ottla_cluster_client::consumer::member::Member;
-use ottla_cluster_client::consumer::place::Place;
-use ottla_cluster_client::consumer::reader::{Reader, Reading};
+use ottla_client::consumer::member::Member;
+use ottla_client::consumer::place::Place;
+use ottla_client::consumer::reader::{Reader, Reading};
 use ottla_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot, watch};

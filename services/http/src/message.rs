@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cluster_client::record::Record;
-use ottla_cluster_client::record::from_json::{bytes, headers};
+use ottla_client::record::Record;
+use ottla_client::record::from_json::{bytes, headers};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ottla_cluster_client::fault::{Exit, Fault};
+use ottla_client::fault::{Exit, Fault};
 use ottla_protocol::error::ErrorCode;
 use ottla_state::{StateError, time_text};
 use schemars::JsonSchema;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_cluster_client::producer::{Fate, Producer};
-use ottla_cluster_client::record::Record;
+use ottla_client::producer::{Fate, Producer};
+use ottla_client::record::Record;
 use ottla_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use futures_util::{StreamExt as _, stream};
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::state::Remote;
+use ottla_client::cluster::Cluster;
+use ottla_client::state::Remote;
 use ottla_security::Principal;
 use ottla_state::topic::{Moment, State};
 use ottla_state::{At, Brokers, StateError};

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::cluster::offsets::At;
-use ottla_cluster_client::consumer::place::Place;
-use ottla_cluster_client::consumer::reader::{Portion, Reader, Reading, spans};
-use ottla_cluster_client::fault::Fault;
-use ottla_cluster_client::record::Record;
+use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::At;
+use ottla_client::consumer::place::Place;
+use ottla_client::consumer::reader::{Portion, Reader, Reading, spans};
+use ottla_client::fault::Fault;
+use ottla_client::record::Record;
 use ottla_protocol::error::ErrorCode;
 use ottla_registry::codec::Decoder;
 use schemars::JsonSchema;

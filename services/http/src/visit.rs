@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use ottla_broker::authorize::allows;
 use ottla_broker::start::access;
-use ottla_cluster_client::cluster::{Access, ClientOptions, Cluster};
+use ottla_client::cluster::{Access, ClientOptions, Cluster};
 use ottla_security::acl::{Operation, ResourceType};
 use ottla_security::{Identity, Principal};
 

@@ -6,8 +6,8 @@ mod status;
 pub(crate) mod stored;
 mod way_back;
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Exit, Fault, Outcome};
 
 pub use create::create;
 pub use promote::promote;

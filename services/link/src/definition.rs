@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_client::fault::{Fault, Outcome};
 use ottla_protocol::link::{CLIENT_PREFIX, FROM};
 use ottla_protocol::types::TopicId;
 use regex::Regex;

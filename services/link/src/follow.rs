@@ -1,7 +1,7 @@
 //! Which settings and which positions of groups a copy takes from its source.
 
-use ottla_cluster_client::configuration::Changed;
-use ottla_cluster_client::mirror::MIRROR_OF;
+use ottla_client::configuration::Changed;
+use ottla_client::mirror::MIRROR_OF;
 
 use crate::definition::Keys;
 

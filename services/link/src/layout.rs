@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_cluster_client::cluster::name_of;
-use ottla_cluster_client::cluster::offsets::{At, Leaders};
-use ottla_cluster_client::mirror::MIRROR_OF;
+use ottla_client::cluster::name_of;
+use ottla_client::cluster::offsets::{At, Leaders};
+use ottla_client::mirror::MIRROR_OF;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::MetadataResponse;
 use ottla_protocol::types::TopicId;

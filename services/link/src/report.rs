@@ -1,7 +1,7 @@
 //! How far a link has come: what each broker keeps in memory, and tells when it is asked.
 
-use ottla_cluster_client::cluster::offsets::At;
-use ottla_cluster_client::fault::Fault;
+use ottla_client::cluster::offsets::At;
+use ottla_client::fault::Fault;
 use serde::{Deserialize, Serialize};
 
 /// The other cluster chooses some of the words, and a line has to fit into one of Kafka's strings.

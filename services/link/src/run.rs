@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
-use ottla_cluster_client::cluster::offsets::At;
-use ottla_cluster_client::cluster::{ClientOptions, Cluster};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::values::epoch_ms;
+use ottla_client::cluster::offsets::At;
+use ottla_client::cluster::{ClientOptions, Cluster};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::values::epoch_ms;
 use parking_lot::{Condvar, Mutex};
 
 use crate::definition::{Link, State};

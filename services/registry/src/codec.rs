@@ -7,9 +7,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_cluster_client::record::Record;
-use ottla_cluster_client::record::decoded::{Decoded, Json};
-use ottla_cluster_client::row::{Headers, Row};
+use ottla_client::record::Record;
+use ottla_client::record::decoded::{Decoded, Json};
+use ottla_client::row::{Headers, Row};
 use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_schema::Schema;
 

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::cluster::offsets::LATEST;
-use ottla_cluster_client::consumer::reader::{Reader, Reading, Span};
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::LATEST;
+use ottla_client::consumer::reader::{Reader, Reading, Span};
+use ottla_client::fault::Outcome;
 use ottla_protocol::error::ErrorCode;
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
@@ -214,7 +214,7 @@ impl Follower {
     }
 }
 
-fn understood(record: &ottla_cluster_client::record::Record) -> Option<Record> {
+fn understood(record: &ottla_client::record::Record) -> Option<Record> {
     let key = record.key.as_deref().unwrap_or_default();
     Record::decode(key, record.value.as_deref()).unwrap_or_else(|error| {
         let why = format!("{:.200}", error.to_string());

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::Outcome;
 use ottla_protocol::schema_id::SchemaId;
 use ottla_schema::Schema;
 use parking_lot::Mutex;

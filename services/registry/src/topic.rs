@@ -1,9 +1,9 @@
 //! The topic `_schemas` as a writer sees it: how it is made, and when it is unfit to hold schemas.
 //! A topic that exists is never altered.
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::Fault;
-use ottla_cluster_client::topics;
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::Fault;
+use ottla_client::topics;
 use ottla_protocol::error::ErrorCode;
 
 use crate::error::{Code, Error};

@@ -18,7 +18,10 @@ pub(crate) fn run(data: &[u8]) {
 
 /// The sections `---- file` of the configuration tests.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../libs/config/tests/data/files");
+    let folder = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../libs/config/tests/data/files"
+    );
     let entries = std::fs::read_dir(folder).expect("the tests of the configuration");
     let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
     paths.sort();

@@ -7,8 +7,8 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use ottla_cluster_client::cluster::{Access, ClientOptions, Cluster};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::{Access, ClientOptions, Cluster};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::Config;
 
 use super::file::{self, Topic};

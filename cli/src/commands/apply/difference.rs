@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cluster_client::configuration::Changed;
+use ottla_client::configuration::Changed;
 
 use super::file::Topic;
 

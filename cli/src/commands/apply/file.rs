@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::str::FromStr;
 
-use ottla_cluster_client::configuration::Changed;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::values::config_value;
+use ottla_client::configuration::Changed;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::values::config_value;
 use serde::Deserialize;
 use serde_norway::{Mapping, Value};
 

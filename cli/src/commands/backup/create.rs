@@ -3,9 +3,9 @@
 use clap::Args;
 use ottla_archive::backup::{self, Created, Progress, is_archived};
 use ottla_archive::catalog::Catalog;
-use ottla_cluster_client::cluster::name_of;
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::values::size_bytes;
+use ottla_client::cluster::name_of;
+use ottla_client::fault::Outcome;
+use ottla_client::values::size_bytes;
 use ottla_state::time_text;
 use serde_json::json;
 

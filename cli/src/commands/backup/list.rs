@@ -3,7 +3,7 @@
 use clap::Args;
 use ottla_archive::catalog::{Catalog, Cause, DAMAGED, Part};
 use ottla_archive::format::Manifest;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 use ottla_state::time_text;
 use serde_json::json;
 

@@ -5,9 +5,9 @@ use std::time::SystemTime;
 use clap::Args;
 use ottla_archive::catalog::Catalog;
 use ottla_archive::prune::prune;
-use ottla_cluster_client::cut;
-use ottla_cluster_client::fault::{Fault, Outcome};
-use ottla_cluster_client::values::epoch_ms;
+use ottla_client::cut;
+use ottla_client::fault::{Fault, Outcome};
+use ottla_client::values::epoch_ms;
 use ottla_state::{At, time_text};
 use serde_json::json;
 

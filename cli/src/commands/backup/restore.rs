@@ -9,9 +9,9 @@ use ottla_archive::catalog::Catalog;
 use ottla_archive::restore::plan::{Plan, Stage};
 use ottla_archive::restore::source::Log;
 use ottla_archive::restore::{self, Event, Matcher, Wish};
-use ottla_cluster_client::cut;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::values::{epoch_ms, key_value};
+use ottla_client::cut;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::values::{epoch_ms, key_value};
 use ottla_state::{At, time_text};
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use clap::Args;
 use ottla_archive::catalog::{Catalog, Cause, DAMAGED};
 use ottla_archive::verify::{Finding, verify};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use serde_json::json;
 
 use super::{Location, chosen, size_text};

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::record::Record;
-use ottla_cluster_client::values::{config_value, duration};
+use ottla_client::fault::Outcome;
+use ottla_client::record::Record;
+use ottla_client::values::{config_value, duration};
 use rand::distr::Alphanumeric;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

@@ -7,7 +7,7 @@ use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 use serde_json::json;
 
 use crate::output::{OutputFormat, Table, say};

@@ -2,8 +2,8 @@
 //! share.
 
 use clap::Args;
-use ottla_cluster_client::configuration::Resource;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::configuration::Resource;
+use ottla_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
 use crate::commands::configure::{self, Changes};

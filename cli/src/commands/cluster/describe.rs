@@ -4,9 +4,9 @@
 //! asked where that is answered.
 
 use clap::Args;
-use ottla_cluster_client::cluster::{Cluster, said};
-use ottla_cluster_client::fault::{Fault, Outcome};
-use ottla_cluster_client::health::quorum;
+use ottla_client::cluster::{Cluster, said};
+use ottla_client::fault::{Fault, Outcome};
+use ottla_client::health::quorum;
 use ottla_protocol::messages as api;
 use serde_json::{Value, json};
 

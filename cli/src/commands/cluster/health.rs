@@ -4,8 +4,8 @@
 //! Standard output has the problems that decide the verdict. Remarks go to standard error.
 
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::health::{self, Findings};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::health::{self, Findings};
 use ottla_protocol::health::Severity;
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 //! Room and cordons are told since DescribeLogDirs 4 and 5; older brokers leave the cells empty.
 
 use clap::Args;
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Fault, Outcome};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;

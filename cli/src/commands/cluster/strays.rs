@@ -1,9 +1,9 @@
 //! The stray folders in `ottla cluster logdirs`: logs that belong to no replica of their broker,
 //! and that the broker keeps because its metadata does not prove them obsolete.
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::health::strays;
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::health::strays;
 use ottla_protocol::health::StrayFolder;
 use serde_json::json;
 

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use ottla_cluster_client::cluster::{Cluster, accepted, str_bytes};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::health::{fenced, quorum};
+use ottla_client::cluster::{Cluster, accepted, str_bytes};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::health::{fenced, quorum};
 use ottla_controller::version::{
     ClusterVersions, Level, NodeVersion, OTTLA_VERSION, VERSIONS_TAG, Version,
 };

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ottla_cluster_client::cluster::offsets::{At, Leaders};
-use ottla_cluster_client::cluster::{Cluster, name_of};
-use ottla_cluster_client::consumer::member::Member;
-use ottla_cluster_client::consumer::place::Place;
-use ottla_cluster_client::consumer::reader::{Reader, Reading, spans};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::record::Record;
+use ottla_client::cluster::offsets::{At, Leaders};
+use ottla_client::cluster::{Cluster, name_of};
+use ottla_client::consumer::member::Member;
+use ottla_client::consumer::place::Place;
+use ottla_client::consumer::reader::{Reader, Reading, spans};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::record::Record;
 use ottla_registry::codec::Decoder;
 
 use super::filter::Filter;

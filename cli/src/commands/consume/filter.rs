@@ -1,7 +1,7 @@
 //! Which records are wanted, by key and by text. Brokers do not filter: everything is read.
 
 use clap::Args;
-use ottla_cluster_client::record::Record;
+use ottla_client::record::Record;
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Filter {

@@ -2,10 +2,10 @@
 
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 
-use ottla_cluster_client::csv;
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::record::{Record, put_json};
-use ottla_cluster_client::row::put_headers;
+use ottla_client::csv;
+use ottla_client::fault::Outcome;
+use ottla_client::record::{Record, put_json};
+use ottla_client::row::put_headers;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::output::{OutputFormat, lost, say};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::configuration::{Resource, describe};
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::cluster::Cluster;
+use ottla_client::configuration::{Resource, describe};
+use ottla_client::fault::Outcome;
 
 pub(super) fn open_listeners(cluster: &mut Cluster, broker: i32) -> Outcome<Vec<String>> {
     cluster.metadata(Some(&[]), false)?;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use ottla_cluster_client::cluster::offsets::At;
-use ottla_cluster_client::cluster::{Cluster, str_bytes, topic_name};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::group::view::GroupView;
+use ottla_client::cluster::offsets::At;
+use ottla_client::cluster::{Cluster, str_bytes, topic_name};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::group::view::GroupView;
 use ottla_protocol::messages as api;
 use serde_json::json;
 

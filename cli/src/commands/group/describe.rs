@@ -4,11 +4,11 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::group::lag::{self, LagRow};
-use ottla_cluster_client::group::view::{GroupView, MemberView};
-use ottla_cluster_client::values::duration;
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::Outcome;
+use ottla_client::group::lag::{self, LagRow};
+use ottla_client::group::view::{GroupView, MemberView};
+use ottla_client::values::duration;
 use ottla_protocol::consumer_protocol::Assignment;
 use serde_json::{Value, json};
 

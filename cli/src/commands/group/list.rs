@@ -1,7 +1,7 @@
 //! `ottla group list`.
 
 use clap::Args;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cluster_client::cluster::offsets::At as Place;
-use ottla_cluster_client::cluster::{Cluster, name_of};
-use ottla_cluster_client::cut;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::state::Remote;
-use ottla_cluster_client::values::show_time;
+use ottla_client::cluster::offsets::At as Place;
+use ottla_client::cluster::{Cluster, name_of};
+use ottla_client::cut;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::state::Remote;
+use ottla_client::values::show_time;
 use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_coordinator::records::{Decoded, GroupRecord, OffsetValue};
 use ottla_protocol::types::TopicId;

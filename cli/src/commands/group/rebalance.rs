@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::group::view::GroupView;
-use ottla_cluster_client::values::show_time;
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::group::view::GroupView;
+use ottla_client::values::show_time;
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;

@@ -2,9 +2,9 @@
 //! all. Members of KIP-848's protocol leave by themselves when their session ends.
 
 use clap::{ArgGroup, Args};
-use ottla_cluster_client::cluster::str_bytes;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::group::view::{GroupView, MemberView};
+use ottla_client::cluster::str_bytes;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::group::view::{GroupView, MemberView};
 use ottla_protocol::messages as api;
 use serde_json::json;
 

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::{ArgGroup, Args};
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::cluster::offsets::At;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::group::plan::{Move, Target, from_csv};
-use ottla_cluster_client::group::seek::{commit, parse_to, plan};
-use ottla_cluster_client::group::view::GroupView;
-use ottla_cluster_client::values::epoch_ms;
+use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::At;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::group::plan::{Move, Target, from_csv};
+use ottla_client::group::seek::{commit, parse_to, plan};
+use ottla_client::group::view::GroupView;
+use ottla_client::values::epoch_ms;
 use serde_json::json;
 
 use super::{announce_if_new, past, refused};

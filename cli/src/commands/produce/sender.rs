@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use ottla_cluster_client::cluster::offsets::At;
-use ottla_cluster_client::cluster::transactions::Transactions;
-use ottla_cluster_client::cluster::{Cluster, name_of, said, topic_name};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::producer::{
+use ottla_client::cluster::offsets::At;
+use ottla_client::cluster::transactions::Transactions;
+use ottla_client::cluster::{Cluster, name_of, said, topic_name};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::producer::{
     ABOUT_RECORDS, BATCH_SIZE_BYTES, PRODUCE_VERSION_MAX, built, sequence_after,
 };
-use ottla_cluster_client::record::{OVERHEAD_BYTES, Record};
-use ottla_cluster_client::values::epoch_ms;
+use ottla_client::record::{OVERHEAD_BYTES, Record};
+use ottla_client::values::epoch_ms;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;

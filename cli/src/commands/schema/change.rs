@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_client::fault::{Fault, Outcome};
 use ottla_registry::bodies::{Config, Level, Registered, Verdict, Version};
 use ottla_schema::Schema;
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_registry::bodies::Registered;
 use ottla_schema::Schema;
 use serde_json::json;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::Args;
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_client::fault::{Fault, Outcome};
 use ottla_registry::bodies::{Content, Reference};
 use ottla_schema::Format;
 use serde_json::Value;

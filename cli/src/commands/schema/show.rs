@@ -1,6 +1,6 @@
 //! `ottla schema list` and `get`.
 
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_client::fault::{Fault, Outcome};
 use ottla_registry::bodies::{Config, Level};
 use serde_json::{Value, json};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args, ValueEnum};
-use ottla_cluster_client::acls;
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_client::acls;
+use ottla_client::fault::{Fault, Outcome};
 use ottla_security::Principal;
 use ottla_security::acl::{Acl, CLUSTER, Operation, PatternType, Permission, ResourceType};
 use ottla_security::filter::{AclFilter, Patterns};

@@ -1,7 +1,7 @@
 //! `kafka-broker-api-versions`. "usable" is what this program could ask with; requests that the
 //! broker does not serve, or that have no name here, get no line.
 
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 use ottla_protocol::api::facts;
 use ottla_protocol::messages::ApiVersionsRequest;
 use ottla_protocol::messages::api_versions_response::ApiVersion;

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::configuration::{Changed, Resource, change};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::values::key_value;
+use ottla_client::cluster::Cluster;
+use ottla_client::configuration::{Changed, Resource, change};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::values::key_value;
 
 use super::{Connect, not_served, topics_like};
 use crate::arguments::properties;

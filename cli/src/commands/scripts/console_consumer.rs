@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::{ArgGroup, Args, ValueEnum};
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::consumer::place::Place;
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::record::Record;
+use ottla_client::cluster::Cluster;
+use ottla_client::consumer::place::Place;
+use ottla_client::fault::Outcome;
+use ottla_client::record::Record;
 use ottla_protocol::error::ErrorCode;
 
 use super::{

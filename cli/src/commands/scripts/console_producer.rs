@@ -2,8 +2,8 @@
 
 use clap::{Args, ValueEnum};
 use memchr::memmem;
-use ottla_cluster_client::fault::{Fault, Outcome};
-use ottla_cluster_client::record::Record;
+use ottla_client::fault::{Fault, Outcome};
+use ottla_client::record::Record;
 
 use super::{Connect, PATIENCE_MS, line_properties, not_served, open, value};
 use crate::arguments::Properties;

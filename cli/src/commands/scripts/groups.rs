@@ -4,10 +4,10 @@ mod reset;
 mod tables;
 
 use clap::{ArgGroup, Args};
-use ottla_cluster_client::cluster::{Cluster, ListedGroup};
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::group::view::GroupView;
-use ottla_cluster_client::group::{lag, refused};
+use ottla_client::cluster::{Cluster, ListedGroup};
+use ottla_client::fault::Outcome;
+use ottla_client::group::view::GroupView;
+use ottla_client::group::{lag, refused};
 use ottla_protocol::error::ErrorCode;
 
 use super::{Connect, PATIENCE_MS, not_served, open};

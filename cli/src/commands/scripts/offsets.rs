@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use clap::Args;
-use ottla_cluster_client::cluster::name_of;
-use ottla_cluster_client::cluster::offsets::{EARLIEST, LATEST};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::name_of;
+use ottla_client::cluster::offsets::{EARLIEST, LATEST};
+use ottla_client::fault::{Exit, Fault, Outcome};
 
 use super::{Connect, not_served};
 use crate::commands::{first_of, whole_names};

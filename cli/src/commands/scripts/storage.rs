@@ -7,7 +7,7 @@ mod scram;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::load::Sources;
 use ottla_controller::MetadataRecord;
 use ottla_controller::raft::write_bootstrap;

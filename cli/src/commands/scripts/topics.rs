@@ -3,10 +3,10 @@
 mod describe;
 
 use clap::{ArgGroup, Args, value_parser};
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::topics::{self, add_partitions, delete_all, new_topic};
-use ottla_cluster_client::values::key_value;
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::topics::{self, add_partitions, delete_all, new_topic};
+use ottla_client::values::key_value;
 
 use super::{Connect, topics_like};
 use crate::commands::first_of;

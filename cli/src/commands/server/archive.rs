@@ -10,8 +10,8 @@ use ottla_archive::keeper::{Host, Keeper, LocalLog, Placement, View};
 use ottla_archive::store::Store;
 use ottla_broker::broker::Broker;
 use ottla_broker::start::{Running, access};
-use ottla_cluster_client::cluster::{ClientOptions, Cluster};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::{ClientOptions, Cluster};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::Config;
 use ottla_protocol::types::{BrokerId, Offset};
 

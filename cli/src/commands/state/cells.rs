@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use ottla_cluster_client::csv::BINARY;
+use ottla_client::csv::BINARY;
 
 const LETTERS_MAX: usize = 200;
 /// So many rows decide how wide the columns are.

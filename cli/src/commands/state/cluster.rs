@@ -1,8 +1,8 @@
 //! `ottla state cluster`: which topics there were at a time, and what was configured.
 
 use clap::Args;
-use ottla_cluster_client::cut;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cut;
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_state::cluster::{self, Resource, Untold, When};
 use ottla_state::{At, StateError, time_text};
 use serde_json::{Value, json};

@@ -6,16 +6,16 @@ use std::slice;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::configuration::{Resource, SOURCE_TOPIC, describe};
-use ottla_cluster_client::consumer::reader::{Reader, Reading, Span};
-use ottla_cluster_client::fault::{Exit, Outcome};
-use ottla_cluster_client::mirror::MIRROR_OF;
-use ottla_cluster_client::producer::Producer;
-use ottla_cluster_client::record::Record;
-use ottla_cluster_client::row;
-use ottla_cluster_client::topics::{add_partitions, create, delete_all, new_topic};
-use ottla_cluster_client::values::{config_value, key_value};
+use ottla_client::cluster::Cluster;
+use ottla_client::configuration::{Resource, SOURCE_TOPIC, describe};
+use ottla_client::consumer::reader::{Reader, Reading, Span};
+use ottla_client::fault::{Exit, Outcome};
+use ottla_client::mirror::MIRROR_OF;
+use ottla_client::producer::Producer;
+use ottla_client::record::Record;
+use ottla_client::row;
+use ottla_client::topics::{add_partitions, create, delete_all, new_topic};
+use ottla_client::values::{config_value, key_value};
 use ottla_state::Cut;
 use ottla_state::topic::{Moment, State};
 

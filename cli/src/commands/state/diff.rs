@@ -1,10 +1,10 @@
 //! `ottla state diff`: the counts, and then each key that differs.
 
 use clap::Args;
-use ottla_cluster_client::cut;
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::record::decoded::Decoded;
-use ottla_cluster_client::row;
+use ottla_client::cut;
+use ottla_client::fault::Outcome;
+use ottla_client::record::decoded::Decoded;
+use ottla_client::row;
 use ottla_registry::codec::Decoder;
 use ottla_state::topic::{Change, Diff, State};
 use serde_json::json;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::row;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::row;
 use ottla_state::Digest;
 use ottla_state::topic::Moment;
 use serde_json::{Value, json};

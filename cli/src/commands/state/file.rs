@@ -6,9 +6,9 @@ use std::hash::{Hash as _, Hasher as _};
 use std::io::BufReader;
 use std::path::Path;
 
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::record::from_json;
-use ottla_cluster_client::row::{Headers, Row};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::record::from_json;
+use ottla_client::row::{Headers, Row};
 use ottla_state::Digest;
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cluster_client::consumer::reader::{Reader, Reading, Span};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::record::Record;
+use ottla_client::consumer::reader::{Reader, Reading, Span};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::record::Record;
 use ottla_state::topic::{Place, State, window};
 use ottla_state::{At, Cut};
 

@@ -2,12 +2,12 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use ottla_cluster_client::csv;
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::record::decoded::{Decoded, Shown};
-use ottla_cluster_client::record::put_json;
-use ottla_cluster_client::row::{self, Changed, Headers, Row, put_headers};
-use ottla_cluster_client::values::show_time;
+use ottla_client::csv;
+use ottla_client::fault::Outcome;
+use ottla_client::record::decoded::{Decoded, Shown};
+use ottla_client::record::put_json;
+use ottla_client::row::{self, Changed, Headers, Row, put_headers};
+use ottla_client::values::show_time;
 use ottla_state::topic::{Change, Entry};
 use serde::Serialize;
 

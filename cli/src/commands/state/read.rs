@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::row::{self, Headers, Row};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::row::{self, Headers, Row};
 use ottla_registry::codec::Decoder;
 use ottla_state::topic::{Moment, Place};
 

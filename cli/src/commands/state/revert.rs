@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use ottla_cluster_client::cluster::transactions::Transactions;
-use ottla_cluster_client::cut;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::producer::Producer;
-use ottla_cluster_client::record::Record;
-use ottla_cluster_client::row;
+use ottla_client::cluster::transactions::Transactions;
+use ottla_client::cut;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::producer::Producer;
+use ottla_client::record::Record;
+use ottla_client::row;
 use ottla_state::At;
 use ottla_state::topic::{Change, Diff, Moment, State};
 

@@ -7,10 +7,10 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_archive::catalog::Catalog;
 use ottla_archive::past::Archived;
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::cut;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::state::Remote;
+use ottla_client::cluster::Cluster;
+use ottla_client::cut;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::state::Remote;
 use ottla_protocol::record::RecordRef;
 use ottla_state::topic::{Moment, Page, Pages, State, Window, window};
 use ottla_state::{At, Brokers, StateError, time_text};

@@ -1,7 +1,7 @@
 //! `ottla state window`, `snapshot` and `verify`: what the brokers keep of a topic's states.
 
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_state::question::Via;
 use ottla_state::time_text;
 use ottla_state::topic::{self, Check, Verdict};

@@ -1,6 +1,6 @@
 //! `ottla state view`: the name under which any Kafka client reads a state. Nothing is created.
 
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 use ottla_protocol::topic_name::MAX_NAME_LEN;
 use ottla_state::topic::Moment;
 use ottla_state::{At, view_name};

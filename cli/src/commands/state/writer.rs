@@ -1,9 +1,9 @@
 //! Records on their way to a topic, a few megabytes at a time. One that does not arrive is the end.
 
 use clap::Args;
-use ottla_cluster_client::fault::{Fault, Outcome};
-use ottla_cluster_client::producer::{Fate, Producer};
-use ottla_cluster_client::record::Record;
+use ottla_client::fault::{Fault, Outcome};
+use ottla_client::producer::{Fate, Producer};
+use ottla_client::record::Record;
 use ottla_protocol::error::ErrorCode;
 use ottla_state::topic::Place;
 

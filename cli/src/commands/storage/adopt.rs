@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::{group_key, topic_key};
 use ottla_controller::kafka::{Adopted, KafkaMetadata};
 use ottla_controller::raft::metadata_files;

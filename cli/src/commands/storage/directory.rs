@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::types::TopicPartition;
 use ottla_storage::disk::{Budget, DirectoryLock, Disk, LockError, RealDisk};
 use ottla_storage::layout;

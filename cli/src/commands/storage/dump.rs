@@ -6,7 +6,7 @@ mod journal;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_controller::kafka;
 use ottla_controller::record::{ConfigResource, MetadataRecord, SecurityRecord, decode_batch};
 use ottla_protocol::batch::{BatchHeader, TimestampType};

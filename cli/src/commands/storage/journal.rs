@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_storage::disk::{Disk, write_file_atomically};
 use ottla_storage::journal::{self, Replayed};
 use ottla_storage::layout::SUSPECT_MARKER;

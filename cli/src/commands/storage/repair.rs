@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_storage::checkpoint::CheckpointError;
 use ottla_storage::disk::Disk;
 use ottla_storage::journal::SALVAGED_SUFFIX;

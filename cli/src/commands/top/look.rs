@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use ottla_cluster_client::cluster::offsets::{At, LATEST, Leaders};
-use ottla_cluster_client::cluster::{Cluster, name_of};
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::group::lag;
-use ottla_cluster_client::group::view::GroupView;
-use ottla_cluster_client::health::troubles;
+use ottla_client::cluster::offsets::{At, LATEST, Leaders};
+use ottla_client::cluster::{Cluster, name_of};
+use ottla_client::fault::Outcome;
+use ottla_client::group::lag;
+use ottla_client::group::view::GroupView;
+use ottla_client::health::troubles;
 use ottla_protocol::messages::MetadataResponse;
 
 use crate::commands::cluster::log_dirs;

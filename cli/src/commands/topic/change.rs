@@ -1,8 +1,8 @@
 //! `ottla topic delete` and `ottla topic alter`.
 
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::topics::{add_partitions, delete_all};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::topics::{add_partitions, delete_all};
 use serde_json::json;
 
 use super::matching;

@@ -2,7 +2,7 @@
 //! request, so this one goes over HTTP.
 
 use clap::Args;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;

@@ -1,8 +1,8 @@
 //! `ottla topic config`: show, set and reset the configuration of one topic.
 
 use clap::Args;
-use ottla_cluster_client::configuration::Resource;
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::configuration::Resource;
+use ottla_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
 use crate::commands::configure::{self, Changes};

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use clap::Args;
-use ottla_cluster_client::consumer::place::Place;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::record::Record;
-use ottla_cluster_client::topics::{create, new_topic};
+use ottla_client::consumer::place::Place;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::record::Record;
+use ottla_client::topics::{create, new_topic};
 use serde_json::json;
 
 use crate::arguments::ClientArgs;

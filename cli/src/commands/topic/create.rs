@@ -1,10 +1,10 @@
 //! `ottla topic create`.
 
 use clap::Args;
-use ottla_cluster_client::cluster::said;
-use ottla_cluster_client::fault::{Fault, Outcome};
-use ottla_cluster_client::topics::{create_all, new_topic};
-use ottla_cluster_client::values::{config_value, key_value};
+use ottla_client::cluster::said;
+use ottla_client::fault::{Fault, Outcome};
+use ottla_client::topics::{create_all, new_topic};
+use ottla_client::values::{config_value, key_value};
 use ottla_protocol::messages as api;
 use serde_json::json;
 

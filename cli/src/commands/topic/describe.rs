@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ottla_cluster_client::cluster::offsets::{At, EARLIEST, LATEST};
-use ottla_cluster_client::cluster::{Cluster, name_of, topic_name};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::offsets::{At, EARLIEST, LATEST};
+use ottla_client::cluster::{Cluster, name_of, topic_name};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use clap::Args;
-use ottla_cluster_client::cluster::offsets::EARLIEST;
-use ottla_cluster_client::cluster::{Cluster, name_of, topic_name};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::offsets::EARLIEST;
+use ottla_client::cluster::{Cluster, name_of, topic_name};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::fetch_response::PartitionData;

@@ -1,8 +1,8 @@
 //! `ottla topic alter --replicas`: the controller's placement code chooses the replicas from the
 //! cluster's Metadata, and an ordinary reassignment carries that out, so it works with Kafka too.
 
-use ottla_cluster_client::cluster::{Cluster, said, topic_name};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::{Cluster, said, topic_name};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_controller::decide::FactorChange;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::alter_partition_reassignments_request::{

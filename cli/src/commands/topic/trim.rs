@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use clap::Args;
-use ottla_cluster_client::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
-use ottla_cluster_client::cluster::{Cluster, name_of, topic_name};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::values::time_ms_or;
+use ottla_client::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
+use ottla_client::cluster::{Cluster, name_of, topic_name};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::values::time_ms_or;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use serde_json::json;

@@ -8,9 +8,9 @@ use std::thread::{Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::mirror::{Limits, Stretch, may_pass};
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::mirror::{Limits, Stretch, may_pass};
 use ottla_protocol::types::TopicId;
 
 use super::lane::Lane;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use ottla_cluster_client::cluster::{Cluster, name_of};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::mirror::Limits;
-use ottla_cluster_client::state::Remote;
-use ottla_cluster_client::values::epoch_ms;
+use ottla_client::cluster::{Cluster, name_of};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::mirror::Limits;
+use ottla_client::state::Remote;
+use ottla_client::values::epoch_ms;
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_state::question::Bounds;
 use ottla_state::topic::Horizon;

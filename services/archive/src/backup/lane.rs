@@ -4,8 +4,8 @@
 //! last archived batch is read again and compared.
 
 use bytes::Bytes;
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::mirror::Stretch;
+use ottla_client::fault::Outcome;
+use ottla_client::mirror::Stretch;
 use ottla_protocol::batch::BatchHeader;
 use ottla_storage::log::{Edge, Heritage};
 

@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_state::time_text;
 
 use super::{Catalog, DAMAGED, NO_ARCHIVE};

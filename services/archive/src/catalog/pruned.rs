@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, DAMAGED};

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
-use ottla_cluster_client::mirror::Stretch;
+use ottla_client::mirror::Stretch;
 use ottla_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordBatchView};
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_storage::log::Heritage;

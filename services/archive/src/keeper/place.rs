@@ -6,9 +6,9 @@
 
 use std::time::SystemTime;
 
-use ottla_cluster_client::configuration::{self, Resource};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::values::epoch_ms;
+use ottla_client::configuration::{self, Resource};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::values::epoch_ms;
 use serde::{Deserialize, Serialize};
 
 use super::{PartitionId, Shared, View};

@@ -3,8 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::values::epoch_ms;
+use ottla_client::fault::Outcome;
+use ottla_client::values::epoch_ms;
 
 use super::place::Place;
 use super::trouble::Trouble;

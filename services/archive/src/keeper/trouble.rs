@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 
 use super::Shared;
 

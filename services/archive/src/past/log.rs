@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_cluster_client::fault::Fault;
+use ottla_client::fault::Fault;
 use ottla_protocol::record::RecordLimits;
 use ottla_protocol::types::TopicId;
 use ottla_state::partition::{Desk, Expiry, Limits, Replica, Snapshots, Source};

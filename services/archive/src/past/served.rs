@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_client::fault::{Fault, Outcome};
 use ottla_protocol::types::TopicId;
 use ottla_state::archive::{Archive, Lack};
 use ottla_state::partition::Limits;

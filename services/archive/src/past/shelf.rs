@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 use ottla_protocol::types::TopicId;
 use ottla_storage::log::{Edge, Span};
 use parking_lot::Mutex;

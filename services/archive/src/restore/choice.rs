@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_state::time_text;

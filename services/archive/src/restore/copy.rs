@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::cluster::offsets::{At, Leaders};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::mirror::{Stretch, may_pass};
+use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::{At, Leaders};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::mirror::{Stretch, may_pass};
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::{RecordLimits, Records};

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_cluster_client::cluster::offsets::At;
-use ottla_cluster_client::fault::{Exit, Fault};
-use ottla_cluster_client::mirror::MIRROR_OF;
-use ottla_cluster_client::users::User;
+use ottla_client::cluster::offsets::At;
+use ottla_client::fault::{Exit, Fault};
+use ottla_client::mirror::MIRROR_OF;
+use ottla_client::users::User;
 use ottla_state::time_text;
 
 use super::Wish;

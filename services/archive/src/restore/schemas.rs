@@ -1,6 +1,6 @@
 //! Records name their schemas by ids, which mean something else in another cluster.
 
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 use ottla_protocol::record::{Record, RecordLimits, Records};
 use ottla_protocol::schema_id::{Part, SCHEMAS_TOPIC, SchemaId};
 

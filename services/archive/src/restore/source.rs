@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_coordinator::records::{Decoded, GroupRecord};
 use ottla_protocol::types::TopicId;

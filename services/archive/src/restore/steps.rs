@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 
-use ottla_cluster_client::cluster::committed::OUTSIDER;
-use ottla_cluster_client::cluster::{ClientOptions, Cluster, accepted, str_bytes};
-use ottla_cluster_client::configuration::{self, Resource};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::mirror::{MIRROR_OF, may_pass};
-use ottla_cluster_client::{acls, quotas, topics, users};
+use ottla_client::cluster::committed::OUTSIDER;
+use ottla_client::cluster::{ClientOptions, Cluster, accepted, str_bytes};
+use ottla_client::configuration::{self, Resource};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::mirror::{MIRROR_OF, may_pass};
+use ottla_client::{acls, quotas, topics, users};
 use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use ottla_security::acl::{Acls, ResourceType};
 

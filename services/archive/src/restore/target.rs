@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use ottla_cluster_client::cluster::{Cluster, name_of};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::mirror::MIRROR_OF;
-use ottla_cluster_client::{acls, topics, users};
+use ottla_client::cluster::{Cluster, name_of};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::mirror::MIRROR_OF;
+use ottla_client::{acls, topics, users};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::TopicId;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 
 use super::unusable;
 

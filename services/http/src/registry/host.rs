@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use ottla_broker::broker::Broker;
 use ottla_broker::schemas::Catalog;
-use ottla_cluster_client::fault::{Exit, Fault};
+use ottla_client::fault::{Exit, Fault};
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::Level;
 use ottla_registry::{Options, Registry, TOPIC};

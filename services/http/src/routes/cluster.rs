@@ -2,7 +2,7 @@
 
 use axum::Json;
 use ottla_broker::observe::clients::{self, ClientReport};
-use ottla_cluster_client::health::{Findings, troubles};
+use ottla_client::health::{Findings, troubles};
 use ottla_protocol::health::{Problem, Severity};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::configuration::{self, Changed, Resource, source_name};
-use ottla_cluster_client::values::config_value;
+use ottla_client::cluster::Cluster;
+use ottla_client::configuration::{self, Changed, Resource, source_name};
+use ottla_client::values::config_value;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use axum::Json;
 use axum::http::StatusCode;
-use ottla_cluster_client::cluster::offsets::At;
-use ottla_cluster_client::consumer::place::Place;
-use ottla_cluster_client::consumer::reader::Portion;
-use ottla_cluster_client::fault::{Fault, Outcome};
-use ottla_cluster_client::record::Record;
+use ottla_client::cluster::offsets::At;
+use ottla_client::consumer::place::Place;
+use ottla_client::consumer::reader::Portion;
+use ottla_client::fault::{Fault, Outcome};
+use ottla_client::record::Record;
 use ottla_protocol::error::ErrorCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

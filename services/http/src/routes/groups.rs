@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use axum::Json;
-use ottla_cluster_client::cluster::offsets::At;
-use ottla_cluster_client::cluster::{Cluster, ListedGroup};
-use ottla_cluster_client::group::view::{GroupView, MemberView};
-use ottla_cluster_client::group::{lag, seek};
+use ottla_client::cluster::offsets::At;
+use ottla_client::cluster::{Cluster, ListedGroup};
+use ottla_client::group::view::{GroupView, MemberView};
+use ottla_client::group::{lag, seek};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -7,8 +7,8 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_broker::panics;
-use ottla_cluster_client::fault::Fault;
-use ottla_cluster_client::producer::{Fate, Producer};
+use ottla_client::fault::Fault;
+use ottla_client::producer::{Fate, Producer};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

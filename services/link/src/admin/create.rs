@@ -1,8 +1,8 @@
 //! A new link. No topic that exists is taken over before all are checked and a broker has reached
 //! the source.
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::Cluster;
+use ottla_client::fault::{Exit, Fault, Outcome};
 
 use super::status::{Status, fresh_round, status};
 use super::stored;

@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::cluster::offsets::Leaders;
-use ottla_cluster_client::configuration::{self, Resource};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::mirror::MIRROR_OF;
+use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::Leaders;
+use ottla_client::configuration::{self, Resource};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::mirror::MIRROR_OF;
 
 use super::status::{LOOK_EVERY, fresh_round, halt, status};
 use super::{state, stored};

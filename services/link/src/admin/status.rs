@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::cluster::offsets::LATEST;
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
+use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::LATEST;
+use ottla_client::fault::{Exit, Fault, Outcome};
 
 use super::stored;
 use crate::definition::{Link, ROUND, State};

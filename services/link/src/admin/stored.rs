@@ -1,9 +1,9 @@
 //! The requests that read and change links ([`ottla_protocol::link`]) and find their topics.
 
-use ottla_cluster_client::cluster::{Cluster, accepted, str_bytes};
-use ottla_cluster_client::configuration::{self, Resource};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::mirror::MIRROR_OF;
+use ottla_client::cluster::{Cluster, accepted, str_bytes};
+use ottla_client::configuration::{self, Resource};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::mirror::MIRROR_OF;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::link::{REPORT, RESOURCE_TYPE};
 use ottla_protocol::messages as api;

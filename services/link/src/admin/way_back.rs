@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Instant;
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::cluster::offsets::{At, Leaders};
-use ottla_cluster_client::fault::{Exit, Fault, Outcome};
-use ottla_cluster_client::mirror::{Limits, MIRROR_OF, Stretch, may_pass};
-use ottla_cluster_client::topics;
+use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::{At, Leaders};
+use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::mirror::{Limits, MIRROR_OF, Stretch, may_pass};
+use ottla_client::topics;
 
 use super::status::LOOK_EVERY;
 use super::stored::set_mark;

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::cluster::offsets::{At, Leaders};
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::mirror::{Limits, Stretch};
+use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::{At, Leaders};
+use ottla_client::fault::Outcome;
+use ottla_client::mirror::{Limits, Stretch};
 use ottla_protocol::types::TopicId;
 use parking_lot::Mutex;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_cluster_client::cluster::Cluster;
+use ottla_client::cluster::Cluster;
 use parking_lot::Mutex;
 
 use super::copier::{self, Share};

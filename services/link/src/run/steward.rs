@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ottla_cluster_client::cluster::committed::OUTSIDER;
-use ottla_cluster_client::cluster::offsets::{At, Leaders};
-use ottla_cluster_client::cluster::{Cluster, accepted};
-use ottla_cluster_client::configuration::{self, Resource, SOURCE_TOPIC};
-use ottla_cluster_client::fault::{Exit, Outcome};
-use ottla_cluster_client::mirror::MIRROR_OF;
-use ottla_cluster_client::topics;
+use ottla_client::cluster::committed::OUTSIDER;
+use ottla_client::cluster::offsets::{At, Leaders};
+use ottla_client::cluster::{Cluster, accepted};
+use ottla_client::configuration::{self, Resource, SOURCE_TOPIC};
+use ottla_client::fault::{Exit, Outcome};
+use ottla_client::mirror::MIRROR_OF;
+use ottla_client::topics;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;

@@ -8,10 +8,10 @@ use std::thread;
 use std::time::Duration;
 
 use ottla_broker::start::{Running, Starting, Storage};
-use ottla_cluster_client::cluster::{ClientOptions, Cluster};
-use ottla_cluster_client::fault::Outcome;
-use ottla_cluster_client::producer::Producer;
-use ottla_cluster_client::{record::Record, topics};
+use ottla_client::cluster::{ClientOptions, Cluster};
+use ottla_client::fault::Outcome;
+use ottla_client::producer::Producer;
+use ottla_client::{record::Record, topics};
 use ottla_config::load::Sources;
 use ottla_registry::bodies::Deleted;
 use ottla_registry::{MAX_SCHEMA_BYTES, Options, Registry, TOPIC};

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::{ArgGroup, Args};
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::csv;
-use ottla_cluster_client::fault::{Fault, Outcome};
-use ottla_cluster_client::group::plan::{Target, from_csv};
-use ottla_cluster_client::group::seek::commit;
-use ottla_cluster_client::values::epoch_ms;
+use ottla_client::cluster::Cluster;
+use ottla_client::csv;
+use ottla_client::fault::{Fault, Outcome};
+use ottla_client::group::plan::{Target, from_csv};
+use ottla_client::group::seek::commit;
+use ottla_client::values::epoch_ms;
 use regex::Regex;
 
 use super::GroupsArgs;

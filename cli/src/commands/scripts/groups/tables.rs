@@ -1,7 +1,7 @@
 //! The tables of `kafka-consumer-groups`, with its columns and their widths. Pure.
 
-use ottla_cluster_client::group::lag::LagRow;
-use ottla_cluster_client::group::view::{GroupView, MemberView};
+use ottla_client::group::lag::LagRow;
+use ottla_client::group::view::{GroupView, MemberView};
 use ottla_protocol::consumer_protocol::Assignment;
 
 use crate::commands::scripts::commas;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use ottla_cluster_client::fault::{Fault, Outcome};
+use ottla_client::fault::{Fault, Outcome};
 use ottla_controller::record::{MetadataRecord, SecurityRecord};
 use ottla_security::Secret;
 use ottla_security::credential::{ITERATIONS, ScramCredential, ScramMechanism};

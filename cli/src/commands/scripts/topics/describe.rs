@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use ottla_cluster_client::cluster::{Cluster, topic_name};
-use ottla_cluster_client::configuration::{Resource, SOURCE_DEFAULT};
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::cluster::{Cluster, topic_name};
+use ottla_client::configuration::{Resource, SOURCE_DEFAULT};
+use ottla_client::fault::Outcome;
 use ottla_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use ottla_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
 use ottla_protocol::messages::metadata_response::MetadataResponsePartition;

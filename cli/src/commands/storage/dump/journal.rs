@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use ottla_cluster_client::fault::Outcome;
+use ottla_client::fault::Outcome;
 use ottla_protocol::batch::{BatchHeader, RecordBatchView};
 use ottla_storage::disk::Disk;
 use ottla_storage::journal::{self, ALL_SEGMENTS, FILES, Record, SALVAGED_SUFFIX};

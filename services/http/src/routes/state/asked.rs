@@ -3,7 +3,7 @@
 use axum::http::Uri;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use ottla_cluster_client::cut;
+use ottla_client::cut;
 use ottla_state::At;
 use ottla_state::topic::{Moment, Place};
 use percent_encoding::percent_decode_str;

@@ -5,10 +5,10 @@
 //! batch with which the copy ends: a log that was truncated may have grown again since.
 //! Findings go into the link's keys before the copy goes on, since retention removes the evidence.
 
-use ottla_cluster_client::cluster::Cluster;
-use ottla_cluster_client::cluster::offsets::At;
-use ottla_cluster_client::fault::{Fault, Outcome};
-use ottla_cluster_client::mirror::Stretch;
+use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::At;
+use ottla_client::fault::{Fault, Outcome};
+use ottla_client::mirror::Stretch;
 
 use super::{Copier, ONE_BATCH, Place, all_on, now_ms};
 use crate::admin::stored;

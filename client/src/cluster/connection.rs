@@ -5,8 +5,8 @@
 use std::io;
 use std::time::Duration;
 
-use ottla_client::blocking::{CallError, Client};
-use ottla_client::{ClientError, Software};
+use crate::blocking::{CallError, Client};
+use crate::{ClientError, Software};
 use ottla_protocol::messages::{
     ApiVersionsRequest, ProduceRequest, ProduceResponse, Request, Response,
 };

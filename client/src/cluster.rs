@@ -18,9 +18,9 @@ use std::time::Duration;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{self as api, Request, Response, StrBytes};
 
+pub use crate::blocking::Access;
 pub use connection::Connection;
 pub use groups::ListedGroup;
-pub use ottla_client::blocking::Access;
 
 use crate::fault::{Exit, Fault, Outcome};
 
