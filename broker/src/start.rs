@@ -256,7 +256,6 @@ impl Starting {
         let audit = AuditThreads::start(&broker)?;
         booted(&broker);
         let failed = watch::channel(None);
-        tell_end(&broker, failed.0.clone());
         let mailbox = Arc::clone(driver.mailbox());
         mailbox.publisher.hold();
         let mut crews = Crews::start(&broker, driver, failed.0)?;
@@ -394,13 +393,6 @@ fn find_home(
         company.agree(&directories.home)?;
     }
     Ok((company, directories))
-}
-
-fn tell_end(broker: &Broker, ended: watch::Sender<Option<Arc<EndError>>>) {
-    broker.replicas.on_end(move |why| {
-        tracing::error!("the broker ends: {why}");
-        ended.send_replace(Some(Arc::new(EndError::LogDirs(why.to_owned()))));
-    });
 }
 
 fn listen(

@@ -28,6 +28,7 @@ use crate::flusher::Job;
 use crate::housekeeper::Scope;
 use crate::manager::ReplicaManager;
 use crate::partition::{Partition, PartitionError};
+use crate::task::Notifier;
 
 mod pace;
 
@@ -71,7 +72,8 @@ pub struct Cleaner {
     uncleanable: Mutex<BTreeMap<Id, String>>,
     counters: Counters,
     stopping: AtomicBool,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// One for the task of each log directory.
+    notifiers: Vec<Arc<Notifier>>,
     on_guarded: OnceLock<Box<dyn Fn(TopicId, Waiter) + Send + Sync>>,
 }
 
@@ -82,9 +84,16 @@ struct Candidate {
 }
 
 impl Cleaner {
-    /// `wake` is called after every request. Only the first call counts.
-    pub fn on_request(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.wake.set(Box::new(wake));
+    pub(crate) fn new(log_dirs: usize) -> Cleaner {
+        Cleaner {
+            notifiers: (0..log_dirs).map(|_| Arc::default()).collect(),
+            ..Cleaner::default()
+        }
+    }
+
+    /// The notifier of a log directory, by its number. A request for compaction notifies all.
+    pub fn notifier(&self, log_dir: usize) -> Arc<Notifier> {
+        Arc::clone(&self.notifiers[log_dir])
     }
 
     /// From now on the tombstones of topics with several partitions expire only after
@@ -144,9 +153,7 @@ impl Cleaner {
         let mut asked = self.asked.lock();
         asked.extend(partitions.iter().map(|partition| id(partition)));
         drop(asked);
-        if let Some(wake) = self.wake.get() {
-            wake();
-        }
+        self.notifiers.iter().for_each(|notifier| notifier.notify());
         Ok(partitions.len())
     }
 

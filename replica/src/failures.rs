@@ -59,12 +59,12 @@ pub fn went_offline(replicas: &ReplicaManager, dir: &Arc<LogDir>) {
         "a log directory has failed: its partitions are offline until the broker is started again"
     );
     if dir.has_metadata() {
-        replicas.end(format!(
+        replicas.fatal.set(format!(
             "log directory {}, which has the metadata log, has failed: {why}",
             dir.path
         ));
     } else if replicas.log_dirs.online().next().is_none() {
-        replicas.end(format!(
+        replicas.fatal.set(format!(
             "the last log directory, {}, has failed: {why}",
             dir.path
         ));

@@ -24,7 +24,7 @@ mod queue;
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ottla_metrics::Metrics;
@@ -38,6 +38,7 @@ use crate::manager::ReplicaManager;
 use crate::partition::state::FlushDue;
 use crate::partition::{Flush, Partition, PartitionWriteBack};
 use crate::sync::{AtomicUsize, Mutex};
+use crate::task::Notifier;
 use journal::Due;
 use queue::Queue;
 
@@ -70,8 +71,6 @@ pub enum Job {
     },
 }
 
-type Wake = OnceLock<Box<dyn Fn() + Send + Sync>>;
-
 /// The jobs of one log directory.
 #[derive(Default)]
 struct Line {
@@ -80,16 +79,10 @@ struct Line {
     /// Flushes that sync their own files now.
     own_syncs: std::sync::atomic::AtomicUsize,
     write_backs: Mutex<VecDeque<(Arc<Partition>, PartitionWriteBack)>>,
-    wake: Wake,
-    wake_write_back: Wake,
-}
-
-impl Line {
-    fn woken(&self) {
-        if let Some(wake) = self.wake.get() {
-            wake();
-        }
-    }
+    notifier: Arc<Notifier>,
+    /// It is set once a task serves `write_backs`. Until then the caller does the work.
+    has_write_back_task: std::sync::atomic::AtomicBool,
+    write_back_notifier: Arc<Notifier>,
 }
 
 /// The jobs of all log directories.
@@ -133,10 +126,12 @@ impl FlushQueue {
         self.threads.store(threads.max(1), Ordering::Relaxed);
     }
 
-    /// From now on somebody calls [`FlushQueue::run_write_backs_of`] after each `wake`; until then
-    /// the work is done at once. Only the first call counts.
-    pub fn on_write_back(&self, line: usize, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.lines[line].wake_write_back.set(Box::new(wake));
+    /// From now on a task calls [`FlushQueue::run_write_backs_of`] when the returned notifier is
+    /// notified. Until then the work is done at once.
+    pub fn serve_write_backs(&self, line: usize) -> Arc<Notifier> {
+        let line = &self.lines[line];
+        line.has_write_back_task.store(true, Ordering::Release);
+        Arc::clone(&line.write_back_notifier)
     }
 
     /// Has a stretch written back early.
@@ -145,11 +140,10 @@ impl FlushQueue {
         let line = &self.lines[number];
         let queued = (Arc::clone(partition), write_back);
         line.write_backs.lock().push_back(queued);
-        match line.wake_write_back.get() {
-            Some(wake) => wake(),
-            None => {
-                self.run_write_backs_of(number);
-            }
+        if line.has_write_back_task.load(Ordering::Acquire) {
+            line.write_back_notifier.notify();
+        } else {
+            self.run_write_backs_of(number);
         }
     }
 
@@ -171,23 +165,22 @@ impl FlushQueue {
         !queued.is_empty()
     }
 
-    /// `wake` is called after every push to that line, without locks held. Only the first call
-    /// counts.
-    pub fn on_push(&self, line: usize, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.lines[line].wake.set(Box::new(wake));
+    /// It is notified after every push to that queue.
+    pub fn notifier(&self, line: usize) -> Arc<Notifier> {
+        Arc::clone(&self.lines[line].notifier)
     }
 
     pub fn push(&self, job: Job) {
         let line = &self.lines[self.line_for(&job)];
         line.queue.lock().push(job);
-        line.woken();
+        line.notifier.notify();
     }
 
     /// The same for a job that comes before all others of its line.
     pub fn push_first(&self, job: Job) {
         let line = &self.lines[self.line_for(&job)];
         line.queue.lock().push_first(job);
-        line.woken();
+        line.notifier.notify();
     }
 
     /// The line of a directory.
@@ -232,7 +225,7 @@ impl FlushQueue {
                     .is_some_and(|(next, _)| *next == key);
                 drop(queue);
                 if first {
-                    line.woken();
+                    line.notifier.notify();
                 }
             }
         }

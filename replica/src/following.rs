@@ -2,13 +2,14 @@
 //! fetches from a leader need not look at all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use ottla_protocol::types::{BrokerId, TopicId};
 use parking_lot::Mutex;
 
 use crate::partition::Partition;
+use crate::task::Notifier;
 
 /// A partition's name among those of all topics there ever were.
 pub type Key = (TopicId, i32);
@@ -22,7 +23,7 @@ pub struct Following {
     version: AtomicU64,
     /// Leaders that have to be asked for something else since somebody looked.
     changed: Mutex<BTreeSet<BrokerId>>,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    notifier: Arc<Notifier>,
 }
 
 impl Following {
@@ -57,16 +58,16 @@ impl Following {
         }
     }
 
-    /// `wake` is called after changes. Only the first call counts.
-    pub fn on_change(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.wake.set(Box::new(wake));
-        self.tell();
+    /// It is notified when [`Following::take_changed`] has something new.
+    pub fn notifier(&self) -> Arc<Notifier> {
+        Arc::clone(&self.notifier)
     }
 
     /// All that belongs to one change is known.
     pub(crate) fn tell(&self) {
-        if let (Some(wake), false) = (self.wake.get(), self.changed.lock().is_empty()) {
-            wake();
+        let has_changes = !self.changed.lock().is_empty();
+        if has_changes {
+            self.notifier.notify();
         }
     }
 

@@ -3,7 +3,7 @@
 //! the partitions on which the controller must not rely, because their logs may be short.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_controller::command::{AlterPartitionError, IsrChange};
@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use crate::following::Key;
 use crate::manager::ReplicaManager;
 use crate::partition::{Partition, Patience};
+use crate::task::Notifier;
 use crate::trust::Trust;
 
 /// A follower asks again at least this often while nothing happens, and so many times as long it
@@ -24,21 +25,21 @@ pub(crate) const SILENT_FETCHES: u32 = 4;
 #[derive(Default)]
 pub struct IsrChanges {
     wanted: Mutex<BTreeMap<Key, Arc<Partition>>>,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    notifier: Arc<Notifier>,
 }
 
 impl IsrChanges {
-    /// `wake` is called when there is something to propose. Only the first call counts.
-    pub fn on_wish(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.wake.set(Box::new(wake));
+    /// It is notified when there is an ISR change to propose.
+    pub fn notifier(&self) -> Arc<Notifier> {
+        Arc::clone(&self.notifier)
     }
 
     /// A follower of the partition has caught up.
     pub fn want(&self, partition: &Arc<Partition>) {
         let key = (partition.topic_id, partition.index);
         let known = self.wanted.lock().insert(key, Arc::clone(partition));
-        if let (None, Some(wake)) = (known, self.wake.get()) {
-            wake();
+        if known.is_none() {
+            self.notifier.notify();
         }
     }
 

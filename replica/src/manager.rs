@@ -6,11 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
 use ottla_config::Config;
 use ottla_controller::MetadataImage;
 use ottla_controller::decide::DiskTrouble;
-use ottla_controller::record::ConfigResource;
 use ottla_controller::version::Level;
 use ottla_metrics::Metrics;
 use ottla_protocol::types::{BrokerId, TopicId};
@@ -24,12 +22,14 @@ use crate::clock::Clock;
 use crate::cold_reads::ColdReads;
 use crate::deleted_topics::DeletedTopics;
 use crate::failures;
+use crate::fatal::FatalError;
 use crate::flusher::FlushQueue;
 use crate::following::Following;
 use crate::hold::Hold;
 use crate::isr_changes::IsrChanges;
 use crate::key_order::KeyOrder;
 use crate::lease::Lease;
+use crate::live_config::{LiveConfig, with_overrides};
 use crate::log_dirs::{LogDir, LogDirs};
 use crate::log_starts::LogStarts;
 use crate::metadata::MetadataCache;
@@ -39,9 +39,6 @@ use crate::retention::Retention;
 use crate::scrubber::Scrubber;
 use crate::strays::Strays;
 use crate::trust::LastRun;
-
-/// Told why the broker cannot go on.
-type OnEnd = Box<dyn Fn(&str) + Send + Sync>;
 
 /// Machines whose journals are partitions of this broker: the coordinators.
 pub trait Tenants: Send + Sync {
@@ -61,29 +58,29 @@ pub struct ReplicaManager {
     pub node_id: BrokerId,
     /// As started; see [`ReplicaManager::live_config`].
     pub config: Arc<Config>,
-    live: ArcSwap<Config>,
+    pub live_config: Arc<LiveConfig>,
     pub clock: Arc<dyn Clock>,
     pub metadata: Arc<MetadataCache>,
-    pub partitions: PartitionMap,
-    pub deleted_topics: DeletedTopics,
-    pub following: Following,
-    pub isr_changes: IsrChanges,
+    pub partitions: Arc<PartitionMap>,
+    pub deleted_topics: Arc<DeletedTopics>,
+    pub following: Arc<Following>,
+    pub isr_changes: Arc<IsrChanges>,
     pub lease: Arc<Lease>,
     pub(crate) key_order: Arc<KeyOrder>,
     pub(crate) last_run: LastRun,
     /// A start is under way: `partitions` does not have all of them yet.
-    pub opening: AtomicBool,
-    pub flush: FlushQueue,
-    pub cold_reads: ColdReads,
+    pub opening: Arc<AtomicBool>,
+    pub flush: Arc<FlushQueue>,
+    pub cold_reads: Arc<ColdReads>,
     pub metrics: Arc<Metrics>,
-    pub log_dirs: LogDirs,
-    pub log_starts: LogStarts,
-    pub retention: Retention,
-    pub cleaner: Cleaner,
-    pub hold: Hold,
-    pub mover: Mover,
-    pub scrubber: Scrubber,
-    pub strays: Strays,
+    pub log_dirs: Arc<LogDirs>,
+    pub log_starts: Arc<LogStarts>,
+    pub retention: Arc<Retention>,
+    pub cleaner: Arc<Cleaner>,
+    pub hold: Arc<Hold>,
+    pub mover: Arc<Mover>,
+    pub scrubber: Arc<Scrubber>,
+    pub strays: Arc<Strays>,
     /// What the newest batches of all partitions may take in memory.
     pub tail_budget: Arc<TailBudget>,
     /// How large a segment is before zeros are written ahead of small syncs; smaller in the
@@ -92,9 +89,8 @@ pub struct ReplicaManager {
     /// Of the machine; 0 while nobody has said.
     memory_bytes: AtomicU64,
     tenants: OnceLock<Box<dyn Tenants>>,
-    ended: OnceLock<String>,
-    on_end: OnceLock<OnEnd>,
-    pub rng: Mutex<StdRng>,
+    pub fatal: Arc<FatalError>,
+    pub rng: Arc<Mutex<StdRng>>,
 }
 
 /// What a replica manager cannot make itself.
@@ -116,7 +112,7 @@ impl ReplicaManager {
         let config = seams.config;
         let tail_bytes = usize::try_from(config.tail_memory_bytes).unwrap_or(usize::MAX);
         let node_id = BrokerId(config.node_id);
-        let live = live_config(&config, node_id, &seams.image);
+        let live = with_overrides(&config, &seams.image);
         seams
             .log_dirs
             .limit_dirty(live.disk_writes.dirty_max_bytes, 0);
@@ -128,34 +124,33 @@ impl ReplicaManager {
         );
         let replicas = Arc::new(ReplicaManager {
             node_id,
-            live: ArcSwap::from(live),
+            live_config: Arc::new(LiveConfig::new(live)),
             metadata: Arc::new(MetadataCache::new(seams.image)),
-            partitions: PartitionMap::default(),
-            deleted_topics: DeletedTopics::default(),
-            following: Following::default(),
-            isr_changes: IsrChanges::default(),
+            partitions: Arc::default(),
+            deleted_topics: Arc::default(),
+            following: Arc::default(),
+            isr_changes: Arc::default(),
             lease: seams.lease,
             key_order: Arc::default(),
             last_run: seams.last_run,
-            opening: AtomicBool::new(false),
-            cold_reads: ColdReads::new(flush.lines()),
-            flush,
+            opening: Arc::default(),
+            cold_reads: Arc::new(ColdReads::new(flush.lines())),
+            flush: Arc::new(flush),
             metrics: seams.metrics,
-            log_dirs: seams.log_dirs,
-            log_starts: LogStarts::default(),
-            retention: Retention::default(),
-            cleaner: Cleaner::default(),
-            hold: Hold::new(seams.clock.wall_ms()),
-            mover: Mover::default(),
-            scrubber: Scrubber::default(),
-            strays: Strays::default(),
+            log_starts: Arc::default(),
+            retention: Arc::default(),
+            cleaner: Arc::new(Cleaner::new(seams.log_dirs.iter().len())),
+            log_dirs: Arc::new(seams.log_dirs),
+            hold: Arc::new(Hold::new(seams.clock.wall_ms())),
+            mover: Arc::default(),
+            scrubber: Arc::default(),
+            strays: Arc::default(),
             tail_budget: TailBudget::new(tail_bytes),
             zeros_from_bytes: AtomicU32::new(ZEROS_FROM_BYTES),
             memory_bytes: AtomicU64::new(0),
             tenants: OnceLock::new(),
-            ended: OnceLock::new(),
-            on_end: OnceLock::new(),
-            rng: Mutex::new(StdRng::seed_from_u64(seams.seed)),
+            fatal: Arc::default(),
+            rng: Arc::new(Mutex::new(StdRng::seed_from_u64(seams.seed))),
             clock: seams.clock,
             config,
         });
@@ -196,25 +191,6 @@ impl ReplicaManager {
         self.tenants.get().map(|tenants| &**tenants)
     }
 
-    /// The broker cannot go on; whoever runs it is told once.
-    pub fn end(&self, why: String) {
-        if self.ended.set(why).is_ok()
-            && let (Some(why), Some(on_end)) = (self.ended.get(), self.on_end.get())
-        {
-            on_end(why);
-        }
-    }
-
-    /// Why the broker cannot go on.
-    pub fn ended(&self) -> Option<&str> {
-        self.ended.get().map(String::as_str)
-    }
-
-    /// `on_end` is called when the broker cannot go on. Only the first call counts.
-    pub fn on_end(&self, on_end: impl Fn(&str) + Send + Sync + 'static) {
-        let _ = self.on_end.set(Box::new(on_end));
-    }
-
     /// What lies on disks that hang, are full or are read-only. Waits for no disk.
     pub fn disk_trouble(&self, now: Instant) -> DiskTrouble {
         let is_troubled =
@@ -236,25 +212,16 @@ impl ReplicaManager {
 
     /// The configuration in force: `config` with what was changed while the broker runs.
     pub fn live_config(&self) -> Arc<Config> {
-        self.live.load_full()
+        self.live_config.get()
     }
 
     /// Takes over what `image` sets for this broker or for all of them.
     pub(crate) fn configure(&self, image: &MetadataImage) {
-        let live = live_config(&self.config, self.node_id, image);
+        let live = with_overrides(&self.config, image);
         let memory_bytes = self.memory_bytes.load(Ordering::Relaxed);
         self.log_dirs
             .limit_dirty(live.disk_writes.dirty_max_bytes, memory_bytes);
         self.log_dirs.cordon(&live.cordoned_log_dirs);
-        self.live.store(live);
+        self.live_config.set(live);
     }
-}
-
-fn live_config(config: &Arc<Config>, node_id: BrokerId, image: &MetadataImage) -> Arc<Config> {
-    let broker = image.configs.of(&ConfigResource::Broker(node_id));
-    let all_brokers = image.configs.of(&ConfigResource::BrokerDefault);
-    if broker.is_empty() && all_brokers.is_empty() {
-        return Arc::clone(config);
-    }
-    Arc::new(config.with_dynamic(broker, all_brokers))
 }

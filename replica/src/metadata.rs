@@ -2,13 +2,16 @@
 //! takes no lock and costs one reference count; whoever reads twice may see two images, so a
 //! handler reads once.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use ottla_controller::MetadataImage;
 use ottla_protocol::leader_hint::CurrentLeader;
 use ottla_protocol::types::TopicId;
+use parking_lot::Mutex;
+
+use crate::task::Notifier;
 
 /// The newest image the controller announced.
 pub struct MetadataCache {
@@ -16,7 +19,7 @@ pub struct MetadataCache {
     topics_version: AtomicU64,
     has_quotas: AtomicBool,
     applied: AtomicU64,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    subscribers: Mutex<Vec<Arc<Notifier>>>,
 }
 
 impl MetadataCache {
@@ -26,14 +29,13 @@ impl MetadataCache {
             image: ArcSwap::new(image),
             topics_version: AtomicU64::new(1),
             applied: AtomicU64::new(0),
-            wake: OnceLock::new(),
+            subscribers: Mutex::default(),
         }
     }
 
-    /// `wake` is called when [`MetadataCache::applied`] has grown; it must not block. Only the
-    /// first call counts.
-    pub fn on_applied(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.wake.set(Box::new(wake));
+    /// From now on `notifier` is notified whenever [`MetadataCache::applied`] has grown.
+    pub fn subscribe(&self, notifier: Arc<Notifier>) {
+        self.subscribers.lock().push(notifier);
     }
 
     /// How many images the partitions have taken over whole, their configuration too: that comes
@@ -44,9 +46,10 @@ impl MetadataCache {
 
     pub(crate) fn note_applied(&self) {
         self.applied.fetch_add(1, Ordering::AcqRel);
-        if let Some(wake) = self.wake.get() {
-            wake();
-        }
+        self.subscribers
+            .lock()
+            .iter()
+            .for_each(|notifier| notifier.notify());
     }
 
     /// Grows after each change of topics, their partitions or the racks of brokers was published.

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ottla_protocol::types::TopicPartition;
@@ -27,6 +27,7 @@ use crate::log_dirs::{LogDir, NoRoom};
 use crate::log_starts;
 use crate::manager::ReplicaManager;
 use crate::partition::{Partition, PartitionError};
+use crate::task::Notifier;
 
 /// Copied at once.
 const STEP_BYTES: u32 = 1 << 20;
@@ -55,7 +56,7 @@ pub struct Mover {
     wishes: Mutex<VecDeque<Wish>>,
     count: AtomicU64,
     stopping: AtomicBool,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    notifier: Arc<Notifier>,
 }
 
 /// Why a move was given up. The partition stays where it was.
@@ -99,9 +100,9 @@ impl MoveError {
 }
 
 impl Mover {
-    /// `wake` is called after every wish. Only the first call counts.
-    pub fn on_wish(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.wake.set(Box::new(wake));
+    /// It is notified when a move is requested.
+    pub fn notifier(&self) -> Arc<Notifier> {
+        Arc::clone(&self.notifier)
     }
 
     /// Ends a move under way as soon as it reads again.
@@ -120,9 +121,7 @@ impl Mover {
         if let Some(number) = partition.move_to(to, number)? {
             let partition = Arc::downgrade(partition);
             self.wishes.lock().push_back(Wish { partition, number });
-            if let Some(wake) = self.wake.get() {
-                wake();
-            }
+            self.notifier.notify();
         }
         Ok(())
     }

@@ -8,7 +8,7 @@
 //! Deliberately absent: what a log must keep (`ottla_storage`), the file (`crate::log_starts`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_storage::log::{AgeCheck, Expired, OldFiles};
@@ -21,6 +21,7 @@ use crate::log_dirs::{LogDir, Room};
 use crate::log_starts;
 use crate::manager::ReplicaManager;
 use crate::partition::{Look, Partition, PartitionError};
+use crate::task::Notifier;
 
 /// Kafka waits as long before it looks for the first time.
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(30);
@@ -33,7 +34,7 @@ const WALK_BYTES: u64 = 8 << 20;
 #[derive(Default)]
 pub struct Retention {
     trash: Mutex<Trash>,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    notifier: Arc<Notifier>,
 }
 
 /// Files that have left their logs, by when they are to be removed; the number keeps equal times
@@ -45,9 +46,9 @@ struct Trash {
 }
 
 impl Retention {
-    /// `wake` is called when there is something new to wait for. Only the first call counts.
-    pub fn on_discard(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.wake.set(Box::new(wake));
+    /// It is notified when files are scheduled for removal.
+    pub fn notifier(&self) -> Arc<Notifier> {
+        Arc::clone(&self.notifier)
     }
 
     /// The files are to be removed at that time; `None` is never, as far as this process lasts:
@@ -62,9 +63,7 @@ impl Retention {
         trash.files.insert(key, old);
         drop(trash);
         // So that the keeper knows when to come again.
-        if let Some(wake) = self.wake.get() {
-            wake();
-        }
+        self.notifier.notify();
     }
 
     /// Everything, whenever it is due.

@@ -13,7 +13,7 @@ use crate::handlers::testing::TestBroker;
 fn logs_that_were_made_at_last_are_not_taken_for_some_that_came_too_late() {
     let test = TestBroker::with_disks(2, &[]);
     let dirs: Vec<_> = test.replicas.log_dirs.iter().cloned().collect();
-    dirs.iter().for_each(|dir| dir.errands.on_push(|| {}));
+    dirs.iter().for_each(|dir| drop(dir.errands.serve()));
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {

@@ -93,7 +93,7 @@ fn a_failed_sync_takes_the_directory_offline_and_no_other() {
     test.append("t", 1, &[b"lost"]);
     test.sync("t", 1);
     assert_eq!(offline(&test, "t"), [false, true, false, true]);
-    assert!(test.replicas.ended().is_none());
+    assert!(test.replicas.fatal.get().is_none());
     test.append("t", 0, &[b"more"]);
     let refused = test.try_append("t", 3, &[b"no"]).unwrap_err();
     assert_eq!(refused.error_code().0, KAFKA_STORAGE_ERROR);
@@ -168,14 +168,14 @@ fn the_broker_ends_with_its_last_directory_or_the_one_of_the_metadata() {
     test.disks[0].inject(sync.clone());
     test.append("t", 0, &[b"lost"]);
     test.sync("t", 0);
-    let why = test.replicas.ended().unwrap();
+    let why = test.replicas.fatal.get().unwrap();
     assert!(why.contains("/data") && why.contains("metadata"), "{why}");
     let single = TestBroker::new();
     single.create_topic("t", 1);
     single.disk.inject(sync);
     single.append("t", 0, &[b"lost"]);
     single.sync("t", 0);
-    assert!(single.replicas.ended().is_some());
+    assert!(single.replicas.fatal.get().is_some());
 }
 
 #[test]

@@ -62,6 +62,7 @@ pub(super) struct Crews {
     states: Vec<Crew>,
     /// With several log directories.
     waker: Crew,
+    _fatal: Crew,
 }
 
 impl Crews {
@@ -70,6 +71,7 @@ impl Crews {
         driver: ControllerDriver,
         failed: watch::Sender<Option<Arc<EndError>>>,
     ) -> Result<Crews, StartError> {
+        let fatal = report_fatal_error(broker, failed.clone())?;
         let flushers = flushers(broker)?;
         let openers = openers(broker)?;
         let write_back = write_back(broker)?;
@@ -98,6 +100,7 @@ impl Crews {
             scrubber: Crew::new(),
             states: Vec::new(),
             waker: Crew::new(),
+            _fatal: fatal,
         })
     }
 
@@ -163,8 +166,7 @@ impl Crews {
         let couriers = CourierThreads::start(broker).map_err(StartError::Threads)?;
         self.couriers = Some(couriers);
         self.probes(broker)?;
-        let bell = self.isr.bell();
-        broker.replicas.isr_changes.on_wish(move || bell.ring());
+        self.isr = Crew::woken_by(broker.replicas.isr_changes.notifier());
         let (leader, mut next_round) = (Arc::clone(broker), broker.clock.now());
         let mut seen = Offset(-1);
         let work = move || {
@@ -260,7 +262,7 @@ impl Crews {
     /// Compaction, out of everybody's way: it gets what time the other threads leave.
     fn cleaners(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
         for (name, scope) in scopes(broker, "cleaner") {
-            let mut crew = Crew::new();
+            let mut crew = Crew::woken_by(broker.replicas.cleaner.notifier(self.cleaners.len()));
             let broker = Arc::clone(broker);
             let mut began = false;
             let work = move || {
@@ -279,11 +281,6 @@ impl Crews {
             crew.add(&name, work).map_err(StartError::Threads)?;
             self.cleaners.push(crew);
         }
-        let bells: Vec<_> = self.cleaners.iter().map(Crew::bell).collect();
-        broker
-            .replicas
-            .cleaner
-            .on_request(move || bells.iter().for_each(|bell| bell.ring()));
         Ok(())
     }
 
@@ -311,8 +308,7 @@ impl Crews {
         if !broker.replicas.log_dirs.are_several() {
             return Ok(());
         }
-        let bell = self.mover.bell();
-        broker.replicas.mover.on_wish(move || bell.ring());
+        self.mover = Crew::woken_by(broker.replicas.mover.notifier());
         let broker = Arc::clone(broker);
         let work = move || {
             let mut pause = |wait| threads::pause(wait, || broker.replicas.cleaner.is_stopping());
@@ -349,8 +345,7 @@ impl Crews {
 
     /// One for each log directory.
     fn housekeeper(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
-        let bell = self.housekeeper.bell();
-        broker.replicas.retention.on_discard(move || bell.ring());
+        self.housekeeper = Crew::woken_by(broker.replicas.retention.notifier());
         for (n, dir) in broker.replicas.log_dirs.iter().enumerate() {
             let broker = Arc::clone(broker);
             let (scope, now) = (Scope::One(Arc::clone(dir)), broker.clock.now());
@@ -362,6 +357,25 @@ impl Crews {
         }
         Ok(())
     }
+}
+
+fn report_fatal_error(
+    broker: &Broker,
+    failed: watch::Sender<Option<Arc<EndError>>>,
+) -> Result<Crew, StartError> {
+    let fatal = Arc::clone(&broker.replicas.fatal);
+    let clock = Arc::clone(&broker.clock);
+    let mut crew = Crew::woken_by(fatal.notifier());
+    let work = move || {
+        let Some(why) = fatal.get() else {
+            return Some(clock.now() + LONG);
+        };
+        tracing::error!("the broker ends: {why}");
+        failed.send_replace(Some(Arc::new(EndError::LogDirs(why.to_owned()))));
+        None
+    };
+    crew.add("fatal", work).map_err(StartError::Threads)?;
+    Ok(crew)
 }
 
 /// Logs are opened and coordinators loaded here: elections do not wait for that.
@@ -439,9 +453,7 @@ fn flushers(broker: &Arc<Broker>) -> Result<Vec<Crew>, StartError> {
 }
 
 fn line_of_flushers(broker: &Arc<Broker>, line: usize, threads: usize) -> Result<Crew, StartError> {
-    let mut crew = Crew::new();
-    let bell = crew.bell();
-    broker.replicas.flush.on_push(line, move || bell.ring());
+    let mut crew = Crew::woken_by(broker.replicas.flush.notifier(line));
     for n in 0..threads {
         let broker = Arc::clone(broker);
         let work = move || {
@@ -494,12 +506,7 @@ fn write_back(broker: &Arc<Broker>) -> Result<Vec<Crew>, StartError> {
     let memory_bytes = super::memory::limit_bytes();
     broker.replicas.set_memory_bytes(memory_bytes);
     let crew = |line: usize| {
-        let mut crew = Crew::new();
-        let bell = crew.bell();
-        broker
-            .replicas
-            .flush
-            .on_write_back(line, move || bell.ring());
+        let mut crew = Crew::woken_by(broker.replicas.flush.serve_write_backs(line));
         let broker = Arc::clone(broker);
         let work = move || {
             while broker.replicas.flush.run_write_backs_of(line) {}
@@ -518,9 +525,7 @@ fn write_back(broker: &Arc<Broker>) -> Result<Vec<Crew>, StartError> {
 /// thread does it itself.
 fn errands(broker: &Arc<Broker>) -> Result<Vec<Crew>, StartError> {
     let crew = |(n, dir): (usize, &Arc<LogDir>)| {
-        let mut crew = Crew::new();
-        let bell = crew.bell();
-        dir.errands.on_push(move || bell.ring());
+        let mut crew = Crew::woken_by(dir.errands.serve());
         let (broker, dir) = (Arc::clone(broker), Arc::clone(dir));
         let work = move || {
             while dir.errands.run_one() {}

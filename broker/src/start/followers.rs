@@ -64,9 +64,7 @@ pub(super) struct Followers {
 
 impl Followers {
     pub(super) fn start(broker: &Arc<Broker>) -> io::Result<Followers> {
-        let mut supervisor = Crew::new();
-        let bell = supervisor.bell();
-        broker.replicas.following.on_change(move || bell.ring());
+        let mut supervisor = Crew::woken_by(broker.replicas.following.notifier());
         let broker = Arc::clone(broker);
         let mut lines = BTreeMap::<BrokerId, Line>::new();
         let work = move || {

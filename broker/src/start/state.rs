@@ -61,8 +61,9 @@ pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
     let (mut of_indexes, mut of_snapshots) = (Crew::new(), Crew::new());
     let keepers = [of_indexes.bell(), of_snapshots.bell()];
     let forgets_jobs = of_snapshots.bell();
-    let wake = move || keepers.iter().for_each(|bell| bell.ring());
-    broker.metadata.on_applied(wake);
+    for bell in keepers {
+        broker.metadata.subscribe(Arc::clone(&bell.0));
+    }
     broker.states.jobs.on_work(move |lane| {
         bells[lane as usize].ring();
         forgets_jobs.ring();

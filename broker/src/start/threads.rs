@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ottla_replica::clock::{Clock as _, RealClock};
-use ottla_replica::sync::{Condvar, Mutex};
+use ottla_replica::task::Notifier;
 
 /// Nothing here needs deep stacks; untouched pages cost nothing anyway.
 const STACK_BYTES: usize = 512 * 1024;
@@ -16,32 +16,19 @@ pub(super) const LONG: Duration = Duration::from_secs(3600);
 
 /// Wakes one waiting thread per ring; a ring without a waiter is kept.
 #[derive(Debug, Default)]
-pub(super) struct Bell {
-    rings: Mutex<u32>,
-    rung: Condvar,
-}
+pub(super) struct Bell(pub(super) Arc<Notifier>);
 
 impl Bell {
     pub(super) fn ring(&self) {
-        let mut rings = self.rings.lock();
-        *rings = rings.saturating_add(1);
-        drop(rings);
-        self.rung.notify_one();
+        self.0.notify();
     }
 
     fn ring_all(&self) {
-        *self.rings.lock() = u32::MAX / 2;
-        self.rung.notify_all();
+        self.0.close();
     }
 
     pub(super) fn wait_until(&self, until: Instant) {
-        let mut rings = self.rings.lock();
-        while *rings == 0 {
-            if self.rung.wait_until(&mut rings, until).timed_out() {
-                return;
-            }
-        }
-        *rings -= 1;
+        self.0.wait_until(until);
     }
 }
 
@@ -117,8 +104,12 @@ pub(super) struct Crew {
 
 impl Crew {
     pub(super) fn new() -> Crew {
+        Crew::woken_by(Arc::default())
+    }
+
+    pub(super) fn woken_by(notifier: Arc<Notifier>) -> Crew {
         Crew {
-            bell: Arc::default(),
+            bell: Arc::new(Bell(notifier)),
             stop: Arc::default(),
             threads: Vec::new(),
         }
@@ -192,6 +183,7 @@ impl Drop for Crew {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use ottla_replica::sync::Mutex;
     use ottla_replica::sync::explored::explore;
 
     #[test]

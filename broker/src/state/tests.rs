@@ -9,6 +9,8 @@ use super::jobs::Lane;
 use super::keeper::{IndexKeeper, SnapshotKeeper};
 use super::*;
 use crate::handlers::testing::TestBroker;
+use ottla_replica::clock::{Clock as _, RealClock};
+use ottla_replica::task::Notifier;
 
 const TOPIC: i8 = 2;
 
@@ -138,10 +140,17 @@ fn keepers_without_work_sleep_and_are_woken_when_partitions_have_their_configura
     let sleep = indexes.run(&test.broker).min(snapshots.run(&test.broker));
     assert!(sleep >= Duration::from_secs(60), "{sleep:?}");
     let partition = test.broker.replicas.partitions.get("t", 0).unwrap();
-    let (seen, woken) = std::sync::mpsc::channel();
-    let wake = move || seen.send(partition.config().state_index).unwrap();
-    test.broker.metadata.on_applied(wake);
-    test.set_config(TOPIC, "t", "ottla.state.index", "true");
-    assert_eq!(woken.try_iter().last(), Some(true));
+    let notifier = std::sync::Arc::new(Notifier::default());
+    test.broker
+        .metadata
+        .subscribe(std::sync::Arc::clone(&notifier));
+    let deadline = RealClock.now() + Duration::from_secs(60);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            notifier.wait_until(deadline);
+            assert!(RealClock.now() < deadline && partition.config().state_index);
+        });
+        test.set_config(TOPIC, "t", "ottla.state.index", "true");
+    });
     assert!(indexes.run(&test.broker) < Duration::from_secs(1));
 }

@@ -41,7 +41,7 @@ impl Line {
     /// For a thread that begins a job: it may be the only one that knows the commit's timer.
     pub(super) fn pass_on_timer(&self) {
         if self.due.lock().postponed.is_some() {
-            self.woken();
+            self.notifier.notify();
         }
     }
 }
@@ -73,7 +73,7 @@ impl FlushQueue {
         if due.not_before.is_some_and(|at| at > now) {
             due.postponed = Some(Arc::clone(dir));
             drop(due);
-            line.woken();
+            line.notifier.notify();
             return None;
         }
         due.not_before = (!due.interval.is_zero()).then(|| now + due.interval);

@@ -5,11 +5,13 @@
 //! are carried out by whoever has them. Deliberately absent: threads.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+
+use crate::task::Notifier;
 
 /// A name that a disk does not take in this time is taken by no disk that works.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -20,7 +22,8 @@ type Job = Box<dyn FnOnce() + Send>;
 
 pub struct Errands {
     jobs: Mutex<VecDeque<Job>>,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    is_served: AtomicBool,
+    notifier: Arc<Notifier>,
     /// Errands carried out, and parts of them: a disk that is only slow goes on counting.
     steps: AtomicU64,
     patience: Duration,
@@ -30,7 +33,8 @@ impl Default for Errands {
     fn default() -> Errands {
         Errands {
             jobs: Mutex::default(),
-            wake: OnceLock::new(),
+            is_served: AtomicBool::new(false),
+            notifier: Arc::default(),
             steps: AtomicU64::new(0),
             patience: PATIENCE,
         }
@@ -57,10 +61,14 @@ enum State<T> {
 }
 
 impl Errands {
-    /// From now on somebody calls [`Errands::run_one`] after each `wake`, from one thread. Only the
-    /// first call counts.
-    pub fn on_push(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.wake.set(Box::new(wake));
+    /// From now on one task calls [`Errands::run_one`] when the returned notifier is notified.
+    pub fn serve(&self) -> Arc<Notifier> {
+        self.is_served.store(true, Ordering::Release);
+        Arc::clone(&self.notifier)
+    }
+
+    fn is_served(&self) -> bool {
+        self.is_served.load(Ordering::Acquire)
     }
 
     /// Takes one errand and carries it out; false when there was none.
@@ -80,13 +88,11 @@ impl Errands {
 
     /// To be done some time.
     pub fn push(&self, work: impl FnOnce() + Send + 'static) {
-        match self.wake.get() {
-            Some(wake) => {
-                self.jobs.lock().push_back(Box::new(work));
-                wake();
-            }
-            None => work(),
+        if !self.is_served() {
+            return work();
         }
+        self.jobs.lock().push_back(Box::new(work));
+        self.notifier.notify();
     }
 
     /// Waits for the result as long as the directory's errands get on, unless `at_once` says not
@@ -98,7 +104,7 @@ impl Errands {
         (when_late, late): (Late, impl FnOnce(T) + Send + 'static),
         at_once: bool,
     ) -> Option<T> {
-        if self.wake.get().is_none() {
+        if !self.is_served() {
             return Some(work());
         }
         let awaited = Awaited::new(match at_once {
@@ -116,7 +122,7 @@ impl Errands {
 
     /// Waits for the result, however long that takes.
     pub fn send_and_wait<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        if self.wake.get().is_none() {
+        if !self.is_served() {
             return work();
         }
         let awaited = Awaited::new(State::Waiting);
@@ -198,7 +204,7 @@ mod tests {
     #[test]
     fn a_result_that_comes_too_late_is_somebody_elses_business() {
         let errands = Arc::new(Errands::default());
-        errands.on_push(|| {});
+        errands.serve();
         let late = Arc::new(AtomicUsize::new(0));
         let told = Arc::clone(&late);
         let tell = move |result| told.store(result, Ordering::SeqCst);
@@ -219,7 +225,7 @@ mod tests {
             patience: Duration::from_millis(400),
             ..Errands::default()
         };
-        errands.on_push(|| {});
+        errands.serve();
         Arc::new(errands)
     }
 

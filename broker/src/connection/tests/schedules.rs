@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use ottla_replica::sync::AtomicBool;
 use ottla_replica::sync::explored::explore_some;
+use ottla_replica::task::Notifier;
 use shuttle::sync::{Condvar, Mutex};
 use shuttle::thread;
 
@@ -50,19 +51,20 @@ impl Bell {
 
 /// A broker's thread: works whenever it is rung, until it is told to stop.
 struct Worker {
-    bell: Arc<Bell>,
+    bell: Arc<Notifier>,
     stop: Arc<AtomicBool>,
     thread: thread::JoinHandle<()>,
 }
 
 impl Worker {
-    fn start(work: impl Fn() + Send + 'static) -> Worker {
-        let (bell, stop) = (Arc::new(Bell::default()), Arc::new(AtomicBool::new(false)));
+    fn start(bell: Arc<Notifier>, work: impl Fn() + Send + 'static) -> Worker {
+        let stop = Arc::new(AtomicBool::new(false));
         let (rung, ended) = (Arc::clone(&bell), Arc::clone(&stop));
         let thread = thread::spawn(move || {
             while !ended.load(SeqCst) {
                 work();
-                rung.wait();
+                // In an exploration the deadline never comes.
+                rung.wait_until(std::time::Instant::now());
             }
         });
         Worker { bell, stop, thread }
@@ -70,27 +72,28 @@ impl Worker {
 
     fn flusher(world: &Arc<TestBroker>) -> Worker {
         let of_worker = Arc::clone(world);
-        let worker = Worker::start(move || while of_worker.broker.replicas.flush.run_one() {});
-        let bell = Arc::clone(&worker.bell);
-        world.broker.replicas.flush.on_push(0, move || bell.ring());
-        worker
+        Worker::start(world.broker.replicas.flush.notifier(0), move || {
+            while of_worker.broker.replicas.flush.run_one() {}
+        })
     }
 
     fn reader(world: &Arc<TestBroker>) -> Worker {
         let of_worker = Arc::clone(world);
-        let worker = Worker::start(move || while of_worker.broker.replicas.cold_reads.run_one() {});
+        let worker = Worker::start(Arc::default(), move || {
+            while of_worker.broker.replicas.cold_reads.run_one() {}
+        });
         let bell = Arc::clone(&worker.bell);
         world
             .broker
             .replicas
             .cold_reads
-            .on_push(move || bell.ring());
+            .on_push(move || bell.notify());
         worker
     }
 
     fn end(self) {
         self.stop.store(true, SeqCst);
-        self.bell.ring();
+        self.bell.notify();
         self.thread.join().unwrap();
     }
 }

@@ -1,0 +1,30 @@
+//! The error after which the broker cannot go on.
+
+use std::sync::{Arc, OnceLock};
+
+use crate::task::Notifier;
+
+/// Holds the first fatal error. Whoever runs the broker waits for it and then shuts down.
+#[derive(Default)]
+pub struct FatalError {
+    reason: OnceLock<String>,
+    notifier: Arc<Notifier>,
+}
+
+impl FatalError {
+    /// Records the reason, unless there is one already.
+    pub fn set(&self, reason: String) {
+        if self.reason.set(reason).is_ok() {
+            self.notifier.notify();
+        }
+    }
+
+    pub fn get(&self) -> Option<&str> {
+        self.reason.get().map(String::as_str)
+    }
+
+    /// It is notified once, when the reason is set.
+    pub fn notifier(&self) -> Arc<Notifier> {
+        Arc::clone(&self.notifier)
+    }
+}
