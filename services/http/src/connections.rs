@@ -17,14 +17,9 @@ use tokio::net::TcpListener;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep};
 
-use crate::LOGGER;
-use crate::state::Node;
+use crate::state::{LOGGER, Node};
 use crate::transport::{Tls, Transport};
 
-pub(crate) const CONNECTIONS_MAX: usize = 256;
-/// The last places are for one request each: clients that keep their connections must not lock
-/// probes out.
-pub(crate) const PASSING_PLACES: usize = 32;
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// After an error that does not concern one connection, such as no free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -8,9 +8,8 @@ use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
 use crate::input::{Path, accepted};
-use crate::problem::Answer;
-use crate::routes::not_found;
-use crate::table::ROUTES;
+use crate::problem::{Answer, Problem};
+use crate::route::Route;
 
 pub(crate) const HTML: &str = "text/html; charset=utf-8";
 pub(crate) const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -46,21 +45,15 @@ fn served(kind: &'static str, text: &'static str) -> Response {
 }
 
 /// The console for a browser, a list of the paths for a program.
-pub(crate) async fn index(headers: HeaderMap) -> Response {
+pub(crate) fn index(headers: &HeaderMap, routes: &[Route]) -> Response {
     // Java's own HTTP client also asks for text/html first, but not for this.
-    if accepted(&headers).contains("application/xhtml+xml") || accepted(&headers) == "text/html" {
-        return page().await;
+    if accepted(headers).contains("application/xhtml+xml") || accepted(headers) == "text/html" {
+        return served(HTML, PAGE);
     }
-    Json(json!({ "name": "ottla", "version": env!("CARGO_PKG_VERSION"), "paths": paths() }))
+    let paths = routes.iter().map(|route| route.path);
+    let paths: BTreeSet<_> = paths.filter(|path| *path != "/").collect();
+    Json(json!({ "name": "ottla", "version": env!("CARGO_PKG_VERSION"), "paths": paths }))
         .into_response()
-}
-
-fn paths() -> BTreeSet<&'static str> {
-    ROUTES
-        .iter()
-        .map(|route| route.path)
-        .filter(|path| *path != "/")
-        .collect()
 }
 
 pub(crate) async fn page() -> Response {
@@ -69,6 +62,6 @@ pub(crate) async fn page() -> Response {
 
 pub(crate) async fn file(Path(file): Path<String>) -> Answer<Response> {
     let found = FILES.iter().find(|(name, ..)| *name == file);
-    let (_, kind, text) = found.ok_or_else(|| not_found(&format!("/console/{file}")))?;
+    let (_, kind, text) = found.ok_or_else(|| Problem::not_found(&format!("/console/{file}")))?;
     Ok(served(kind, text))
 }

@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
-use crate::table::{API, Api, JSON};
+use crate::route::{Api, JSON};
+use crate::table::API;
 use crate::{openapi, registry};
 
 const INTRODUCTION: &str = "\

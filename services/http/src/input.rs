@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Bytes, HttpBody as _, to_bytes};
-use axum::extract::{self, FromRequest, FromRequestParts, RawPathParams, Request};
+use axum::extract::{self, FromRef, FromRequest, FromRequestParts, RawPathParams, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use ottla_client::fault::Fault;
@@ -16,14 +16,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::limits::BODY_BYTES_MAX;
 use crate::problem::{Answer, Problem};
 use crate::state::Node;
 
-pub(crate) const BODY_BYTES_MAX: usize = 64 << 10;
-/// For records: room for the largest that a topic takes by default, also in base64.
-pub(crate) const LARGE_BODY_BYTES_MAX: usize = 4 << 20;
-/// All large bodies together; further ones wait.
-pub(crate) const LARGE_BODIES_BYTES: usize = 64 << 20;
 const BODY_PATIENCE: Duration = Duration::from_secs(30);
 const NAME_BYTES_MAX: usize = 1024;
 
@@ -107,11 +103,15 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
 /// JSON, whatever the content type says: `curl -d` calls it a form. No body is `{}`.
 pub(crate) struct Body<T>(pub(crate) T);
 
-impl<T: DeserializeOwned> FromRequest<Arc<Node>> for Body<T> {
+impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Body<T>
+where
+    Arc<Node>: FromRef<S>,
+{
     type Rejection = Problem;
 
-    async fn from_request(request: Request, node: &Arc<Node>) -> Answer<Self> {
-        let body = Text::read(request.into_body(), BODY_BYTES_MAX, node).await?;
+    async fn from_request(request: Request, state: &S) -> Answer<Self> {
+        let node = Arc::<Node>::from_ref(state);
+        let body = Text::read(request.into_body(), BODY_BYTES_MAX, &node).await?;
         match body.utf8.trim_ascii() {
             [] => object(b"{}", "the body"),
             text => object(text, "the body"),
@@ -123,7 +123,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<Node>> for Body<T> {
 /// A body, also one that was saved with a byte order mark or as UTF-16.
 pub(crate) struct Text {
     pub(crate) utf8: Vec<u8>,
-    /// Its part of [`LARGE_BODIES_BYTES`].
+    /// Its part of [`crate::limits::LARGE_BODIES_BYTES`].
     pub(crate) room: Option<OwnedSemaphorePermit>,
 }
 

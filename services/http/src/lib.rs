@@ -5,6 +5,7 @@
 //! broker as any Kafka client would ask it, so every node answers for the whole cluster and there
 //! is no second way to the data. Connections, bodies, threads and idle time are bounded.
 
+mod app;
 mod connections;
 mod console;
 mod decode;
@@ -13,17 +14,22 @@ mod document;
 mod guard;
 mod idempotency;
 mod input;
+mod limits;
 mod login;
 mod members;
 mod message;
+mod middleware;
 mod openapi;
 mod problem;
 mod process;
 mod producers;
 mod rebuilds;
 mod registry;
+mod route;
+mod router;
 mod routes;
 mod scan;
+mod scrape;
 mod server;
 mod state;
 mod table;
@@ -33,6 +39,3 @@ mod transport;
 mod visit;
 
 pub use server::{Http, HttpError, REGISTRY_KEY};
-
-/// The name by which the level of this crate's log lines has been set since the first release.
-const LOGGER: &str = "ottla_broker::http";

@@ -19,8 +19,6 @@ use tokio::sync::Semaphore;
 use crate::problem::{Answer, Problem};
 use crate::state::{Node, in_turn};
 
-/// Makes a browser ask for a password.
-pub(crate) const CHALLENGE: &str = r#"Basic realm="Ottla", charset="UTF-8""#;
 /// A password takes milliseconds to check. A changed one, or an expired token, holds this long.
 const KEPT_FOR: Duration = Duration::from_secs(2);
 const KEPT_MAX: usize = 1024;
@@ -63,7 +61,8 @@ impl Logins {
 
 /// `None` on a broker for which all are the same; a header is then meant for some proxy.
 pub(crate) async fn identify(
-    node: &Arc<Node>,
+    node: &Node,
+    logins: &Arc<Logins>,
     header: Option<HeaderValue>,
     host: IpAddr,
 ) -> Answer<Option<Identity>> {
@@ -77,15 +76,15 @@ pub(crate) async fn identify(
         None if node.config.http_needs_login() => return Err(refused("this broker needs a login")),
         None => return Ok(Some(Identity::new(Principal::anonymous(), host))),
     };
-    let key = node.logins.hasher.hash_one((header.expose(), host));
-    if let Some(user) = node.logins.recall(key, &header) {
+    let key = logins.hasher.hash_one((header.expose(), host));
+    if let Some(user) = logins.recall(key, &header) {
         return Ok(Some(user));
     }
-    let (broker, shared, began) = (node.broker()?, Arc::clone(node), Instant::now());
+    let (broker, shared, began) = (node.broker()?, Arc::clone(logins), Instant::now());
     // All connections of a busy user come here at the same moment, and one check serves them.
-    let checked = in_turn(&node.logins.checks, move || {
-        Ok(shared.logins.recall(key, &header).or_else(|| {
-            check(&broker, &header, host).inspect(|user| shared.logins.keep(key, header, user))
+    let checked = in_turn(&logins.checks, move || {
+        Ok(shared.recall(key, &header).or_else(|| {
+            check(&broker, &header, host).inspect(|user| shared.keep(key, header, user))
         }))
     });
     let Some(user) = checked.await? else {

@@ -110,12 +110,13 @@ impl Members {
 
 /// Starts a consumer, in the place of any with its name.
 pub(crate) fn enrol(
+    members: &Arc<Members>,
     node: &Visit,
     group: &str,
     id: &str,
     subscription: Subscription,
 ) -> Answer<Arc<Consumer>> {
-    let place = Arc::clone(&node.members.places).try_acquire_owned();
+    let place = Arc::clone(&members.places).try_acquire_owned();
     let place = place
         .map_err(|_| Problem::busy(format!("this broker has {MEMBERS_MAX} HTTP consumers")))?;
     let (jobs, waiting) = mpsc::sync_channel(WAITING_MAX);
@@ -128,15 +129,14 @@ pub(crate) fn enrol(
         ended: watch::Sender::new(None),
     });
     let name = (group.to_owned(), id.to_owned(), node.user.clone());
-    node.members
-        .consumers
-        .lock()
-        .insert(name, Arc::clone(&consumer));
-    let (node, living) = (node.clone(), Arc::clone(&consumer));
+    members.consumers.lock().insert(name, Arc::clone(&consumer));
+    let members = Arc::clone(members);
+    let node = node.clone();
+    let living = Arc::clone(&consumer);
     tokio::task::spawn_blocking(move || {
-        let ended = panics::catch(|| living.live(&node, &waiting).err());
+        let ended = panics::catch(|| living.live(&members, &node, &waiting).err());
         let failure = ended.unwrap_or_else(|| Some(Problem::defect()));
-        node.members.dismiss(&living);
+        members.dismiss(&living);
         drop(place);
         let why = failure.unwrap_or_else(|| absent(&living.group, &living.id));
         living.ended.send_replace(Some(why));
@@ -183,7 +183,12 @@ impl Consumer {
         let _ = self.ended.subscribe().wait_for(Option::is_some).await;
     }
 
-    fn live(self: &Arc<Self>, node: &Visit, waiting: &Receiver<Job>) -> Answer<()> {
+    fn live(
+        self: &Arc<Self>,
+        members: &Members,
+        node: &Visit,
+        waiting: &Receiver<Job>,
+    ) -> Answer<()> {
         let Subscription {
             start,
             read_committed,
@@ -205,19 +210,20 @@ impl Consumer {
             member: Member::new(&self.group, &topics, start, None).with_session(session),
             reader: Reader::new(node.connect(&self.id, TIMEOUT)?, reading),
         };
-        let served = self.serve(node, &mut seat, waiting);
+        let served = self.serve(members, node, &mut seat, waiting);
         seat.member.leave(&mut seat.reader.cluster);
         served
     }
 
     fn serve(
         self: &Arc<Self>,
+        members: &Members,
         node: &Visit,
         seat: &mut Seat,
         waiting: &Receiver<Job>,
     ) -> Answer<()> {
         let mut asked = Instant::now();
-        while node.members.holds(node, self) {
+        while members.holds(node, self) {
             node.must_be_ready()?;
             if !seat.member.attend(&mut seat.reader)? {
                 continue;

@@ -1,15 +1,10 @@
 //! `/openapi.json`, made from a table of routes and from the types that the routes read and write.
 
-use axum::Json;
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
-use crate::table::{API, Api, JSON, NAMES, Route};
-
-pub(crate) async fn serve() -> Json<Value> {
-    Json(document(&API))
-}
+use crate::route::{Api, JSON, NAMES, Route};
 
 pub(crate) fn document(api: &Api) -> Value {
     let mut settings = SchemaSettings::draft2020_12();

@@ -1,7 +1,7 @@
 //! Errors as `application/problem+json` (RFC 9457): the cause, the next step, and Kafka's code.
 
 use axum::Json;
-use axum::http::{StatusCode, header};
+use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use ottla_client::fault::{Exit, Fault};
 use ottla_protocol::error::ErrorCode;
@@ -10,6 +10,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
+/// Makes a browser ask for a password.
+const CHALLENGE: &str = r#"Basic realm="Ottla", charset="UTF-8""#;
 /// A detail may quote what a client sent.
 const DETAIL_LETTERS_MAX: usize = 1_000;
 
@@ -71,6 +73,23 @@ impl Problem {
         Problem::new(StatusCode::BAD_REQUEST, "E1001", detail, SEE_DOCS)
     }
 
+    /// No route has this path.
+    pub(crate) fn not_found(path: &str) -> Problem {
+        let hint = if path.starts_with("/state/") && path.contains("/keys/") {
+            "a slash in a key is written %2F"
+        } else {
+            SEE_ROUTES
+        };
+        let detail = format!("nothing is served at {path}");
+        Problem::new(StatusCode::NOT_FOUND, "E1602", detail, hint)
+    }
+
+    /// The path exists, but not with this method.
+    pub(crate) fn not_allowed(method: &Method, uri: &Uri) -> Problem {
+        let detail = format!("{method} is not served at {}", uri.path());
+        Problem::new(StatusCode::METHOD_NOT_ALLOWED, "E1602", detail, SEE_ROUTES)
+    }
+
     /// A bound on what runs at once is reached.
     pub(crate) fn busy(detail: impl AsRef<str>) -> Problem {
         let hint = "try again later, ask another broker, or use a Kafka client";
@@ -99,6 +118,7 @@ impl Problem {
 }
 
 const SEE_DOCS: &str = "GET /docs shows what each route takes";
+const SEE_ROUTES: &str = "GET /docs shows the routes; probes and scrapers want /ready and /metrics";
 
 impl From<Fault> for Problem {
     fn from(fault: Fault) -> Problem {
@@ -191,7 +211,7 @@ pub(crate) fn error_response(
     body: &impl Serialize,
 ) -> Response {
     let advice = match status {
-        StatusCode::UNAUTHORIZED => Some([(header::WWW_AUTHENTICATE, crate::login::CHALLENGE)]),
+        StatusCode::UNAUTHORIZED => Some([(header::WWW_AUTHENTICATE, CHALLENGE)]),
         StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => {
             Some([(header::RETRY_AFTER, "1")])
         }

@@ -11,7 +11,7 @@ use ottla_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::input::LARGE_BODY_BYTES_MAX;
+use crate::limits::LARGE_BODY_BYTES_MAX;
 use crate::problem::{Answer, Problem};
 use crate::state::{CLIENT_ID, in_turn};
 use crate::visit::Visit;
@@ -78,15 +78,20 @@ impl Producers {
 }
 
 /// The fate of each record. With an error none was sent.
-pub(crate) async fn send(node: &Visit, topic: &str, records: Vec<Record>) -> Answer<Vec<Fate>> {
+pub(crate) async fn send(
+    producers: &Arc<Producers>,
+    node: &Visit,
+    topic: &str,
+    records: Vec<Record>,
+) -> Answer<Vec<Fate>> {
     node.must_be_ready()?;
     let (answer, answered) = oneshot::channel();
     let waiting = Waiting { records, answer };
     let open_line = || {
-        tokio::spawn(serve(node.clone(), topic.into()));
+        tokio::spawn(serve(Arc::clone(producers), node.clone(), topic.into()));
         VecDeque::new()
     };
-    node.producers
+    producers
         .lines
         .lock()
         .entry((topic.to_owned(), node.user.clone()))
@@ -95,12 +100,12 @@ pub(crate) async fn send(node: &Visit, topic: &str, records: Vec<Record>) -> Ans
     answered.await.unwrap_or_else(|_| Err(Problem::defect()))
 }
 
-async fn serve(node: Visit, topic: Arc<str>) {
+async fn serve(producers: Arc<Producers>, node: Visit, topic: Arc<str>) {
     let line = (topic.to_string(), node.user.clone());
     loop {
         // Requests that have arrived are read first, and go along.
         tokio::task::yield_now().await;
-        let mut taken = node.producers.next_of(&line);
+        let mut taken = producers.next_of(&line);
         if taken.is_empty() {
             return;
         }
@@ -109,9 +114,11 @@ async fn serve(node: Visit, topic: Arc<str>) {
             .iter_mut()
             .flat_map(|one| one.records.drain(..))
             .collect();
-        let (shared, topic) = (node.clone(), Arc::clone(&topic));
-        let sent = in_turn(&node.producers.places, move || {
-            deliver(&shared, &topic, &records)
+        let pool = Arc::clone(&producers);
+        let shared = node.clone();
+        let topic = Arc::clone(&topic);
+        let sent = in_turn(&producers.places, move || {
+            deliver(&pool, &shared, &topic, &records)
         });
         let mut fates = sent.await.map(Vec::into_iter);
         for (waiting, count) in taken.into_iter().zip(counts) {
@@ -121,8 +128,13 @@ async fn serve(node: Visit, topic: Arc<str>) {
     }
 }
 
-fn deliver(node: &Visit, topic: &str, records: &[Record]) -> Answer<Vec<Fate>> {
-    let mut idle = node.producers.idle.lock();
+fn deliver(
+    producers: &Producers,
+    node: &Visit,
+    topic: &str,
+    records: &[Record],
+) -> Answer<Vec<Fate>> {
+    let mut idle = producers.idle.lock();
     let own = idle.iter().position(|(user, _)| *user == node.user);
     let own = own.and_then(|at| idle.remove(at));
     drop(idle);
@@ -131,7 +143,7 @@ fn deliver(node: &Visit, topic: &str, records: &[Record]) -> Answer<Vec<Fate>> {
         None => Producer::new(node.connect(CLIENT_ID, ATTEMPT)?),
     };
     let fates = producer.send(topic, records);
-    let mut idle = node.producers.idle.lock();
+    let mut idle = producers.idle.lock();
     idle.truncate(PRODUCERS_MAX - 1);
     idle.push_front((node.user.clone(), producer));
     Ok(fates?)

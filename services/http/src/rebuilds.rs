@@ -15,12 +15,13 @@ use ottla_state::{At, Brokers, StateError};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::limits::CONNECTIONS_MAX;
 use crate::problem::{Answer, Problem};
 use crate::state::{CLIENT_ID, TIMEOUT, in_turn};
 use crate::visit::Visit;
 
 /// Under way or waiting. Each holds a connection, and half of those are left to other routes.
-const REQUESTS_MAX: usize = crate::connections::CONNECTIONS_MAX / 2;
+const REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
 const KEPT_STATES: usize = 16;
 const KEPT_BYTES: usize = 64 << 20;
 
@@ -81,6 +82,7 @@ impl Rebuilds {
 
 /// The work for one request.
 pub(crate) struct Rebuild {
+    rebuilds: Arc<Rebuilds>,
     node: Visit,
     cluster: Option<Cluster>,
     /// A step that runs sees by this whether the request is still there.
@@ -88,10 +90,11 @@ pub(crate) struct Rebuild {
 }
 
 impl Rebuild {
-    pub(crate) fn begin(node: &Visit) -> Answer<Rebuild> {
-        let place = Arc::clone(&node.rebuilds.requests).try_acquire_owned();
+    pub(crate) fn begin(rebuilds: &Arc<Rebuilds>, node: &Visit) -> Answer<Rebuild> {
+        let place = Arc::clone(&rebuilds.requests).try_acquire_owned();
         let busy = |_| Problem::busy(format!("{REQUESTS_MAX} requests for states are under way"));
         Ok(Rebuild {
+            rebuilds: Arc::clone(rebuilds),
             node: node.clone(),
             cluster: None,
             place: Arc::new(place.map_err(busy)?),
@@ -105,7 +108,7 @@ impl Rebuild {
     ) -> Answer<T> {
         let (node, cluster) = (self.node.clone(), self.cluster.take());
         let request = Arc::downgrade(&self.place);
-        let done = in_turn(&self.node.rebuilds.turns[step as usize], move || {
+        let done = in_turn(&self.rebuilds.turns[step as usize], move || {
             let mut cluster = cluster.map_or_else(|| node.connect(CLIENT_ID, TIMEOUT), Ok)?;
             let is_wanted = |_, _| request.strong_count() > 0 && node.readiness.is_ready();
             let outcome = work(&mut Remote::new(&mut cluster).watched_by(is_wanted));
@@ -135,7 +138,6 @@ impl Rebuild {
 
     pub(crate) async fn state(&mut self, moment: &Moment, prefix: &[u8]) -> Answer<State> {
         if let Some(state) = self
-            .node
             .rebuilds
             .kept(moment, &(self.node.principal(), prefix.to_vec()))
         {

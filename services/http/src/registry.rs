@@ -1,10 +1,9 @@
 //! The REST surface of Confluent's schema registry, at the root of its own listeners and below
-//! [`PREFIX`] of the others. What a schema is and may become is decided in `ottla_registry`; here
-//! are the routes, the rights, and on which thread the work is done.
+//! [`table::PREFIX`] of the others. What a schema is and may become is decided in `ottla_registry`;
+//! here are the routes, the rights, and on which thread the work is done.
 
 mod asked;
 mod caller;
-pub(crate) mod host;
 mod ids;
 mod refusal;
 mod rights;
@@ -12,31 +11,25 @@ mod settings;
 mod subjects;
 pub(crate) mod table;
 
-use std::sync::Arc;
-
 use axum::Router;
 use axum::http::{Method, Uri};
 
-use crate::routes::behind_door;
-use crate::state::Node;
+use crate::app::App;
+use crate::middleware;
 use refusal::Refusal;
 use table::API;
 
-pub(crate) const PREFIX: &str = "/schema-registry";
-
 /// For a listener of its own.
-pub(crate) fn router(node: &Arc<Node>) -> Router {
-    routes(node, "")
-        .fallback(not_found)
-        .with_state(Arc::clone(node))
+pub(crate) fn router(app: &App) -> Router {
+    routes(app, "").fallback(not_found).with_state(app.clone())
 }
 
-pub(crate) fn routes(node: &Arc<Node>, prefix: &str) -> Router<Arc<Node>> {
+pub(crate) fn routes(app: &App, prefix: &str) -> Router<App> {
     let mut router = Router::new();
     for route in API.routes {
         let (path, served) = (
             route.path.trim_end_matches('/'),
-            behind_door(node, &API, route),
+            middleware::wrap(app, &API, route),
         );
         // A client is put into a context by its URL. `DELETE /contexts/{context}` has one already.
         let in_context =

@@ -14,9 +14,10 @@ use ottla_config::{Config, HttpListener, ListenerName};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use crate::app::App;
 use crate::connections::{Bounded, Peer};
-use crate::state::Node;
-use crate::{LOGGER, registry, routes};
+use crate::state::{LOGGER, Node};
+use crate::{registry, router};
 
 /// How long a stop waits for answers on their way. In tests it is long enough to tell a stop that
 /// waited from a slow machine.
@@ -42,7 +43,7 @@ pub enum HttpError {
 
 /// The running listeners; stopped by dropping.
 pub struct Http {
-    node: Arc<Node>,
+    app: App,
     addresses: Vec<SocketAddr>,
     registry_urls: Vec<String>,
     thread: Option<(watch::Sender<()>, JoinHandle<()>)>,
@@ -51,8 +52,9 @@ pub struct Http {
 impl Http {
     pub fn start(starting: &Starting) -> Result<Http, HttpError> {
         let (config, node) = (&starting.config, Node::new(starting));
+        let app = App::new(Arc::clone(&node));
         let mut http = Http {
-            node: Arc::clone(&node),
+            app: app.clone(),
             addresses: Vec::new(),
             registry_urls: Vec::new(),
             thread: None,
@@ -75,7 +77,7 @@ impl Http {
         http.registry_urls = match own.is_empty() {
             true => general
                 .iter()
-                .map(|one| one.url() + registry::PREFIX)
+                .map(|one| one.url() + registry::table::PREFIX)
                 .collect(),
             false => own.iter().map(Bound::url).collect(),
         };
@@ -84,8 +86,8 @@ impl Http {
             .then(|| starting.tls_for(&ListenerName::new("HTTPS")))
             .transpose();
         let tls = tls.map_err(|error| HttpError::Tls(error.to_string()))?;
-        let general = general.into_iter().map(|one| (one, routes::router(&node)));
-        let own = own.into_iter().map(|one| (one, registry::router(&node)));
+        let general = general.into_iter().map(|one| (one, router::router(&app)));
+        let own = own.into_iter().map(|one| (one, registry::router(&app)));
         let bounded = |(one, routes): (Bound, Router)| {
             let tls = tls.clone().filter(|_| one.tls);
             (Bounded::new(one.socket, tls, Arc::clone(&node)), routes)
@@ -104,7 +106,7 @@ impl Http {
 
     /// From now on the routes tell of this broker, for as long as it is there.
     pub fn show(&self, broker: &Arc<Broker>) {
-        self.node.show(broker);
+        self.app.node.show(broker);
     }
 
     /// In the order of the configuration, with the port that the system chose for 0.
@@ -120,7 +122,7 @@ impl Http {
     /// Before the broker stops, while it still answers: records on their way are stored, and
     /// consumers leave their groups.
     pub fn drain(&self) {
-        self.node.drain();
+        self.app.drain();
     }
 }
 

@@ -1,34 +1,32 @@
 //! What the routes share: this node's broker, once there is one, and the bounds on their work.
 
+mod registry;
+
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use ottla_broker::broker::Broker;
 use ottla_broker::observe::observe;
 use ottla_broker::panics;
-use ottla_broker::start::Starting;
+use ottla_broker::start::{Starting, access};
 use ottla_broker::strangers::Strangers;
+use ottla_client::cluster::{Access, ClientOptions, Cluster};
 use ottla_config::Config;
 use ottla_metrics::{Metrics, Observation};
 use ottla_registry::Registry;
-use ottla_replica::readiness::{Phase, Readiness};
-use parking_lot::Mutex;
+use ottla_replica::readiness::Readiness;
+use ottla_security::Identity;
 use tokio::sync::Semaphore;
 
-use crate::connections::CONNECTIONS_MAX;
-use crate::idempotency::Keys;
-use crate::input::LARGE_BODIES_BYTES;
-use crate::login::Logins;
-use crate::members::Members;
+use self::registry::{ForBroker, registry_of};
+use crate::limits::{CONNECTIONS_MAX, LARGE_BODIES_BYTES};
 use crate::problem::{Answer, Problem};
-use crate::producers::Producers;
-use crate::rebuilds::Rebuilds;
-use crate::registry::host::{ForBroker, registry_of};
-use crate::routes::metrics::LastScrape;
 
+/// The name by which the level of this crate's log lines has been set since the first release.
+pub(crate) const LOGGER: &str = "ottla_broker::http";
 /// How long a broker may take to answer.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// What the routes are called in the list of clients.
@@ -39,7 +37,6 @@ const REQUESTS_MAX: usize = 16;
 pub(crate) const STREAMS_MAX: usize = 64;
 /// Of the schema registry, so many reads and as many writes have a thread; further ones wait.
 const SCHEMA_TURNS_MAX: usize = 8;
-const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 /// How a route that is open to all gets the node.
 pub(crate) type This = State<Arc<Node>>;
@@ -49,17 +46,9 @@ pub(crate) struct Node {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) strangers: Strangers,
-    pub(crate) producers: Producers,
-    pub(crate) keys: Keys,
-    pub(crate) members: Members,
-    pub(crate) rebuilds: Rebuilds,
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) streams: Arc<Semaphore>,
-    /// One at a time, so that however many there are they take one core at most.
-    pub(crate) scrapes: Arc<Semaphore>,
-    pub(crate) last_scrape: Mutex<Option<LastScrape>>,
     pub(crate) large_bodies: Arc<Semaphore>,
-    pub(crate) logins: Logins,
     pub(crate) requests: Arc<Semaphore>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) schema_reads: Arc<Semaphore>,
@@ -79,15 +68,8 @@ impl Node {
             readiness: Arc::clone(&starting.readiness),
             metrics: Arc::clone(&starting.metrics),
             strangers: Strangers::default(),
-            producers: Producers::default(),
-            keys: Keys::default(),
-            logins: Logins::default(),
-            members: Members::default(),
-            rebuilds: Rebuilds::default(),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
-            scrapes: Arc::new(Semaphore::new(1)),
-            last_scrape: Mutex::default(),
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_BYTES)),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             registry: Arc::new(registry_of(node)),
@@ -140,19 +122,32 @@ impl Node {
         }
     }
 
-    pub(crate) fn drain(&self) {
-        self.readiness.enter(Phase::Stopping);
-        let give_up_at = Instant::now() + DRAIN_MAX;
-        let is_idle = || {
-            self.requests.available_permits() == REQUESTS_MAX
-                && self.schema_writes.available_permits() == SCHEMA_TURNS_MAX
-                && self.producers.are_idle()
-                && self.members.are_gone()
+    /// Whether no request to the cluster and no write to the registry is in progress.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.requests.available_permits() == REQUESTS_MAX
+            && self.schema_writes.available_permits() == SCHEMA_TURNS_MAX
+    }
+
+    /// Connects a client to this broker that acts as `user`, or with the broker's own rights if
+    /// there is none. This blocks, so it must not run on the listener thread.
+    pub(crate) fn connect_as(
+        &self,
+        user: Option<Identity>,
+        client_id: &str,
+        timeout: Duration,
+    ) -> Answer<Cluster> {
+        let kafka = self.kafka()?;
+        let options = ClientOptions {
+            bootstrap: vec![kafka.to_string()],
+            client_id: client_id.to_owned(),
+            timeout,
+            access: Access {
+                speaks_for: user,
+                ..access(&*self.broker()?)
+            },
+            say: |remark| tracing::debug!(target: LOGGER, "{remark}"),
         };
-        while !is_idle() && Instant::now() < give_up_at {
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        self.registry.stop();
+        Ok(Cluster::connect_inside(self.config.node_id, options)?)
     }
 }
 

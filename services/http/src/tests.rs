@@ -9,8 +9,8 @@ use ottla_config::load::Sources;
 use ottla_replica::readiness::Phase;
 use serde_json::Value;
 
-use crate::connections::CONNECTIONS_MAX;
 use crate::guard::{Access, admit_address};
+use crate::limits::CONNECTIONS_MAX;
 use crate::server::STOP_PATIENCE;
 use crate::table::{ANSWERS_OF_ALL, ROUTES};
 use crate::{Http, document};

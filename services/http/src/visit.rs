@@ -9,12 +9,10 @@ use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use ottla_broker::authorize::allows;
-use ottla_broker::start::access;
-use ottla_client::cluster::{Access, ClientOptions, Cluster};
+use ottla_client::cluster::Cluster;
 use ottla_security::acl::{Operation, ResourceType};
 use ottla_security::{Identity, Principal};
 
-use crate::LOGGER;
 use crate::problem::{Answer, Problem};
 use crate::state::{CLIENT_ID, Node, TIMEOUT, in_turn};
 
@@ -37,11 +35,11 @@ impl Deref for Visit {
     }
 }
 
-impl FromRequestParts<Arc<Node>> for Visit {
+impl<S: Sync> FromRequestParts<S> for Visit {
     type Rejection = Problem;
 
     /// A route that is open to all gets none.
-    async fn from_request_parts(parts: &mut Parts, _: &Arc<Node>) -> Answer<Visit> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Answer<Visit> {
         parts.extensions.remove().ok_or_else(Problem::defect)
     }
 }
@@ -76,18 +74,7 @@ impl Visit {
 
     /// A new client of this broker. It waits, so this is not for the thread of the listeners.
     pub(crate) fn connect(&self, client_id: &str, timeout: Duration) -> Answer<Cluster> {
-        let kafka = self.kafka()?;
-        let options = ClientOptions {
-            bootstrap: vec![kafka.to_string()],
-            client_id: client_id.to_owned(),
-            timeout,
-            access: Access {
-                speaks_for: self.user.clone(),
-                ..access(&*self.broker()?)
-            },
-            say: |remark| tracing::debug!(target: LOGGER, "{remark}"),
-        };
-        Ok(Cluster::connect_inside(self.config.node_id, options)?)
+        self.node.connect_as(self.user.clone(), client_id, timeout)
     }
 
     /// Runs `work` with a client of its own, on a thread that may wait.

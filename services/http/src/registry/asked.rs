@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::extract::{FromRef, FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use ottla_registry::MAX_SCHEMA_BYTES;
 use ottla_registry::bodies::Deleted;
@@ -44,12 +44,16 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
 /// A body that may be as large as a schema, with its part of the room for large bodies.
 pub(super) struct Sent<T>(pub(super) T, pub(super) Option<OwnedSemaphorePermit>);
 
-impl<T: DeserializeOwned + Send + 'static> FromRequest<Arc<Node>> for Sent<T> {
+impl<T: DeserializeOwned + Send + 'static, S: Sync> FromRequest<S> for Sent<T>
+where
+    Arc<Node>: FromRef<S>,
+{
     type Rejection = Refusal;
 
-    async fn from_request(request: Request, node: &Arc<Node>) -> Result<Self, Refusal> {
+    async fn from_request(request: Request, state: &S) -> Result<Self, Refusal> {
+        let node = Arc::<Node>::from_ref(state);
         let Text { utf8, room } =
-            Text::read(request.into_body(), SCHEMA_BODY_BYTES_MAX, node).await?;
+            Text::read(request.into_body(), SCHEMA_BODY_BYTES_MAX, &node).await?;
         let is_large = room.is_some();
         let parse = move || Ok(Sent(object(&utf8, "the body")?, room));
         Ok(match is_large {

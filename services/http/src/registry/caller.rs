@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::extract::{self, FromRequestParts};
+use axum::extract::{self, FromRef, FromRequestParts};
 use axum::http::header;
 use axum::http::request::Parts;
 use axum::response::IntoResponse as _;
@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::asked::Form;
-use super::refusal::{Refusal, Reply};
+use super::refusal::{MEDIA, Refusal, Reply};
 use super::rights::Rights;
-use super::table::MEDIA;
-use crate::input::{BODY_BYTES_MAX, accepted};
+use crate::input::accepted;
+use crate::limits::BODY_BYTES_MAX;
 use crate::problem::Problem;
 use crate::state::{CLIENT_ID, Node, in_turn};
 use crate::visit::Visit;
@@ -63,13 +63,16 @@ pub(super) struct Caller {
     worked: Cell<Duration>,
 }
 
-impl FromRequestParts<Arc<Node>> for Caller {
+impl<S: Send + Sync> FromRequestParts<S> for Caller
+where
+    Arc<Node>: FromRef<S>,
+{
     type Rejection = Refusal;
 
-    async fn from_request_parts(parts: &mut Parts, node: &Arc<Node>) -> Result<Caller, Refusal> {
-        node.kafka()?;
-        let visit = Visit::from_request_parts(parts, node).await?;
-        let names = extract::Path::<Names>::from_request_parts(parts, node).await;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Caller, Refusal> {
+        Arc::<Node>::from_ref(state).kafka()?;
+        let visit = Visit::from_request_parts(parts, state).await?;
+        let names = extract::Path::<Names>::from_request_parts(parts, state).await;
         let mut names = names.map_err(|why| Refusal::new(400, why.body_text()))?.0;
         names.subject = names.in_context(Some(&names.subject)).unwrap_or_default();
         Ok(Caller {

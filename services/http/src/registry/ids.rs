@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::asked::{Asked, Form, Listing, flag};
 use super::caller::{Caller, json};
 use super::refusal::Reply;
-use super::rights::no_schema;
+use super::rights::{no_schema, text_of};
 use super::subjects::Prefixed;
 
 /// An answer is made whole in memory.
@@ -49,17 +49,6 @@ pub(super) struct All {
     rule_type: Option<String>,
     #[serde(flatten)]
     subjects: Prefixed,
-}
-
-pub(super) fn text_of(
-    view: &View<'_>,
-    id: SchemaId,
-    subject: Option<&str>,
-) -> Result<SchemaText, Error> {
-    match id {
-        SchemaId::Number(id) => view.by_id(id, subject),
-        SchemaId::Guid(guid) => view.by_guid(&guid.to_string()),
-    }
 }
 
 impl Caller {

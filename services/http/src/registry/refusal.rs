@@ -4,8 +4,15 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use ottla_registry::{Code, Error};
 
-use super::table::MEDIA;
 use crate::problem::{Problem, error_response};
+use crate::route::JSON;
+
+/// The first, unless a client accepts only another.
+pub(super) const MEDIA: &[&str] = &[
+    "application/vnd.schemaregistry.v1+json",
+    "application/vnd.schemaregistry+json",
+    JSON,
+];
 
 pub(super) const FORBIDDEN: Code = Code(40301);
 

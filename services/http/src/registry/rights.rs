@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ottla_broker::authorize::{allows, would_allow};
 use ottla_broker::broker::Broker;
 use ottla_protocol::schema_id::SchemaId;
-use ottla_registry::bodies::Reference;
+use ottla_registry::bodies::{Reference, SchemaText};
 use ottla_registry::{Code, Error, Registry, Subject, View};
 use ottla_schema::Schema;
 use ottla_security::Identity;
@@ -177,6 +177,17 @@ pub(super) fn no_schema(id: &str) -> Error {
     Error::new(Code::SCHEMA_NOT_FOUND, format!("Schema {id:.40} not found"))
 }
 
+pub(super) fn text_of(
+    view: &View<'_>,
+    id: SchemaId,
+    subject: Option<&str>,
+) -> Result<SchemaText, Error> {
+    match id {
+        SchemaId::Number(id) => view.by_id(id, subject),
+        SchemaId::Guid(guid) => view.by_guid(&guid.to_string()),
+    }
+}
+
 impl Visit {
     /// If this user may read it and all that it refers to. Not for the thread of the listeners.
     pub(crate) fn schema(&self, id: SchemaId, of: &str) -> Result<Arc<Schema>, Error> {
@@ -184,7 +195,7 @@ impl Visit {
         rights.read(&self.registry, |view| {
             let of = view.subject_for(id, of);
             let subject = rights.need_id(view, id, Some(&of))?;
-            let text = super::ids::text_of(view, id, Some(&of))?;
+            let text = text_of(view, id, Some(&of))?;
             rights.need_references(view, subject, &text.content.references)?;
             view.schema_beside(id, &of)
         })

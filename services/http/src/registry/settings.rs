@@ -3,8 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use axum::Json;
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse as _;
 use ottla_registry::bodies::{ConfigChange, Deleted, Mode, ModeBody};
 use ottla_registry::commands::{
@@ -14,14 +13,12 @@ use ottla_registry::{Code, Error, Subject, View};
 use ottla_security::acl::Operation::{self, AlterConfigs, Describe};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::asked::{Asked, Page, flag};
 use super::caller::{Caller, Told, json, media_for};
 use super::refusal::Reply;
-use super::table::API;
 use crate::input::Body;
-use crate::openapi::document;
 use crate::problem::Answer;
 use crate::state::This;
 
@@ -214,12 +211,4 @@ pub(super) async fn version(caller: Caller) -> Reply {
             &json!({"version": env!("CARGO_PKG_VERSION"), "commitId": ""}),
         ))
         .await
-}
-
-pub(super) async fn openapi(uri: Uri) -> Json<Value> {
-    let mut described = document(&API);
-    if uri.path().starts_with(super::PREFIX) {
-        described["servers"] = json!([{"url": super::PREFIX}]);
-    }
-    Json(described)
 }

@@ -11,8 +11,8 @@ use serde::Deserialize;
 use super::asked::{Asked, Form, Listing, Page, Sent, also_deleted, flag};
 use super::caller::{Caller, json};
 use super::refusal::{Refusal, Reply};
-use crate::input::BODY_BYTES_MAX;
 use crate::input::Query;
+use crate::limits::BODY_BYTES_MAX;
 use crate::problem::Answer;
 
 #[derive(Deserialize, JsonSchema)]

@@ -1,8 +1,8 @@
 //! The registry's routes, one row per method and path. Its router, `/openapi.json` and reference
 //! page are made from them. A test runs the examples in the order of the rows.
 
-use std::sync::Arc;
-
+use axum::Json;
+use axum::http::Uri;
 use axum::response::IntoResponse as _;
 use axum::routing::{MethodRouter, delete, get, post, put};
 use ottla_registry::Error;
@@ -12,20 +12,18 @@ use ottla_registry::bodies::{
 };
 use ottla_security::acl::Operation;
 use schemars::SchemaGenerator;
+use serde_json::{Value, json};
 
 use super::asked::{Form, Page, SCHEMA_BODY_BYTES_MAX};
-use super::refusal::Refusal;
+use super::refusal::{MEDIA, Refusal};
 use super::subjects::{Deletion, Normalize, One, Prefixed, Registration, Verbose, Versions};
 use super::{ids, settings, subjects};
-use crate::state::Node;
-use crate::table::{Api, JSON, Route, route};
+use crate::app::App;
+use crate::openapi::document;
+use crate::route::{Api, Route, route};
 
-/// The first, unless a client accepts only another.
-pub(super) const MEDIA: &[&str] = &[
-    "application/vnd.schemaregistry.v1+json",
-    "application/vnd.schemaregistry+json",
-    JSON,
-];
+/// Where the general listeners serve the registry.
+pub(crate) const PREFIX: &str = "/schema-registry";
 
 pub(crate) static API: Api = Api {
     title: "Ottla's schema registry",
@@ -53,7 +51,7 @@ pub(crate) static API: Api = Api {
 const fn row(
     method: &'static str,
     path: &'static str,
-    served_by: fn() -> MethodRouter<Arc<Node>>,
+    served_by: fn() -> MethodRouter<App>,
 ) -> Route {
     route(method, path, served_by).media(MEDIA)
 }
@@ -63,6 +61,14 @@ impl Route {
         self.body_bytes_max = SCHEMA_BODY_BYTES_MAX;
         self.body::<NewSchema>(example)
     }
+}
+
+async fn openapi(uri: Uri) -> Json<Value> {
+    let mut described = document(&API);
+    if uri.path().starts_with(PREFIX) {
+        described["servers"] = json!([{"url": PREFIX}]);
+    }
+    Json(described)
 }
 
 const INT: &str = r#"{"schema": "\"int\""}"#;
@@ -227,7 +233,7 @@ const ROUTES: &[Route] = &[
         .help("The same.")
         .open()
         .prints("{}"),
-    route("GET", "/openapi.json", || get(settings::openapi))
+    route("GET", "/openapi.json", || get(openapi))
         .help("These routes in OpenAPI 3.1.")
         .open()
         .prints(r#"{..."openapi":"3.1.0","paths":{...},"security":[...]}"#),

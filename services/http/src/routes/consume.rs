@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use axum::Json;
+use axum::extract::State;
 use axum::http::StatusCode;
 use ottla_client::cluster::offsets::At;
 use ottla_client::consumer::place::Place;
@@ -17,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::decode::{Decode, decoder};
 use crate::input::{Body, Path, Query, check_name, check_topic, within};
-use crate::members::{Consumer, Seat, Subscription, enrol};
+use crate::members::{Consumer, Members, Seat, Subscription, enrol};
 use crate::message::RecordSchema;
 use crate::problem::{Answer, Problem};
 use crate::scan::{Isolation, PORTION};
@@ -103,10 +104,12 @@ pub(crate) struct Joined {
 
 pub(crate) async fn join(
     node: Visit,
+    State(members): State<Arc<Members>>,
     Path(group): Path<String>,
     Body(join): Body<Join>,
 ) -> Answer<Json<Joined>> {
     let consumer = enrol(
+        &members,
         &node,
         &group,
         &join.consumer_id,
@@ -123,10 +126,11 @@ pub(crate) async fn join(
 
 pub(crate) async fn leave(
     node: Visit,
+    State(members): State<Arc<Members>>,
     Path((group, id)): Path<(String, String)>,
 ) -> Answer<StatusCode> {
-    let consumer = node.members.get(&node, &group, &id)?;
-    node.members.dismiss(&consumer);
+    let consumer = members.get(&node, &group, &id)?;
+    members.dismiss(&consumer);
     let _it_leaves_later = tokio::time::timeout(TIMEOUT, consumer.left()).await;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -159,12 +163,13 @@ pub(crate) struct Consumed {
 
 pub(crate) async fn consume(
     node: Visit,
+    State(members): State<Arc<Members>>,
     Path(topic): Path<String>,
     Query(poll): Query<Poll>,
 ) -> Answer<Json<Consumed>> {
     let records = within("max", poll.max, 500, (1, 10_000))? as usize;
     let wait_ms = within("timeout_ms", poll.timeout_ms, 1_000, (0, 30_000))?;
-    let consumer = meant(&node, &topic, &poll).await?;
+    let consumer = meant(&members, &node, &topic, &poll).await?;
     if !consumer.subscription.topics.contains(&topic) {
         let detail = format!(
             "consumer \"{}\" does not read topic \"{topic}\"",
@@ -216,12 +221,14 @@ pub(crate) async fn consume(
 }
 
 /// The consumer that a poll means, which joins if it is not there.
-async fn meant(node: &Visit, topic: &str, poll: &Poll) -> Answer<Arc<Consumer>> {
+async fn meant(
+    members: &Arc<Members>,
+    node: &Visit,
+    topic: &str,
+    poll: &Poll,
+) -> Answer<Arc<Consumer>> {
     check_name("group", &poll.group)?;
-    let id = match (
-        &poll.consumer,
-        &node.members.of_group(node, &poll.group)[..],
-    ) {
+    let id = match (&poll.consumer, &members.of_group(node, &poll.group)[..]) {
         (Some(named), _) => named,
         (None, []) => UNNAMED,
         (None, [only]) => return Ok(Arc::clone(only)),
@@ -234,7 +241,7 @@ async fn meant(node: &Visit, topic: &str, poll: &Poll) -> Answer<Arc<Consumer>> 
             return Err(Problem::new(StatusCode::BAD_REQUEST, "E1606", detail, hint));
         }
     };
-    if let Ok(there) = node.members.get(node, &poll.group, id) {
+    if let Ok(there) = members.get(node, &poll.group, id) {
         return Ok(there);
     }
     let join = Join {
@@ -244,9 +251,9 @@ async fn meant(node: &Visit, topic: &str, poll: &Poll) -> Answer<Arc<Consumer>> 
     };
     let subscription = join.subscription(node).await?;
     // Another request may have made it meanwhile.
-    node.members
+    members
         .get(node, &poll.group, id)
-        .or_else(|_| enrol(node, &poll.group, id, subscription))
+        .or_else(|_| enrol(members, node, &poll.group, id, subscription))
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -264,10 +271,11 @@ pub(crate) struct Committed {
 
 pub(crate) async fn commit(
     node: Visit,
+    State(members): State<Arc<Members>>,
     Path((group, id)): Path<(String, String)>,
     Body(commit): Body<Commit>,
 ) -> Answer<Json<Committed>> {
-    let consumer = node.members.get(&node, &group, &id)?;
+    let consumer = members.get(&node, &group, &id)?;
     let topics = &consumer.subscription.topics;
     let named = commit
         .offsets

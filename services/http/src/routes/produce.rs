@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use axum::extract::Request;
+use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_broker::panics;
@@ -12,11 +12,12 @@ use ottla_client::producer::{Fate, Producer};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::idempotency::Receipt;
-use crate::input::{LARGE_BODY_BYTES_MAX, Path, Query, Text, check_name};
+use crate::idempotency::{Keys, Receipt};
+use crate::input::{Path, Query, Text, check_name};
+use crate::limits::LARGE_BODY_BYTES_MAX;
 use crate::message::Order;
 use crate::problem::{Answer, PROBLEM_JSON, Problem};
-use crate::producers;
+use crate::producers::{self, Producers};
 use crate::visit::Visit;
 
 pub(crate) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
@@ -49,6 +50,8 @@ enum Placed {
 
 pub(crate) async fn produce(
     node: Visit,
+    State(producers): State<Arc<Producers>>,
+    State(keys): State<Arc<Keys>>,
     Path(topic): Path<String>,
     Query(manner): Query<Manner>,
     request: Request,
@@ -68,14 +71,14 @@ pub(crate) async fn produce(
         ));
     }
     let own = |key| Arc::from(format!("{:?} {key}", node.principal()));
-    let key = key.map(|key| (own(key), node.keys.fingerprint((&topic, utf8))));
-    let place = node.producers.admit()?;
+    let key = key.map(|key| (own(key), keys.fingerprint((&topic, utf8))));
+    let place = producers.admit()?;
     // A task of its own goes on when the client has gone, so that a repetition finds its receipt.
     let stored = tokio::spawn(panics::catch_async(async move {
         let _held_until_done = (room, place);
-        let store = store(&node, &topic, order);
+        let store = store(&producers, &node, &topic, order);
         match key {
-            Some((key, fingerprint)) => node.keys.once(key, fingerprint, store).await,
+            Some((key, fingerprint)) => keys.once(key, fingerprint, store).await,
             None => Ok((store.await?, false)),
         }
     }));
@@ -100,9 +103,14 @@ pub(crate) async fn produce(
     Ok(response)
 }
 
-async fn store(node: &Visit, topic: &str, order: Order) -> Answer<Receipt> {
+async fn store(
+    producers: &Arc<Producers>,
+    node: &Visit,
+    topic: &str,
+    order: Order,
+) -> Answer<Receipt> {
     let fates = match order.transaction_id {
-        None => producers::send(node, topic, order.records).await?,
+        None => producers::send(producers, node, topic, order.records).await?,
         Some(id) => {
             check_name("transaction_id", &id)?;
             let (topic, records) = (topic.to_owned(), order.records);

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use axum::Json;
+use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use ottla_client::cut;
@@ -22,8 +23,8 @@ use super::records::NDJSON;
 use crate::decode::decoder;
 use crate::input::{Path, Query, within};
 use crate::problem::{Answer, Problem};
-use crate::rebuilds::{Rebuild, Step};
-use crate::table::JSON;
+use crate::rebuilds::{Rebuild, Rebuilds, Step};
+use crate::route::JSON;
 use crate::visit::Visit;
 
 const PIECE_BYTES: usize = 256 << 10;
@@ -72,12 +73,13 @@ impl Head {
 
 pub(crate) async fn list(
     node: Visit,
+    State(rebuilds): State<Arc<Rebuilds>>,
     Path(topic): Path<String>,
     Query(asked): Query<Listing>,
 ) -> Answer<Response> {
     within("limit", asked.limit, 1, (1, u32::MAX))?;
     let ((at, after), prefix) = (asked.start()?, asked.prefix()?);
-    let mut rebuild = Rebuild::begin(&node)?;
+    let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
     let moment = rebuild.moment(&topic, at, asked.when.is_partial()).await?;
     let state = rebuild.state(&moment, &prefix).await?;
     let whole = state.clone();
@@ -96,7 +98,7 @@ pub(crate) async fn list(
         .with_any("ottla-tied", Some(state.tied).filter(|count| *count > 0))
         .with_any("ottla-next", last.map(|last| asked::after(last, &moment)));
     if last.is_some() {
-        node.rebuilds.keep((node.principal(), prefix), state);
+        rebuilds.keep((node.principal(), prefix), state);
     }
     let mut decoder = decoder(&node, asked.decode);
     let lines = rebuild.lines(move |brokers, piece| {
@@ -117,9 +119,14 @@ pub(crate) async fn list(
     Ok(head.above(NDJSON, lines))
 }
 
-pub(crate) async fn key(node: Visit, uri: Uri, Query(asked): Query<OfKey>) -> Answer<Response> {
+pub(crate) async fn key(
+    node: Visit,
+    State(rebuilds): State<Arc<Rebuilds>>,
+    uri: Uri,
+    Query(asked): Query<OfKey>,
+) -> Answer<Response> {
     let (topic, key) = asked.topic_and_key(&uri)?;
-    let mut rebuild = Rebuild::begin(&node)?;
+    let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
     let moment = rebuild
         .moment(&topic, asked.when.parse()?, asked.when.is_partial())
         .await?;
@@ -151,9 +158,14 @@ pub(crate) async fn key(node: Visit, uri: Uri, Query(asked): Query<OfKey>) -> An
     Ok(head.above(JSON, line))
 }
 
-pub(crate) async fn history(node: Visit, uri: Uri, Query(asked): Query<OfKey>) -> Answer<Response> {
+pub(crate) async fn history(
+    node: Visit,
+    State(rebuilds): State<Arc<Rebuilds>>,
+    uri: Uri,
+    Query(asked): Query<OfKey>,
+) -> Answer<Response> {
     let (topic, key) = asked.topic_and_key(&uri)?;
-    let mut rebuild = Rebuild::begin(&node)?;
+    let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
     let moment = rebuild
         .moment(&topic, asked.when.parse()?, asked.when.is_partial())
         .await?;
@@ -178,6 +190,7 @@ pub(crate) async fn history(node: Visit, uri: Uri, Query(asked): Query<OfKey>) -
 
 pub(crate) async fn diff(
     node: Visit,
+    State(rebuilds): State<Arc<Rebuilds>>,
     Path(topic): Path<String>,
     Query(asked): Query<Between>,
 ) -> Answer<Response> {
@@ -188,13 +201,13 @@ pub(crate) async fn diff(
         cut::parse(to.as_deref().unwrap_or("latest"))?,
     );
     let prefix = asked.prefix.unwrap_or_default().into_bytes();
-    let mut rebuild = Rebuild::begin(&node)?;
+    let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
     let (from, to) = (
         rebuild.moment(&topic, from, is_partial).await?,
         rebuild.moment(&topic, to, is_partial).await?,
     );
     let head = Head::of(&to).with("ottla-from", from.cut()).basis(&from);
-    let place = Arc::clone(&node.rebuilds.differences).acquire_owned().await;
+    let place = Arc::clone(&rebuilds.differences).acquire_owned().await;
     let (from, to) = (
         rebuild.state(&from, &prefix).await?,
         rebuild.state(&to, &prefix).await?,
@@ -261,10 +274,11 @@ pub(crate) struct Digests {
 
 pub(crate) async fn digest(
     node: Visit,
+    State(rebuilds): State<Arc<Rebuilds>>,
     Path(topic): Path<String>,
     Query(when): Query<When>,
 ) -> Answer<Response> {
-    let mut rebuild = Rebuild::begin(&node)?;
+    let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
     let moment = rebuild
         .moment(&topic, when.parse()?, when.is_partial())
         .await?;
@@ -305,8 +319,12 @@ pub(crate) struct Window {
     to_time: String,
 }
 
-pub(crate) async fn window(node: Visit, Path(topic): Path<String>) -> Answer<Json<Window>> {
-    let mut rebuild = Rebuild::begin(&node)?;
+pub(crate) async fn window(
+    node: Visit,
+    State(rebuilds): State<Arc<Rebuilds>>,
+    Path(topic): Path<String>,
+) -> Answer<Json<Window>> {
+    let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
     let window = rebuild
         .step(Step::Short, move |brokers| topic::window(brokers, &topic))
         .await?;
@@ -334,15 +352,24 @@ pub(crate) struct Snapshots {
     snapshots: Vec<Snapshot>,
 }
 
-pub(crate) async fn take_snapshots(node: Visit, topic: Path<String>) -> Answer<Json<Snapshots>> {
-    on_snapshots(node, topic.0, Step::Pass, topic::take_snapshots).await
+pub(crate) async fn take_snapshots(
+    node: Visit,
+    State(rebuilds): State<Arc<Rebuilds>>,
+    topic: Path<String>,
+) -> Answer<Json<Snapshots>> {
+    on_snapshots(&rebuilds, node, topic.0, Step::Pass, topic::take_snapshots).await
 }
 
-pub(crate) async fn snapshots(node: Visit, topic: Path<String>) -> Answer<Json<Snapshots>> {
-    on_snapshots(node, topic.0, Step::Short, topic::snapshots).await
+pub(crate) async fn snapshots(
+    node: Visit,
+    State(rebuilds): State<Arc<Rebuilds>>,
+    topic: Path<String>,
+) -> Answer<Json<Snapshots>> {
+    on_snapshots(&rebuilds, node, topic.0, Step::Short, topic::snapshots).await
 }
 
 async fn on_snapshots(
+    rebuilds: &Arc<Rebuilds>,
     node: Visit,
     topic: String,
     step: Step,
@@ -366,5 +393,5 @@ async fn on_snapshots(
         let snapshots = act(brokers, &topic)?.into_iter().map(shown).collect();
         Ok(Json(Snapshots { topic, snapshots }))
     };
-    Rebuild::begin(&node)?.step(step, work).await
+    Rebuild::begin(rebuilds, &node)?.step(step, work).await
 }

@@ -10,12 +10,11 @@ use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::Level;
 use ottla_registry::{Options, Registry, TOPIC};
 
-use crate::state::{Node, TIMEOUT};
-use crate::visit::Visit;
+use super::{Node, TIMEOUT};
 
 const CLIENT_ID: &str = "ottla-schema-registry";
 
-pub(crate) fn registry_of(node: &Weak<Node>) -> Registry {
+pub(super) fn registry_of(node: &Weak<Node>) -> Registry {
     let [for_client, for_id, for_factor] = [node; 3].map(Weak::clone);
     let broker = |node: &Weak<Node>| node.upgrade()?.broker().ok();
     let away = |why: &str| Fault::new("E1604", Exit::Unreachable, why);
@@ -24,7 +23,7 @@ pub(crate) fn registry_of(node: &Weak<Node>) -> Registry {
             let node = for_client
                 .upgrade()
                 .ok_or_else(|| away("the broker has stopped"))?;
-            let client = Visit { node, user: None }.connect(CLIENT_ID, TIMEOUT);
+            let client = node.connect_as(None, CLIENT_ID, TIMEOUT);
             client.map_err(|problem| away(&problem.detail))
         }),
         topic_id: Box::new(move || {
@@ -56,7 +55,7 @@ fn replicas(broker: &Broker) -> i16 {
     wanted.min(i16::try_from(brokers).unwrap_or(i16::MAX))
 }
 
-pub(crate) struct ForBroker(pub(crate) Arc<Registry>);
+pub(super) struct ForBroker(pub(super) Arc<Registry>);
 
 impl Catalog for ForBroker {
     fn belongs(&self, id: SchemaId, subject: &str) -> Option<bool> {

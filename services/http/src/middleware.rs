@@ -1,0 +1,132 @@
+//! What every request passes before its handler: origin checks, the size limit, authentication
+//! and authorization. The common response headers are also set here.
+
+use std::sync::Arc;
+
+use axum::body::HttpBody as _;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{HeaderName, HeaderValue, Method, header};
+use axum::middleware::{self, Next};
+use axum::response::Response;
+use axum::routing::MethodRouter;
+use ottla_broker::panics;
+use ottla_security::acl::{CLUSTER, ResourceType};
+
+use crate::app::App;
+use crate::connections::Peer;
+use crate::guard::{self, Access};
+use crate::input::too_large;
+use crate::limits::PASSING_PLACES;
+use crate::login::{Logins, identify};
+use crate::problem::{Answer, Problem};
+use crate::route::{Api, Right, Route};
+use crate::state::Node;
+use crate::visit::{Stranger, Visit};
+
+/// Clients find their requests again by these.
+const ECHOED: [HeaderName; 2] = [
+    HeaderName::from_static("x-request-id"),
+    HeaderName::from_static("traceparent"),
+];
+
+/// What the middleware needs to know about one route.
+struct Context {
+    node: Arc<Node>,
+    logins: Arc<Logins>,
+    api: &'static Api,
+    route: &'static Route,
+}
+
+/// The handler of `route`, wrapped in the middleware.
+pub(crate) fn wrap(app: &App, api: &'static Api, route: &'static Route) -> MethodRouter<App> {
+    let context = Context {
+        node: Arc::clone(&app.node),
+        logins: Arc::clone(&app.logins),
+        api,
+        route,
+    };
+    (route.served_by)().route_layer(middleware::from_fn_with_state(Arc::new(context), handle))
+}
+
+async fn handle(
+    State(context): State<Arc<Context>>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let Context {
+        node,
+        logins,
+        api,
+        route,
+    } = &*context;
+    let echoed = ECHOED.map(|name| Some((name.clone(), request.headers().get(name)?.clone())));
+    let answered = panics::catch_async(async {
+        admit(node, route, &peer, &request)?;
+        receive(node, logins, route, &peer, &mut request).await?;
+        let _held_until_answered = peer.unanswered.upgrade();
+        Ok(next.run(request).await)
+    });
+    let answer = answered.await.unwrap_or_else(|| Err(Problem::defect()));
+    let mut response = answer.unwrap_or_else(api.refuse);
+    let headers = response.headers_mut();
+    headers.extend(echoed.into_iter().flatten());
+    // A record must not be taken for a page or a script, nor be shown again from a cache.
+    headers.insert(
+        header::X_CONTENT_TYPE_OPTIONS,
+        HeaderValue::from_static("nosniff"),
+    );
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    if node.connections.available_permits() < PASSING_PLACES {
+        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+fn admit(node: &Node, route: &Route, peer: &Peer, request: &Request) -> Answer<()> {
+    guard::admit_address(route.access, peer.address.ip(), &node.config)?;
+    guard::admit(
+        route.access,
+        request.method(),
+        request.headers(),
+        &node.config,
+    )?;
+    // It would take records and show none.
+    if route.access == Access::ChangingGet && request.method() == Method::HEAD {
+        return Err(Problem::not_allowed(request.method(), request.uri()));
+    }
+    // Nobody waits for a body that says it is too large; one that does not say is cut off.
+    if request.body().size_hint().lower() > route.body_bytes_max as u64 {
+        return Err(too_large(route.body_bytes_max));
+    }
+    Ok(())
+}
+
+/// Hands the route its [`Visit`].
+async fn receive(
+    node: &Arc<Node>,
+    logins: &Arc<Logins>,
+    route: &Route,
+    peer: &Peer,
+    request: &mut Request,
+) -> Answer<()> {
+    let given = request.headers_mut().remove(header::AUTHORIZATION);
+    match route.right {
+        Right::Open => return Ok(()),
+        Right::InPart(_) if !node.config.http_needs_login() => return Ok(()),
+        Right::InPart(_) if given.is_none() || node.must_be_ready().is_err() => {
+            request.extensions_mut().insert(Stranger);
+            return Ok(());
+        }
+        _ => {}
+    }
+    let visit = Visit {
+        user: identify(node, logins, given, peer.address.ip()).await?,
+        node: Arc::clone(node),
+    };
+    if let Right::OnCluster(operation) | Right::InPart(operation) = route.right {
+        visit.must_be_allowed(operation, ResourceType::Cluster, CLUSTER)?;
+    }
+    request.extensions_mut().insert(visit);
+    Ok(())
+}

@@ -1,0 +1,202 @@
+//! The description of a route: its handler, who may call it, and its documentation.
+
+use axum::response::Response;
+use axum::routing::MethodRouter;
+use ottla_security::acl::Operation;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+
+use crate::app::App;
+use crate::guard::Access;
+use crate::limits::{BODY_BYTES_MAX, LARGE_BODY_BYTES_MAX};
+use crate::problem::Problem;
+
+pub(crate) type Shape = fn(&mut SchemaGenerator) -> Schema;
+
+pub(crate) const JSON: &str = "application/json";
+
+/// Who may use a route of a broker that tells users apart.
+#[derive(Clone, Copy)]
+pub(crate) enum Right {
+    Open,
+    /// Its Kafka requests are checked like any others.
+    Login,
+    OnCluster(Operation),
+    /// The same where a login is needed; without one, and during a start, a part is answered.
+    InPart(Operation),
+}
+
+/// A table of routes, with what its rows have in common.
+pub(crate) struct Api {
+    pub(crate) title: &'static str,
+    /// Where `ottla dev` serves it.
+    pub(crate) address: &'static str,
+    pub(crate) routes: &'static [Route],
+    pub(crate) answers_of_all: &'static [(u16, &'static str)],
+    /// Media type and shape of its errors, and how a [`Problem`] becomes one.
+    pub(crate) error_media: &'static str,
+    pub(crate) error: Shape,
+    pub(crate) refuse: fn(Problem) -> Response,
+}
+
+/// One row.
+pub(crate) struct Route {
+    pub(crate) method: &'static str,
+    pub(crate) path: &'static str,
+    pub(crate) help: &'static str,
+    pub(crate) access: Access,
+    pub(crate) right: Right,
+    /// A header that it heeds, and what for.
+    pub(crate) header: Option<(&'static str, &'static str)>,
+    pub(crate) query: Option<Shape>,
+    pub(crate) body: Option<Shape>,
+    pub(crate) body_bytes_max: usize,
+    /// Of an answer that is no problem.
+    pub(crate) result: Option<Shape>,
+    pub(crate) media: &'static [&'static str],
+    /// Status and what it means, beside [`Api::answers_of_all`].
+    pub(crate) answers: &'static [(u16, &'static str)],
+    pub(crate) example: Example,
+    pub(crate) served_by: fn() -> MethodRouter<App>,
+}
+
+pub(crate) struct Example {
+    pub(crate) query: &'static str,
+    pub(crate) body: &'static str,
+    /// `...` stands for anything.
+    pub(crate) output: &'static str,
+}
+
+/// The names in paths: what each means, and what it is in the examples.
+pub(crate) const NAMES: [(&str, &str, &str); 11] = [
+    ("topic", "The topic's name.", "events"),
+    ("key", "The key, percent-encoded.", "order123"),
+    ("group", "The group's id.", "billing"),
+    ("consumer", "The consumer's name.", "consumer1"),
+    ("broker", "The broker's id.", "1"),
+    ("file", "The file's name.", "icon.svg"),
+    (
+        "subject",
+        "The subject, percent-encoded; `:.CONTEXT:NAME` in a context.",
+        "events-value",
+    ),
+    ("version", "The version's number, or `latest`.", "1"),
+    ("id", "The schema's id.", "1"),
+    (
+        "guid",
+        "The schema's GUID.",
+        "ef524ea1-b91e-7317-3d93-8ade36c1db32",
+    ),
+    ("context", "The context's name.", ".staging"),
+];
+
+pub(crate) const fn route(
+    method: &'static str,
+    path: &'static str,
+    served_by: fn() -> MethodRouter<App>,
+) -> Route {
+    Route {
+        method,
+        path,
+        help: "",
+        access: Access::Guarded,
+        right: Right::Login,
+        header: None,
+        query: None,
+        body: None,
+        body_bytes_max: BODY_BYTES_MAX,
+        result: None,
+        media: &[JSON],
+        answers: &[(200, "done")],
+        example: Example {
+            query: "",
+            body: "",
+            output: "",
+        },
+        served_by,
+    }
+}
+
+impl Route {
+    pub(crate) const fn help(self, help: &'static str) -> Route {
+        Route { help, ..self }
+    }
+
+    pub(crate) const fn access(self, access: Access) -> Route {
+        Route { access, ..self }
+    }
+
+    pub(crate) const fn open(self) -> Route {
+        Route {
+            right: Right::Open,
+            ..self.access(Access::AnyName)
+        }
+    }
+
+    pub(crate) const fn open_in_part(self, whole_needs: Operation) -> Route {
+        Route {
+            right: Right::InPart(whole_needs),
+            ..self.open()
+        }
+    }
+
+    pub(crate) const fn needs(self, on_cluster: Operation) -> Route {
+        Route {
+            right: Right::OnCluster(on_cluster),
+            ..self
+        }
+    }
+
+    pub(crate) const fn answers(self, answers: &'static [(u16, &'static str)]) -> Route {
+        Route { answers, ..self }
+    }
+
+    pub(crate) const fn media(self, media: &'static [&'static str]) -> Route {
+        Route { media, ..self }
+    }
+
+    pub(crate) const fn header(mut self, name: &'static str, meaning: &'static str) -> Route {
+        self.header = Some((name, meaning));
+        self
+    }
+
+    pub(crate) const fn query<T: JsonSchema>(mut self, example: &'static str) -> Route {
+        (self.query, self.example.query) = (Some(T::json_schema as Shape), example);
+        self
+    }
+
+    pub(crate) const fn body<T: JsonSchema>(mut self, example: &'static str) -> Route {
+        (self.body, self.example.body) = (Some(T::json_schema as Shape), example);
+        self
+    }
+
+    pub(crate) const fn large(mut self) -> Route {
+        self.body_bytes_max = LARGE_BODY_BYTES_MAX;
+        self
+    }
+
+    pub(crate) const fn result<T: JsonSchema>(mut self, example: &'static str) -> Route {
+        self.result = Some(T::json_schema);
+        self.prints(example)
+    }
+
+    pub(crate) const fn prints(mut self, example: &'static str) -> Route {
+        self.example.output = example;
+        self
+    }
+
+    /// The example as it is typed.
+    pub(crate) fn curl(&self, address: &str) -> String {
+        let named = |path: String, (name, _, example): (&str, &str, &str)| {
+            path.replace(&format!("{{{name}}}"), example)
+        };
+        let path = NAMES.into_iter().fold(self.path.to_owned(), named);
+        let mut words = vec!["curl -s".to_owned()];
+        words.extend((self.method != "GET").then(|| format!("-X {}", self.method)));
+        words.push(match self.example.query {
+            "" => format!("{address}{path}"),
+            query => format!("'{address}{path}?{query}'"),
+        });
+        words.extend(self.body.map(|_| format!("-d '{}'", self.example.body)));
+        words.join(" ")
+    }
+}

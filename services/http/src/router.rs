@@ -1,0 +1,37 @@
+//! The router of the general listeners, built from the table of routes.
+
+use axum::Router;
+use axum::http::{Method, Uri};
+use axum::response::IntoResponse as _;
+
+use crate::app::App;
+use crate::problem::Problem;
+use crate::registry::table::PREFIX;
+use crate::table::API;
+use crate::{middleware, registry};
+
+pub(crate) fn router(app: &App) -> Router {
+    let mut router = Router::new();
+    for route in API.routes {
+        let served = middleware::wrap(app, &API, route);
+        // A key may be empty, and a parameter of a path may not.
+        if route.path.contains("/keys/{key}") {
+            router = router.route(&route.path.replace("{key}", ""), served.clone());
+        }
+        router = router.route(route.path, served);
+    }
+    let unknown = async |uri: Uri| {
+        if uri.path().starts_with(PREFIX) {
+            registry::not_found(uri).await.into_response()
+        } else {
+            Problem::not_found(uri.path()).into_response()
+        }
+    };
+    router
+        .method_not_allowed_fallback(async |method: Method, uri: Uri| {
+            Problem::not_allowed(&method, &uri)
+        })
+        .merge(registry::routes(app, PREFIX))
+        .fallback(unknown)
+        .with_state(app.clone())
+}

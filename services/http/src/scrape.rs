@@ -1,0 +1,87 @@
+//! Renders the text of `/metrics`, one scrape at a time, and caches a result that was expensive.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::body::Bytes;
+use ottla_broker::observe::groups;
+use ottla_metrics::{self as metrics, Detail, GroupBounds, TextFormat};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::problem::Answer;
+use crate::process;
+use crate::state::{Node, in_turn};
+
+/// With more partitions than are shown one by one an answer takes a core for many milliseconds,
+/// during which producers may wait for it. So it also serves those who ask soon after.
+const SHARED_FOR: Duration = Duration::from_secs(1);
+
+struct LastScrape {
+    at: Instant,
+    asked: (Detail, TextFormat),
+    text: Bytes,
+}
+
+pub(crate) struct Scraper {
+    /// One at a time, so that however many there are they take one core at most.
+    permit: Arc<Semaphore>,
+    last: Arc<Mutex<Option<LastScrape>>>,
+}
+
+impl Default for Scraper {
+    fn default() -> Scraper {
+        Scraper {
+            permit: Arc::new(Semaphore::new(1)),
+            last: Arc::default(),
+        }
+    }
+}
+
+impl Scraper {
+    pub(crate) async fn scrape(
+        &self,
+        node: Arc<Node>,
+        detail: Detail,
+        format: TextFormat,
+    ) -> Answer<Bytes> {
+        let last = Arc::clone(&self.last);
+        in_turn(&self.permit, move || {
+            Ok(render(&node, &mut last.lock(), detail, format))
+        })
+        .await
+    }
+}
+
+fn render(node: &Node, last: &mut Option<LastScrape>, detail: Detail, format: TextFormat) -> Bytes {
+    let at = Instant::now();
+    let asked = (detail, format);
+    if let Some(last) = &*last
+        && last.asked == asked
+        && at < last.at + SHARED_FOR
+    {
+        return last.text.clone();
+    }
+    let (counters, process) = (node.metrics.snapshot(), process::sample());
+    let mut observation = node.observation();
+    let (groups, offsets) = match detail {
+        Detail::Partition => (usize::MAX, usize::MAX),
+        Detail::Nameless => (0, 0),
+        Detail::UpTo(partitions) => (node.config.monitoring.metrics_group_limit, partitions),
+    };
+    if let Ok(broker) = node.broker() {
+        observation.groups = groups::sample(&broker, GroupBounds { groups, offsets });
+    }
+    let text = metrics::render(&counters, &observation, process.as_ref(), detail);
+    let text = Bytes::from(match format {
+        TextFormat::Plain => metrics::plain(&text),
+        _ => text,
+    });
+    let is_dear = observation.partitions.len() > node.config.monitoring.metrics_partition_limit;
+    *last = is_dear.then(|| LastScrape {
+        at,
+        asked,
+        text: text.clone(),
+    });
+    text
+}
