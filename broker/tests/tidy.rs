@@ -11,6 +11,7 @@ mod layers;
 mod links;
 mod source;
 
+use ottla_protocol::private_tags;
 use source::{SourceFile, files, root, test_files};
 
 const LONG_FUNCTIONS: &str = "broker/tests/tidy/long_functions.txt";
@@ -261,31 +262,47 @@ fn no_page_or_comment_names_a_place_of_one_machine() {
     );
 }
 
-/// Kafka's own tags are small numbers; ours begin at 10,000.
 #[test]
 fn every_private_tag_is_listed_with_its_level() {
     let page = fs::read_to_string(root().join("docs/formats.md")).expect("the page is there");
-    let sources = files(&[".rs"]);
-    let tests = test_files(&sources);
-    let (mut unlisted, mut count) = (Vec::new(), 0);
-    for file in sources.iter().filter(|file| !tests.contains(&file.path)) {
-        for line in file.code_outside_tests().lines() {
-            let tag = line.split_once("TAG: i32 = ");
-            let tag = tag.or_else(|| line.split_once("TAG: u32 = "));
-            let number = tag.map(|(_, number)| number.replace(['_', ';'], ""));
-            let Some(number) = number.filter(|number| number.trim().len() >= 5) else {
-                continue;
-            };
-            count += 1;
-            let (number, path) = (format!("| {} |", number.trim()), &file.path);
-            let is_its_row = |row: &str| row.contains(&number) && row.contains(path);
-            if !page.lines().any(is_its_row) {
-                unlisted.push(format!("{path}: {}", line.trim()));
+    let mut unlisted = Vec::new();
+    for tag in private_tags::ALL {
+        let cells = format!("| {} | {} |", tag.number, tag.level);
+        for api in tag.apis {
+            let api = format!("{api:?}");
+            if !page
+                .lines()
+                .any(|row| row.contains(&api) && row.contains(&cells))
+            {
+                unlisted.push(format!("| {api} {cells}"));
             }
         }
     }
-    assert!(count > 0, "the declarations of tags are recognised");
     expect_none(&unlisted, "Add a row to docs/formats.md");
+}
+
+/// Kafka's own tags are small numbers; ours begin at 10,000.
+#[test]
+fn private_tags_are_declared_only_in_their_table() {
+    let is_private_tag = |line: &str| {
+        let declared = line.split_once("TAG: i32 = ");
+        let declared = declared.or_else(|| line.split_once("TAG: u32 = "));
+        declared.is_some_and(|(_, number)| number.matches(char::is_numeric).count() >= 5)
+    };
+    let mut found = Vec::new();
+    for file in files(&[".rs"]) {
+        found.extend(lines_where(&file.path, &file.code(), is_private_tag));
+    }
+    let table = "protocol/src/private_tags.rs";
+    let (inside, outside): (Vec<_>, Vec<_>) = found
+        .into_iter()
+        .partition(|place| place.starts_with(table));
+    assert_eq!(
+        inside.len(),
+        private_tags::ALL.len(),
+        "declarations are recognised"
+    );
+    expect_none(&outside, &format!("Declare the tag in {table}"));
 }
 
 #[test]

@@ -30,6 +30,7 @@ use ottla_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use ottla_protocol::messages::{ProduceRequest, WriteTxnMarkersRequest};
+use ottla_protocol::private_tags::STAMP_TAG;
 use ottla_security::sasl::{Login, Mechanism};
 use ottla_security::{Identity, Principal, Secret};
 use rand::rngs::StdRng;
@@ -210,7 +211,6 @@ fn load(site: &Site, id: &str, stop: &AtomicBool) {
 /// Commits as a slow coordinator would; gives a time at which `a` had the marker and `b` had not.
 /// `between` runs after each of the two.
 fn commit_slowly(site: &Site, between: impl Fn()) -> i64 {
-    const STAMP_TAG: i32 = 10_002;
     let mut writer = Writer::new(site, "z");
     for (topic, partition) in PARTITIONS {
         writer.put(topic, partition, 0, "z");

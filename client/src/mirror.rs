@@ -34,7 +34,7 @@ pub struct Stretch {
     pub batches: Bytes,
     /// Append times and window, encoded; Apache Kafka has none.
     pub heritage: Option<Bytes>,
-    /// [`ottla_protocol::fetch_writer::REMOVALS_TAG`], encoded; a mirror does not take it.
+    /// [`ottla_protocol::private_tags::REMOVALS_TAG`], encoded; a mirror does not take it.
     pub removals: Option<Bytes>,
     /// A mirror's start rises to this, and to `end` at most.
     pub log_start_offset: i64,

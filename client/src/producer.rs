@@ -13,7 +13,7 @@ use ottla_protocol::batch::{BatchBuilder, Compression};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use ottla_protocol::produce_view::EXPECTED_END_TAG;
+use ottla_protocol::private_tags::EXPECTED_END_TAG;
 use ottla_protocol::types::ProducerId;
 use ottla_state::placement::partition_of_key;
 

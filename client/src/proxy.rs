@@ -5,23 +5,24 @@ use std::io;
 
 use bytes::Bytes;
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_protocol::private_tags::PROXY_USER_TAG;
 use ottla_security::{Identity, Principal};
 
 use crate::blocking::{CallError, Client};
 
 /// The first version of ListOffsets with tagged fields.
 const VERSION: i16 = 6;
-const TAG: i32 = 10_003;
 const CLAIM_BYTES_MAX: usize = 4096;
 
 /// Fails unless the broker says that it has agreed: one that ignores the field would leave the
 /// connection a broker's rights.
 pub(crate) fn speak_for(client: &mut Client, user: &Identity) -> Result<(), CallError> {
     let claim = format!("{} {}", user.host, user.principal);
-    let request = ListOffsetsRequest::default().with_unknown_tagged_field(TAG, claim.into());
+    let request =
+        ListOffsetsRequest::default().with_unknown_tagged_field(PROXY_USER_TAG, claim.into());
     let response = client.call(VERSION, &request)?;
     let why = "to ask for users of HTTP, brokers need CLUSTER_ACTION on the cluster";
-    match response.unknown_tagged_fields.contains_key(&TAG) {
+    match response.unknown_tagged_fields.contains_key(&PROXY_USER_TAG) {
         true => Ok(()),
         false => Err(io::Error::other(why).into()),
     }
@@ -29,7 +30,7 @@ pub(crate) fn speak_for(client: &mut Client, user: &Identity) -> Result<(), Call
 
 /// Whom a request wants to speak for.
 pub fn claim(request: &ListOffsetsRequest) -> Option<Identity> {
-    let claim = request.unknown_tagged_fields.get(&TAG);
+    let claim = request.unknown_tagged_fields.get(&PROXY_USER_TAG);
     let claim = str::from_utf8(claim.filter(|claim| claim.len() <= CLAIM_BYTES_MAX)?).ok()?;
     let (host, principal) = claim.split_once(' ')?;
     Some(Identity::new(
@@ -39,5 +40,6 @@ pub fn claim(request: &ListOffsetsRequest) -> Option<Identity> {
 }
 
 pub fn agreed() -> ListOffsetsResponse {
-    ListOffsetsResponse::default().with_unknown_tagged_field(TAG, Bytes::from_static(&[1]))
+    ListOffsetsResponse::default()
+        .with_unknown_tagged_field(PROXY_USER_TAG, Bytes::from_static(&[1]))
 }

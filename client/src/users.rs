@@ -6,7 +6,8 @@ use ottla_protocol::messages::describe_user_scram_credentials_response::Credenti
 use ottla_protocol::messages::{
     AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
 };
-use ottla_security::credential::{KEYS_TAG, ScramCredential, ScramMechanism};
+use ottla_protocol::private_tags::KEYS_TAG;
+use ottla_security::credential::{ScramCredential, ScramMechanism};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Cluster, accepted, str_bytes};

@@ -18,10 +18,6 @@ use crate::record::{MetadataRecord, SecurityRecord};
 /// The name of the feature.
 pub const OTTLA_VERSION: &str = "ottla.version";
 
-/// A private tagged field of DescribeQuorum: empty in the request, [`ClusterVersions`] as JSON in
-/// the response.
-pub const VERSIONS_TAG: i32 = 10_100;
-
 /// One level of `ottla.version`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Level(pub i16);

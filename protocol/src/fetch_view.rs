@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use crate::error::DecodeError;
-use crate::mirror::VERBATIM_TAG;
+use crate::private_tags::{OBJECTIONS_TAG, VERBATIM_TAG};
 use crate::produce_view::{Memory, text};
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use crate::wire::Reader;
@@ -28,10 +28,6 @@ const HIGH_WATERMARK_FROM: i16 = 18;
 const PARTITION_MIN_BYTES: usize = 16;
 /// An empty name and no partitions.
 const TOPIC_MIN_BYTES: usize = 2;
-
-/// A private tag of a follower's request, with its [`Objection`]s. A leader that does not know the
-/// tag ignores it, which counts as a refusal to resign.
-pub const OBJECTIONS_TAG: u32 = 10_003;
 
 /// A follower has committed records from `offset` on that its leader lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

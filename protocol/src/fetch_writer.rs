@@ -11,6 +11,7 @@ use crate::error::ErrorCode;
 use crate::frame::{Body, FRAME_LEN_BYTES, Piece};
 use crate::header::write_response_header;
 use crate::leader_hint::{put_current_leader, put_endpoints_section};
+use crate::private_tags::{HERITAGE_TAG, REMOVALS_TAG};
 use crate::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use crate::wire::{put_array_len, put_no_tags, put_null_array, put_string, put_unsigned_varint};
 
@@ -22,11 +23,6 @@ const PREFERRED_REPLICA_FROM: i16 = 11;
 const FLEXIBLE_FROM: i16 = 12;
 const TOPIC_ID_FROM: i16 = 13;
 const ENDPOINTS_FROM: i16 = 16;
-
-/// Our tagged field in a partition's answer to a follower: append times and the window.
-pub const HERITAGE_TAG: i32 = 10_002;
-/// Beside it, where there is any: which tombstones have expired, and the earlier log starts.
-pub const REMOVALS_TAG: i32 = 10_004;
 
 /// A transaction whose records a read-committed consumer must drop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

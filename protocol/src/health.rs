@@ -6,14 +6,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// In a DescribeCluster request it is empty. In the response it holds a [`Report`].
-pub const REPORT_TAG: i32 = 10_000;
-/// In a DescribeCluster request it is empty. In the response it holds a list of [`StrayFolder`]s.
-pub const STRAYS_TAG: i32 = 10_001;
-/// In an AlterReplicaLogDirs request it holds the [`StrayFolder`]s to remove. In the response it is
-/// empty, and means that the broker has accepted the request.
-pub const REMOVE_STRAYS_TAG: i32 = 10_000;
-
 /// A problem names at most this many of the things that it affects.
 const NAMES_MAX: usize = 100;
 

@@ -8,12 +8,8 @@ use crate::wire::Reader;
 
 /// The key that makes a topic a mirror, and says who fills it.
 pub const MIRROR_OF: &str = "ottla.mirror.of";
-/// An empty tagged field of Fetch: committed batches as they are stored, with their heritage, also
-/// from a follower.
-pub const VERBATIM_TAG: u32 = 10_000;
-/// A tagged field of Produce: one [`Order`] for each partition of the request.
-pub const ORDERS_TAG: u32 = 10_001;
-/// The acks of such a request. A broker that passes over the tag refuses them, and stores nothing.
+/// The acks of a Produce request with [`Order`]s. A broker that skips their tag refuses this value
+/// and stores nothing.
 pub const MIRROR_ACKS: i16 = -2;
 
 /// Leader epochs come in blocks of so many; every second block is for mirrors.

@@ -7,14 +7,12 @@ use std::ops::Range;
 
 use crate::error::DecodeError;
 use crate::guard::Budget;
-use crate::mirror::ORDERS_TAG;
+use crate::private_tags::{EXPECTED_END_TAG, ORDERS_TAG};
 use crate::types::{Offset, TopicId};
 use crate::wire::Reader;
 
 /// The API key of Produce.
 pub const PRODUCE_KEY: i16 = 0;
-/// Ottla's own tagged field of the request, an int64: append only if the log ends at this offset.
-pub const EXPECTED_END_TAG: u32 = 10_000;
 const FLEXIBLE_FROM: i16 = 9;
 const TOPIC_ID_FROM: i16 = 13;
 /// Index and record length.

@@ -14,8 +14,7 @@ use bytes::{Bytes, BytesMut};
 use ottla_controller::record::BrokerEpoch;
 use ottla_protocol::batch::{RecordBatch, RecordBatchView};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::fetch_view::{OBJECTIONS_TAG, Objection};
-use ottla_protocol::fetch_writer::{HERITAGE_TAG, REMOVALS_TAG};
+use ottla_protocol::fetch_view::Objection;
 use ottla_protocol::messages::fetch_request::{
     FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
 };
@@ -25,6 +24,7 @@ use ottla_protocol::messages::{
     BrokerId as WireBrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
     StrBytes, TopicName,
 };
+use ottla_protocol::private_tags::{HERITAGE_TAG, OBJECTIONS_TAG, REMOVALS_TAG};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::{Heritage, Removals};
 

@@ -4,12 +4,11 @@
 use std::collections::BTreeMap;
 
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_protocol::private_tags::METADATA_HISTORY_TAG;
 use serde::{Deserialize, Serialize};
 
 use crate::StateError;
 use crate::question::{decode, encode};
-
-const TAG: i32 = 10_002;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum When {
@@ -51,19 +50,19 @@ pub enum Untold {
 pub type Told = Result<ClusterThen, Untold>;
 
 pub fn question(when: When) -> ListOffsetsRequest {
-    ListOffsetsRequest::default().with_unknown_tagged_field(TAG, encode(&when, 0))
+    ListOffsetsRequest::default().with_unknown_tagged_field(METADATA_HISTORY_TAG, encode(&when, 0))
 }
 
 /// `None`: the request has no such question.
 pub fn asked(request: &ListOffsetsRequest) -> Option<When> {
-    decode(request.unknown_tagged_fields.get(&TAG)?).ok()
+    decode(request.unknown_tagged_fields.get(&METADATA_HISTORY_TAG)?).ok()
 }
 
 pub fn answer(told: &Told) -> ListOffsetsResponse {
-    ListOffsetsResponse::default().with_unknown_tagged_field(TAG, encode(told, 0))
+    ListOffsetsResponse::default().with_unknown_tagged_field(METADATA_HISTORY_TAG, encode(told, 0))
 }
 
 pub fn answered(response: &ListOffsetsResponse) -> Result<Told, StateError> {
-    let bytes = response.unknown_tagged_fields.get(&TAG);
+    let bytes = response.unknown_tagged_fields.get(&METADATA_HISTORY_TAG);
     decode(bytes.ok_or(StateError::NotServed)?).map_err(StateError::Garbled)
 }

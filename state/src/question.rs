@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_protocol::private_tags::STATE_QUERY_TAG;
 use ottla_protocol::types::TopicId;
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +15,6 @@ use crate::{At, Digest, Offsets, Refusal, StateError};
 
 /// The first version of ListOffsets with tagged fields.
 pub const VERSION: i16 = 6;
-const TAG: i32 = 10_001;
 /// Of one request. It is decoded on a thread of the network.
 pub(crate) const QUESTIONS_MAX: usize = 1024;
 pub(crate) const REQUEST_BYTES_MAX: usize = 4 << 20;
@@ -383,12 +383,12 @@ expected!(
 
 impl Request {
     pub fn to_wire(&self) -> ListOffsetsRequest {
-        ListOffsetsRequest::default().with_unknown_tagged_field(TAG, encode(self, 0))
+        ListOffsetsRequest::default().with_unknown_tagged_field(STATE_QUERY_TAG, encode(self, 0))
     }
 
     /// `None`: it is an ordinary ListOffsets.
     pub fn from_wire(request: &ListOffsetsRequest) -> Option<Result<Request, Refusal>> {
-        let bytes = request.unknown_tagged_fields.get(&TAG)?;
+        let bytes = request.unknown_tagged_fields.get(&STATE_QUERY_TAG)?;
         let too_large = || Refusal::Failed("the question is too large".to_owned());
         if bytes.len() > REQUEST_BYTES_MAX {
             return Some(Err(too_large()));
@@ -412,11 +412,12 @@ impl Reply {
             Reply::Done(answers) => answers.iter().flatten().map(Answer::size_bytes).sum(),
             Reply::Working { .. } | Reply::Refused(_) => 0,
         };
-        ListOffsetsResponse::default().with_unknown_tagged_field(TAG, encode(self, size_bytes))
+        ListOffsetsResponse::default()
+            .with_unknown_tagged_field(STATE_QUERY_TAG, encode(self, size_bytes))
     }
 
     pub fn from_wire(response: &ListOffsetsResponse) -> Result<Reply, StateError> {
-        let bytes = response.unknown_tagged_fields.get(&TAG);
+        let bytes = response.unknown_tagged_fields.get(&STATE_QUERY_TAG);
         decode(bytes.ok_or(StateError::NotServed)?).map_err(StateError::Garbled)
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
+use ottla_protocol::private_tags::KEYS_TAG;
 use ottla_security::acl::{self, CLUSTER, Operation, PatternType, Permission};
-use ottla_security::credential::KEYS_TAG;
 
 use super::topics::joins_link;
 use super::{Asker, Right, Verdict, each, take_refused};

@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_protocol::private_tags::LAG_TAG;
 use ottla_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,6 @@ use crate::broker::Broker;
 
 /// The first version of ListOffsets with tagged fields.
 pub(crate) const VERSION: i16 = 6;
-const TAG: i32 = 10_000;
 /// Of one question.
 const POSITIONS_MAX: usize = 1000;
 /// Enough for so many positions with the longest names.
@@ -87,11 +87,11 @@ pub(crate) struct Question {
 
 impl Question {
     pub(crate) fn request(&self) -> ListOffsetsRequest {
-        ListOffsetsRequest::default().with_unknown_tagged_field(TAG, json(self))
+        ListOffsetsRequest::default().with_unknown_tagged_field(LAG_TAG, json(self))
     }
 
     pub(crate) fn answered(self, response: &ListOffsetsResponse) -> Answers {
-        let told = response.unknown_tagged_fields.get(&TAG);
+        let told = response.unknown_tagged_fields.get(&LAG_TAG);
         let told = told.and_then(|json| serde_json::from_slice::<Vec<Option<Unread>>>(json).ok());
         let pairs = self.positions.into_iter().zip(told.unwrap_or_default());
         pairs
@@ -101,17 +101,17 @@ impl Question {
 }
 
 pub(crate) fn is_question(request: &ListOffsetsRequest) -> bool {
-    request.unknown_tagged_fields.contains_key(&TAG)
+    request.unknown_tagged_fields.contains_key(&LAG_TAG)
 }
 
 /// The leader's side; waits for the disk. `None`: the request has no question that can be read.
 pub(crate) fn answer(broker: &Broker, request: &ListOffsetsRequest) -> Option<ListOffsetsResponse> {
-    let asked = request.unknown_tagged_fields.get(&TAG);
+    let asked = request.unknown_tagged_fields.get(&LAG_TAG);
     let asked = asked.filter(|json| json.len() <= QUESTION_BYTES_MAX)?;
     let Question { positions } = serde_json::from_slice(asked).ok()?;
     let positions = positions.iter().take(POSITIONS_MAX);
     let told: Vec<_> = positions.map(|position| here(broker, position)).collect();
-    Some(ListOffsetsResponse::default().with_unknown_tagged_field(TAG, json(&told)))
+    Some(ListOffsetsResponse::default().with_unknown_tagged_field(LAG_TAG, json(&told)))
 }
 
 fn json(value: &impl Serialize) -> Bytes {

@@ -22,6 +22,7 @@ use ottla_protocol::messages::write_txn_markers_request::{
 };
 use ottla_protocol::messages::write_txn_markers_response::WritableTxnMarkerResult;
 use ottla_protocol::messages::{ProducerId as WireProducerId, TransactionalId};
+use ottla_protocol::private_tags::{NUMBER_TAG, OWN_EPOCH_TAG, STAMP_TAG};
 use ottla_protocol::types::{BrokerId, ProducerId};
 use ottla_replica::partition::{Epochs, Partition, Promise};
 use ottla_replica::purgatory::Waiter;
@@ -39,12 +40,6 @@ use crate::reply::{Parked, Reply};
 
 /// How long another broker may take to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Ours, in a marker between brokers: its epoch belongs to the next transaction.
-const OWN_EPOCH_TAG: i32 = 10_000;
-/// The same of other markers: the number of the transaction.
-const NUMBER_TAG: i32 = 10_001;
-/// The timestamp that the marker is to carry.
-const STAMP_TAG: i32 = 10_002;
 
 /// A producer is about to write to partitions that this broker leads.
 #[derive(Clone, Debug)]

@@ -1,7 +1,8 @@
 //! What a comparison of single requests does not show: rights that change, states, views, and the
 //! audit log.
 
-use ottla_protocol::mirror::{MIRROR_ACKS, ORDERS_TAG, Order};
+use ottla_protocol::mirror::{MIRROR_ACKS, Order};
+use ottla_protocol::private_tags::ORDERS_TAG;
 use ottla_protocol::types::TopicId;
 use ottla_state::Refusal;
 use ottla_state::question::{Ask, Edge, Question, Reply, Request, Work};

@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::health::{REMOVE_STRAYS_TAG, STRAYS_TAG, StrayFolder};
+use ottla_protocol::health::StrayFolder;
 use ottla_protocol::messages as api;
+use ottla_protocol::private_tags::{REMOVE_STRAYS_TAG, STRAYS_TAG};
 
 use super::survey::{request, tagged};
 use crate::cluster::Cluster;

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::health::{self, Kind, Problem, REPORT_TAG, Report};
+use ottla_protocol::health::{self, Kind, Problem, Report};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_quorum_response::PartitionData;
+use ottla_protocol::private_tags::REPORT_TAG;
 
 use super::partitions;
 use crate::cluster::{Cluster, Connection, accepted, topic_name};

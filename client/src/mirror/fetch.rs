@@ -6,11 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_protocol::batch::{BatchError, RecordBatchView};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::fetch_writer::{HERITAGE_TAG, REMOVALS_TAG};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
-use ottla_protocol::mirror::VERBATIM_TAG;
+use ottla_protocol::private_tags::{HERITAGE_TAG, REMOVALS_TAG, VERBATIM_TAG};
 
 use super::{Limits, Stretch, VERSION_MAX, by_broker, named, no_leader};
 use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders};

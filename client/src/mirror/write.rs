@@ -8,7 +8,8 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ProduceRequest;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::produce_response::PartitionProduceResponse as Answer;
-use ottla_protocol::mirror::{MIRROR_ACKS, ORDERS_TAG, Order, Placement};
+use ottla_protocol::mirror::{MIRROR_ACKS, Order, Placement};
+use ottla_protocol::private_tags::ORDERS_TAG;
 use ottla_protocol::types::Offset;
 
 use super::{

@@ -47,10 +47,6 @@ pub struct Credentials {
 /// What Kafka accepts.
 pub const ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
 
-/// Our tagged field of the two APIs for users, with which a backup reads and writes
-/// [`ScramCredential::keys`].
-pub const KEYS_TAG: i32 = 10_000;
-
 impl ScramMechanism {
     pub const ALL: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use ottla_protocol::batch::Compression;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::produce_view::EXPECTED_END_TAG;
+use ottla_protocol::private_tags::EXPECTED_END_TAG;
 use ottla_protocol::schema_id::SchemaId;
 use ottla_protocol::types::ProducerId;
 

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::health::{REPORT_TAG, Report, STRAYS_TAG};
+use ottla_protocol::health::Report;
 use ottla_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use ottla_protocol::private_tags::{REPORT_TAG, STRAYS_TAG};
 use ottla_security::acl::{Operation, ResourceType};
 
 use crate::authorize::would_allow;

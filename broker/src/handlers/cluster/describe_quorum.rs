@@ -1,13 +1,13 @@
 //! DescribeQuorum: the state of the metadata log's quorum, which tools ask for under the name of
 //! Kafka's metadata topic. A private tag adds the versions of the nodes.
 
-use ottla_controller::version::VERSIONS_TAG;
 use ottla_controller::{MetadataImage, QuorumState};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use ottla_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
+use ottla_protocol::private_tags::VERSIONS_TAG;
 use ottla_protocol::types::{BrokerId, Offset};
 
 use crate::broker::Cluster;

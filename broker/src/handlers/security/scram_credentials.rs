@@ -12,7 +12,8 @@ use ottla_protocol::messages::{
     alter_user_scram_credentials_response as altered,
     describe_user_scram_credentials_response as described,
 };
-use ottla_security::credential::{ITERATIONS, KEYS_TAG, ScramCredential, ScramMechanism};
+use ottla_protocol::private_tags::KEYS_TAG;
+use ottla_security::credential::{ITERATIONS, ScramCredential, ScramMechanism};
 
 use super::change::{code_and_message, storable, submit};
 use crate::broker::Cluster;

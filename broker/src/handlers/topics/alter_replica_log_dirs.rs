@@ -4,12 +4,13 @@
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::health::{REMOVE_STRAYS_TAG, StrayFolder};
+use ottla_protocol::health::StrayFolder;
 use ottla_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDir;
 use ottla_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use ottla_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
+use ottla_protocol::private_tags::REMOVE_STRAYS_TAG;
 use ottla_replica::partition::PartitionError;
 
 use crate::broker::Logs;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_controller::record::{MetadataRecord, PartitionEpoch, PartitionRecord};
-use ottla_protocol::health::{REPORT_TAG, Report};
+use ottla_protocol::health::Report;
 use ottla_protocol::messages::DescribeClusterRequest;
+use ottla_protocol::private_tags::REPORT_TAG;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::disk::memory::Crash;
 use ottla_storage::log::compact::LogAccess as _;

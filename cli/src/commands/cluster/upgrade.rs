@@ -10,11 +10,10 @@ use clap::Args;
 use ottla_client::cluster::{Cluster, accepted, str_bytes};
 use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::health::{fenced, quorum};
-use ottla_controller::version::{
-    ClusterVersions, Level, NodeVersion, OTTLA_VERSION, VERSIONS_TAG, Version,
-};
+use ottla_controller::version::{ClusterVersions, Level, NodeVersion, OTTLA_VERSION, Version};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::update_features_request::FeatureUpdateKey;
+use ottla_protocol::private_tags::VERSIONS_TAG;
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 
