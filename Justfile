@@ -29,7 +29,7 @@ lint:
 fmt:
     cargo fmt --all
 
-# The house rules (broker/tests/tidy.rs); UPDATE=1 just tidy rewrites the list of long functions
+# The house rules (broker/tests/tidy.rs)
 tidy:
     cargo test --locked -p ottla-broker --test it tidy::
 

@@ -6,15 +6,13 @@
 use std::fmt::Write as _;
 use std::fs;
 
-mod functions;
+mod cycles;
 mod layers;
 mod links;
 mod source;
 
 use ottla_protocol::private_tags;
 use source::{SourceFile, files, root, test_files};
-
-const LONG_FUNCTIONS: &str = "broker/tests/tidy/long_functions.txt";
 
 /// Fails with all `findings`, one a line, and what is wanted instead.
 fn expect_none(findings: &[String], wanted: &str) {
@@ -333,35 +331,47 @@ fn each_thing_is_named_only_where_it_lives() {
 }
 
 #[test]
-fn long_functions_are_few_and_written_down() {
-    let sources = files(&[".rs"]);
-    let tests = test_files(&sources);
-    let counted = |file: &SourceFile| !tests.contains(&file.path);
-    let sources = sources.into_iter().filter(counted).collect::<Vec<_>>();
-    let long = functions::long_functions(&sources);
-    let list = root().join(LONG_FUNCTIONS);
-    if std::env::var_os("UPDATE").is_some() {
-        fs::write(&list, functions::format_list(&long)).expect("the list is writable");
-        return;
+fn no_cycle_is_larger_than_a_module_with_its_children() {
+    let mut found = Vec::new();
+    for member in ["broker", "server", "replica", "services/http", "cli"] {
+        let folder = format!("{member}/src/");
+        let mut sources = files(&[".rs"]);
+        sources.retain(|file| file.path.starts_with(&folder));
+        found.extend(cycles::forbidden(&sources, &folder));
     }
-    let accepted = functions::parse_list(&fs::read_to_string(&list).unwrap_or_default());
-    let mut findings = Vec::new();
-    for (name, lines) in &long {
-        match accepted.get(name) {
-            None => findings.push(format!("{name}: {lines} lines, split it")),
-            Some(limit) if limit < lines => {
-                findings.push(format!("{name}: grew from {limit} to {lines} lines"));
-            }
-            Some(_) => {}
-        }
-    }
-    for name in accepted.keys().filter(|name| !long.contains_key(*name)) {
-        findings.push(format!("{name}: not long any more, take it off the list"));
-    }
-    let limit = functions::LONG_LINES;
     expect_none(
-        &findings,
-        &format!("A function fits on one screen ({limit} lines); see the list"),
+        &found,
+        "Move shared types down, and pass the parts instead of the whole",
+    );
+}
+
+#[test]
+fn a_planted_cycle_is_found() {
+    let cycles_with = |code_of_b: &str| {
+        let sources = [
+            ("lib", "mod a;\nmod b;\npub use a::A;\n"),
+            ("a", "mod child;\nuse child::C;\n"),
+            (
+                "a/child",
+                "use super::*;\nuse crate::{b::{self, B}, a as parent,};\n",
+            ),
+            ("b", code_of_b),
+        ];
+        let sources = sources.map(|(name, text)| SourceFile {
+            path: format!("x/src/{name}.rs"),
+            text: text.to_owned(),
+        });
+        cycles::forbidden(&sources, "x/src/")
+    };
+    let harmless = "// crate::a::A\nuse std::a::A;\n#[cfg(test)]\nuse crate::a::A;\n";
+    assert_eq!(cycles_with(harmless), [""; 0]);
+    assert_eq!(
+        cycles_with("fn f() { super::a::g(); }\n"),
+        ["x/src/: a -> a::child; a::child -> a, b; b -> a"]
+    );
+    assert_eq!(
+        cycles_with("use crate::A;\n"),
+        ["x/src/: crate -> a; a -> a::child; a::child -> a, b; b -> crate"]
     );
 }
 

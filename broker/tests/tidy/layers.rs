@@ -257,9 +257,7 @@ const EDGES: &[&str] = &[
     "replica/src/clock.rs",
     "broker/src/logging",
     "libs/config/src/load",
-    "broker/src/server",
     "testing/sim/src/bin",
-    "testing/sim/src/main.rs",
 ];
 
 pub(crate) const NAMES: &[NameRule] = &[
