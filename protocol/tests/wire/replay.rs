@@ -35,7 +35,7 @@ struct Target {
 
 fn targets() -> Vec<Target> {
     let only = std::env::var("OTTLA_FUZZ_API").ok();
-    let mut targets: Vec<Target> = lines_of("../fuzz", "apis.txt")
+    let mut targets: Vec<Target> = lines_of("../testing/fuzz", "apis.txt")
         .iter()
         .map(|line| target(line))
         .filter(|target| only.as_deref().is_none_or(|only| only == target.facts.name))
