@@ -1,4 +1,4 @@
-//! The names and bytes of an archive, without I/O: `docs/adr/0026-the-format-of-an-archive.md`.
+//! The names and bytes of an archive, without I/O: `docs/internals/formats.md`.
 //!
 //! What is read may be anything. It is checked, takes memory in proportion to its length, and no
 //! text in it becomes part of a path. Errors say what is wrong, to follow the name of the object.

@@ -1,5 +1,5 @@
 //! The bytes of the journal: blocks of records, as
-//! `docs/adr/0031-one-journal-for-each-log-directory.md` describes them.
+//! `docs/internals/formats.md` describes them.
 
 use bytes::{Buf, BufMut};
 use ottla_protocol::batch::{RecordBatchView, checksum};

@@ -1,6 +1,6 @@
 //! What a log knows of its past: when its batches were appended, and from which cut on the state of
-//! its keys can still be rebuilt exactly (the window). Formats and reasons:
-//! `docs/adr/0022-append-times-and-the-window.md`.
+//! its keys can still be rebuilt exactly (the window).
+//! Formats: `docs/internals/formats.md`. Reasons: `docs/adr/0022-append-times-and-the-window.md`.
 //!
 //! Invariants:
 //! - Times never decrease with offsets. A time is exact or absent: what is lost is a gap.
