@@ -102,7 +102,8 @@ fn decisions_are_numbered_without_repetition() {
     let mut seen = Vec::new();
     let mut wrong = Vec::new();
     for file in files(&[".md"]) {
-        let Some(name) = file.path.strip_prefix("docs/adr/") else {
+        let name = file.path.strip_prefix("docs/adr/");
+        let Some(name) = name.filter(|name| *name != "README.md") else {
             continue;
         };
         let number = name.split('-').next().unwrap_or_default().to_owned();
