@@ -23,7 +23,7 @@ pub(crate) const PARTITIONS_MAX: usize = 1_000;
 /// Proposes the ISRs that this broker's partitions want; `all`: also where followers may have
 /// fallen silent.
 pub fn propose_isr(broker: &Arc<Broker>, all: bool, now: Instant) {
-    let mut changes = broker.replicas.isr_changes.take(&broker.replicas, all, now);
+    let mut changes = broker.replicas.isr_changes.take(all, now);
     let image = broker.metadata.image();
     let Some(own) = image.brokers.get(broker.node_id) else {
         return;
@@ -51,7 +51,7 @@ pub fn propose_isr(broker: &Arc<Broker>, all: bool, now: Instant) {
 /// What the controller has to hear of this broker's logs: which of them may have lost committed
 /// records, and where those end that have no leader. Repeated until the metadata shows it.
 pub fn reports_of_logs(broker: &Broker) -> Vec<Command> {
-    let doubted = isr_changes::doubted(&broker.replicas);
+    let doubted = isr_changes::doubted(&broker.replicas.partitions);
     let doubts = [Trust::Suspect, Trust::Unproven]
         .into_iter()
         .flat_map(|trust| {

@@ -68,7 +68,10 @@ pub fn observe(broker: &Broker) -> Observation {
         image_failures,
         cleaner: broker.replicas.cleaner.sample(),
         scrub: broker.replicas.scrubber.sample(),
-        archive: broker.replicas.hold.sample(&broker.replicas),
+        archive: broker
+            .replicas
+            .hold
+            .sample(&broker.replicas.partitions, &broker.metadata.image()),
         problems: problems::problems(broker),
     }
 }

@@ -30,16 +30,16 @@ mod views;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::{Config, Listener, ListenerName};
 use ottla_controller::ControllerError;
 use ottla_metrics::Metrics;
 use ottla_replica::clock::{Clock, RealClock};
-use ottla_replica::housekeeper::{self, StopError};
 use ottla_replica::readiness::{Phase, Readiness};
 use ottla_replica::recovery::{Recovery, RecoveryError};
+use ottla_replica::shutdown::StopError;
 use ottla_security::tls::TlsError;
 use ottla_storage::image::ImageHome;
 use ottla_storage::layout::{self, DirectoryId, LayoutError, OpenError};
@@ -340,9 +340,6 @@ impl Running {
 
     fn stop_crews(&mut self) {
         // A round of compaction under way is given up: what it has swapped in stays.
-        self.broker.replicas.cleaner.stop();
-        self.broker.replicas.mover.stop();
-        self.broker.replicas.scrubber.stop();
         self.broker.states.stop();
         self.crews.stop(self.broker.clock.now() + ending::STOP_MAX);
     }
@@ -475,19 +472,6 @@ fn in_parallel(helpers: usize, work: impl Fn() + Sync) {
     });
 }
 
-/// The runtime's threads for what blocks carry them out, as they read cold ranges for sockets.
-fn serve_cold_reads(broker: &Arc<Broker>, runtime: &Runtime) {
-    let (weak, handle) = (Arc::downgrade(broker), runtime.handle().clone());
-    broker.replicas.cold_reads.on_push(move || {
-        let weak = Weak::clone(&weak);
-        #[allow(clippy::disallowed_methods)] // reads that block have a pool of their own
-        handle.spawn_blocking(move || {
-            let broker = weak.upgrade()?;
-            crate::panics::catch(|| broker.replicas.cold_reads.run_one())
-        });
-    });
-}
-
 fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
@@ -522,14 +506,14 @@ fn begin_recovery(broker: &Broker, readiness: &Arc<Readiness>) -> Result<Recover
     readiness.enter(Phase::RecoveringLogs);
     let image = broker.metadata.image();
     let recovery = Recovery::begin(&broker.replicas, &image, Arc::clone(readiness))?;
-    housekeeper::look_first(&broker.replicas);
+    broker.replicas.check_disks();
     Ok(recovery)
 }
 
 /// The threads of the network, and what depends on them.
 fn network(broker: &Arc<Broker>, crews: &mut Crews) -> Result<Runtime, StartError> {
     let runtime = data_runtime(workers(broker), blocking(broker)).map_err(StartError::Threads)?;
-    serve_cold_reads(broker, &runtime);
+    crews.serve_cold_reads(broker, &runtime)?;
     leaders::serve(broker);
     views::serve(broker);
     crews.keep_awake(broker, &runtime)?;

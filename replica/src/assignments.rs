@@ -202,7 +202,8 @@ fn take_role(
 fn finish_release(replicas: &ReplicaManager, partition: &Arc<Partition>, role: &Assignment) {
     if role.leader_epoch > LeaderEpoch::FIRST_OF_MIRROR {
         let times = (replicas.clock.now(), replicas.clock.wall_ms());
-        partition.abort_foreign_transactions(&replicas.flush, times);
+        let aborts = partition.abort_foreign_transactions(times);
+        replicas.flush.arrange_replicated(partition, aborts);
     }
 }
 

@@ -5,21 +5,25 @@
 //! directory. Of the threads that carry out reads a line gets no more than its share, so that a
 //! disk that hangs does not keep them all.
 //!
-//! The lines have no threads: the glue has [`ColdReads::run_one`] called on threads that may wait,
-//! once per wake; the simulator does it when its seed says so. Until somebody does, whoever reads
+//! The queues have no threads: [`ColdReads::run_one`] is called once for each notification, on a
+//! thread that may block. Until [`ColdReads::serve`] is called, whoever reads
 //! waits for the disk itself. A fetch queues one read at a time, so the queue is bounded by the
 //! requests that are in flight.
 
 use std::collections::VecDeque;
-use std::sync::OnceLock;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use crate::sync::Mutex;
+use crate::task::{Executor, Notifier, Task};
 
 type Job = Box<dyn FnOnce() + Send>;
 
 pub struct ColdReads {
     queue: Mutex<Queue>,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    is_served: AtomicBool,
+    notifier: Arc<Notifier>,
 }
 
 struct Queue {
@@ -73,7 +77,7 @@ impl Drop for Running<'_> {
     fn drop(&mut self) {
         let wanted = self.0.queue.lock().end(self.1);
         if wanted {
-            self.0.wake();
+            self.0.notifier.notify();
         }
     }
 }
@@ -87,7 +91,8 @@ impl ColdReads {
                 next: 0,
                 owed: 0,
             }),
-            wake: OnceLock::new(),
+            is_served: AtomicBool::new(false),
+            notifier: Arc::default(),
         }
     }
 
@@ -96,26 +101,21 @@ impl ColdReads {
         self.queue.lock().share = share.max(1);
     }
 
-    /// From now on somebody calls [`ColdReads::run_one`] after each `wake`. Only the first call
-    /// counts.
-    pub fn on_push(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.wake.set(Box::new(wake));
+    /// From now on somebody calls [`ColdReads::run_one`] each time the returned notifier is
+    /// notified.
+    pub fn serve(&self) -> Arc<Notifier> {
+        self.is_served.store(true, Ordering::Release);
+        Arc::clone(&self.notifier)
     }
 
     /// Whether anybody carries out what is pushed.
     pub fn is_served(&self) -> bool {
-        self.wake.get().is_some()
+        self.is_served.load(Ordering::Acquire)
     }
 
     pub fn push(&self, line: usize, job: impl FnOnce() + Send + 'static) {
         self.queue.lock().lines[line].jobs.push_back(Box::new(job));
-        self.wake();
-    }
-
-    fn wake(&self) {
-        if let Some(wake) = self.wake.get() {
-            wake();
-        }
+        self.notifier.notify();
     }
 
     /// Takes one read and carries it out; false when there was none that may begin.
@@ -130,11 +130,26 @@ impl ColdReads {
     }
 }
 
+/// Runs one read at a time. Several of them may share the queues.
+pub struct ColdReadTask {
+    pub(crate) reads: Arc<ColdReads>,
+    pub(crate) notifier: Arc<Notifier>,
+}
+
+impl Task for ColdReadTask {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        self.reads.run_one().then(|| executor.now())
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(Arc::clone(&self.notifier))
+    }
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::atomic::AtomicUsize;
 
     use super::*;
     use crate::sync::explored::explore;
@@ -143,11 +158,8 @@ mod tests {
     fn a_line_that_hangs_keeps_no_more_threads_than_its_share() {
         let reads = Arc::new(ColdReads::new(2));
         reads.bound(1);
-        let (wakes, done) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-        let woken = Arc::clone(&wakes);
-        reads.on_push(move || {
-            woken.fetch_add(1, Ordering::SeqCst);
-        });
+        let notifier = reads.serve();
+        let done = Arc::new(AtomicUsize::new(0));
         let other_threads = Arc::clone(&reads);
         let read = |line, number| {
             let done = Arc::clone(&done);
@@ -161,12 +173,13 @@ mod tests {
         });
         read(0, 2);
         read(1, 3);
+        assert!(notifier.take());
         assert!(reads.run_one());
         assert_eq!(done.load(Ordering::SeqCst), 3);
-        assert_eq!(wakes.load(Ordering::SeqCst), 4, "one more for the second");
+        assert!(notifier.take(), "one more for the second");
         assert!(reads.run_one() && !reads.run_one());
         assert_eq!(done.load(Ordering::SeqCst), 2);
-        assert_eq!(wakes.load(Ordering::SeqCst), 4, "nothing is owed");
+        assert!(!notifier.take(), "nothing is owed");
     }
 
     #[test]
@@ -174,23 +187,37 @@ mod tests {
         explore(|| {
             let reads = Arc::new(ColdReads::new(2));
             reads.bound(1);
-            let threads = Arc::new(Mutex::new(Vec::new()));
-            let (pool, served) = (Arc::clone(&threads), Arc::downgrade(&reads));
-            reads.on_push(move || {
-                let reads = served.upgrade().unwrap();
-                let thread = shuttle::thread::spawn(move || reads.run_one());
-                pool.lock().push(thread);
-            });
+            let notifier = reads.serve();
+            // Each notification gets one call on a thread of its own. If one is missing, the
+            // dispatcher waits forever, which counts as a deadlock.
             let done = Arc::new(Mutex::new(0));
+            let dispatcher = shuttle::thread::spawn({
+                let reads = Arc::clone(&reads);
+                let done = Arc::clone(&done);
+                move || {
+                    let mut threads = Vec::new();
+                    while *done.lock() < 4 {
+                        notifier.wait_until(Instant::now());
+                        let reads = Arc::clone(&reads);
+                        threads.push(shuttle::thread::spawn(move || reads.run_one()));
+                    }
+                    for thread in threads {
+                        thread.join().unwrap();
+                    }
+                }
+            });
             for line in [0, 0, 1, 0] {
                 let done = Arc::clone(&done);
-                reads.push(line, move || *done.lock() += 1);
+                let notifier = reads.serve();
+                reads.push(line, move || {
+                    let mut done = done.lock();
+                    *done += 1;
+                    if *done == 4 {
+                        notifier.notify();
+                    }
+                });
             }
-            loop {
-                let thread = threads.lock().pop();
-                let Some(thread) = thread else { break };
-                thread.join().unwrap();
-            }
+            dispatcher.join().unwrap();
             assert_eq!(*done.lock(), 4);
         });
     }

@@ -6,67 +6,70 @@
 //! A failed read may be one bad sector, so it only raises the suspicion: a file that can be
 //! written and synced clears the directory.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use crate::flusher::Job;
-use crate::log_dirs::{LogDir, Trouble};
-use crate::manager::ReplicaManager;
+use crate::fatal::FatalError;
+use crate::flusher::{FlushQueue, Job};
+use crate::log_dirs::{LogDir, LogDirs, Trouble};
+use crate::partition::map::PartitionMap;
 
-/// From now on the broker acts when one of its directories is in trouble.
-pub fn watch(replicas: &Arc<ReplicaManager>) {
-    for (number, dir) in replicas.log_dirs.iter().enumerate() {
-        let watching: Weak<ReplicaManager> = Arc::downgrade(replicas);
-        dir.on_trouble(move |trouble| {
-            let Some(replicas) = watching.upgrade() else {
-                return;
-            };
-            let watching = Weak::clone(&watching);
-            let work = move || {
-                let Some(replicas) = watching.upgrade() else {
-                    return;
-                };
-                let Some(dir) = replicas.log_dirs.iter().nth(number) else {
-                    return;
-                };
-                match trouble {
-                    Trouble::Failed => went_offline(&replicas, dir),
-                    Trouble::Suspected => dir.examine(),
-                    Trouble::Hangs => dir.await_answer(),
-                }
-            };
-            // What must be done about a failed disk does not wait in its queue.
-            let place = match trouble {
-                Trouble::Failed => None,
-                Trouble::Suspected | Trouble::Hangs => {
-                    replicas.log_dirs.iter().nth(number).cloned()
-                }
-            };
-            let work = Box::new(work);
-            // Nor does what ends the refusals behind all that is queued for the disk.
-            replicas.flush.push_first(Job::Call { place, work });
-        });
-    }
+/// Handles the failures of log directories.
+pub(crate) struct DirFailures {
+    pub(crate) partitions: Arc<PartitionMap>,
+    pub(crate) log_dirs: Arc<LogDirs>,
+    pub(crate) flush: Arc<FlushQueue>,
+    pub(crate) fatal: Arc<FatalError>,
 }
 
-/// Takes the partitions of a failed directory offline and looks whether the broker can go on.
-pub fn went_offline(replicas: &ReplicaManager, dir: &Arc<LogDir>) {
-    let partitions = replicas.partitions.all();
-    let here = partitions.iter().filter(|partition| partition.is_in(dir));
-    let offline = here.map(|partition| partition.take_offline()).count();
-    let why = dir.failure().unwrap_or_default();
-    tracing::error!(
-        log_dir = %dir.path, error = why, partitions = offline,
-        "a log directory has failed: its partitions are offline until the broker is started again"
-    );
-    if dir.has_metadata() {
-        replicas.fatal.set(format!(
-            "log directory {}, which has the metadata log, has failed: {why}",
-            dir.path
-        ));
-    } else if replicas.log_dirs.online().next().is_none() {
-        replicas.fatal.set(format!(
-            "the last log directory, {}, has failed: {why}",
-            dir.path
-        ));
+impl DirFailures {
+    /// From now on the directories report here. They hold weak references, to avoid a cycle.
+    pub(crate) fn watch(self: &Arc<Self>) {
+        for dir in self.log_dirs.iter() {
+            let failures = Arc::downgrade(self);
+            let troubled = Arc::downgrade(dir);
+            dir.on_trouble(move |trouble| {
+                if let (Some(failures), Some(dir)) = (failures.upgrade(), troubled.upgrade()) {
+                    failures.schedule(dir, trouble);
+                }
+            });
+        }
+    }
+
+    fn schedule(self: &Arc<Self>, dir: Arc<LogDir>, trouble: Trouble) {
+        // What must be done about a failed disk does not wait in its queue.
+        let place = (trouble != Trouble::Failed).then(|| Arc::clone(&dir));
+        let failures = Arc::downgrade(self);
+        let work = Box::new(move || match (trouble, failures.upgrade()) {
+            (_, None) => {}
+            (Trouble::Failed, Some(failures)) => failures.went_offline(&dir),
+            (Trouble::Suspected, _) => dir.examine(),
+            (Trouble::Hangs, _) => dir.await_answer(),
+        });
+        // Nor does what ends the refusals behind all that is queued for the disk.
+        self.flush.push_first(Job::Call { place, work });
+    }
+
+    /// Takes the partitions of a failed directory offline and looks whether the broker can go on.
+    pub(crate) fn went_offline(&self, dir: &Arc<LogDir>) {
+        let partitions = self.partitions.all();
+        let here = partitions.iter().filter(|partition| partition.is_in(dir));
+        let offline = here.map(|partition| partition.take_offline()).count();
+        let why = dir.failure().unwrap_or_default();
+        tracing::error!(
+            log_dir = %dir.path, error = why, partitions = offline,
+            "a log directory has failed: its partitions are offline until the broker is started \
+             again"
+        );
+        if dir.has_metadata() {
+            self.fatal.set(format!(
+                "log directory {}, which has the metadata log, has failed: {why}",
+                dir.path
+            ));
+        } else if self.log_dirs.online().next().is_none() {
+            self.fatal.set(format!(
+                "the last log directory, {}, has failed: {why}",
+                dir.path
+            ));
+        }
     }
 }

@@ -34,7 +34,6 @@ use crate::manager::ReplicaManager;
 use crate::partition::{
     Divergence, FollowFrom, LeaderMarks, Partition, PartitionError, Truncation,
 };
-use crate::{incidents, log_starts};
 
 /// The version of Fetch that followers speak: topics by id, and the follower's registration.
 pub const FETCH_VERSION: i16 = 17;
@@ -153,7 +152,7 @@ impl Fetcher {
         let is_due = |one: &&mut Followed| one.is_start_unsaved && one.paused_until.is_none();
         for followed in self.followed.values_mut().filter(is_due) {
             let dir = followed.partition.log_dir();
-            let write = || log_starts::write(replicas, &dir).is_ok();
+            let write = || replicas.log_starts.write(&dir).is_ok();
             match *saved.entry(Arc::clone(&dir.path)).or_insert_with(write) {
                 true => followed.is_start_unsaved = false,
                 false => followed.paused_until = Some(now + BACKOFF),
@@ -446,7 +445,7 @@ fn take(
     }
     let mut done = partition.replicate(told.leader_epoch, batches, leader, times)?;
     let error = done.error.take();
-    partition.arrange_replicated(done, &replicas.flush);
+    replicas.flush.arrange_replicated(partition, done);
     if let Some(error) = error {
         return Err(error.into());
     }
@@ -487,7 +486,7 @@ fn diverge(
                 "truncated the log: the leader lacks records that may have been committed, which \
                  are now in the quarantine"
             );
-            incidents::refresh(&dir);
+            dir.incidents.refresh();
         }
         Truncation::Refused(offset) => {
             tracing::error!(

@@ -15,16 +15,15 @@
 //! Early write-back has a queue and a thread of its own in each line: it waits for the disk, so
 //! that what is clean is known, and no sync may wait behind it.
 //!
-//! The lines have no threads: the glue runs [`FlushQueue::run_one_of`] on its flusher threads and
-//! [`FlushQueue::run_write_backs_of`] on others, the simulator takes what there is when its
-//! schedule says so.
+//! The queues have no threads: a [`FlushTask`] and a [`WriteBackTask`] work on them.
 
 mod journal;
 mod queue;
+mod task;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ottla_metrics::Metrics;
@@ -33,14 +32,13 @@ use ottla_storage::log::OldFiles;
 
 use crate::clock::Clock;
 use crate::log_dirs::{LogDir, LogDirs};
-use crate::log_starts;
-use crate::manager::ReplicaManager;
 use crate::partition::state::FlushDue;
-use crate::partition::{Flush, Partition, PartitionWriteBack};
+use crate::partition::{Flush, Partition, PartitionWriteBack, Replicated};
 use crate::sync::{AtomicUsize, Mutex};
 use crate::task::Notifier;
 use journal::Due;
 use queue::Queue;
+pub use task::{FlushTask, WriteBackTask};
 
 /// How often it is told that descriptors or room are scarce.
 const TELL_EVERY: Duration = Duration::from_secs(10);
@@ -57,8 +55,6 @@ pub enum Job {
     Checkpoint(Arc<Partition>),
     /// The same for a log that nobody uses.
     IdleCheckpoint(Arc<Partition>),
-    /// A directory's file of log starts, for clients that wait for it.
-    LogStarts(Weak<ReplicaManager>, Arc<LogDir>),
     /// Files that have left their log.
     RemoveFiles(OldFiles),
     /// A directory that was renamed out of the way before.
@@ -126,14 +122,6 @@ impl FlushQueue {
         self.threads.store(threads.max(1), Ordering::Relaxed);
     }
 
-    /// From now on a task calls [`FlushQueue::run_write_backs_of`] when the returned notifier is
-    /// notified. Until then the work is done at once.
-    pub fn serve_write_backs(&self, line: usize) -> Arc<Notifier> {
-        let line = &self.lines[line];
-        line.has_write_back_task.store(true, Ordering::Release);
-        Arc::clone(&line.write_back_notifier)
-    }
-
     /// Has a stretch written back early.
     pub fn write_back(&self, partition: &Arc<Partition>, write_back: PartitionWriteBack) {
         let number = self.line_of(&partition.log_dir());
@@ -148,7 +136,7 @@ impl FlushQueue {
     }
 
     /// Writes back what is queued, one stretch after another; false when there was nothing.
-    pub fn run_write_backs_of(&self, line: usize) -> bool {
+    fn run_write_backs_of(&self, line: usize) -> bool {
         let queued = std::mem::take(&mut *self.lines[line].write_backs.lock());
         for (_, write_back) in &queued {
             if let Err(error) = write_back.work.start() {
@@ -163,11 +151,6 @@ impl FlushQueue {
             }
         }
         !queued.is_empty()
-    }
-
-    /// It is notified after every push to that queue.
-    pub fn notifier(&self, line: usize) -> Arc<Notifier> {
-        Arc::clone(&self.lines[line].notifier)
     }
 
     pub fn push(&self, job: Job) {
@@ -201,11 +184,22 @@ impl FlushQueue {
             | Job::Sync(partition, _)
             | Job::Checkpoint(partition)
             | Job::IdleCheckpoint(partition) => self.line_of(&partition.log_dir()),
-            Job::Commit(dir) | Job::LogStarts(_, dir) => self.line_of(dir),
+            Job::Commit(dir) => self.line_of(dir),
             Job::RemoveFiles(old) => of_disk(old.disk()),
             Job::RemoveDir { disk, .. } => of_disk(disk),
             Job::Call { place, .. } => place.as_ref().map_or(last, |dir| self.line_of(dir)),
         }
+    }
+
+    /// Arranges the disk work for batches that were copied from a leader or a mirror's source.
+    pub fn arrange_replicated(&self, partition: &Arc<Partition>, done: Replicated) {
+        for write_back in done.write_backs {
+            self.write_back(partition, write_back);
+        }
+        if done.rolled {
+            self.push(Job::Checkpoint(Arc::clone(partition)));
+        }
+        self.arrange(partition, done.flush);
     }
 
     /// Arranges what an append or a configuration change asked for.
@@ -347,7 +341,6 @@ impl FlushQueue {
                     self.flush(partition, flush, None);
                 }
             }
-            Job::LogStarts(replicas, dir) => log_starts::write_for_waiting(&replicas, &dir),
             Job::RemoveFiles(old) => {
                 if let Err(error) = old.remove() {
                     tracing::warn!(?old, %error, "files of old segments could not be removed");

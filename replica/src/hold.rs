@@ -13,9 +13,12 @@ use ottla_metrics::ArchiveSample;
 use ottla_protocol::types::{Offset, TopicId};
 use parking_lot::Mutex;
 
+use crate::clock::Clock;
+use crate::live_config::LiveConfig;
 use crate::log_dirs::Room;
-use crate::manager::ReplicaManager;
 use crate::partition::Partition;
+use crate::partition::map::PartitionMap;
+use ottla_controller::MetadataImage;
 
 const SAY_EVERY_MS: i64 = 60_000;
 
@@ -27,6 +30,8 @@ struct Archived {
 }
 
 pub struct Hold {
+    live_config: Arc<LiveConfig>,
+    clock: Arc<dyn Clock>,
     archived: ArcSwap<BTreeMap<TopicId, Archived>>,
     counted: Mutex<ArchiveSample>,
     started_ms: i64,
@@ -34,12 +39,14 @@ pub struct Hold {
 }
 
 impl Hold {
-    pub(crate) fn new(now_ms: i64) -> Hold {
+    pub(crate) fn new(live_config: Arc<LiveConfig>, clock: Arc<dyn Clock>) -> Hold {
         Hold {
             archived: ArcSwap::default(),
             counted: Mutex::default(),
-            started_ms: now_ms,
+            started_ms: clock.wall_ms(),
             said_ms: AtomicI64::new(i64::MIN),
+            live_config,
+            clock,
         }
     }
 
@@ -62,31 +69,26 @@ impl Hold {
     }
 
     /// `None`: its topic is not archived.
-    fn lacks_from(&self, replicas: &ReplicaManager, partition: &Partition) -> Option<Offset> {
-        let is_archived = replicas.live_config().archive.includes(&partition.topic);
+    fn lacks_from(&self, partition: &Partition) -> Option<Offset> {
+        let is_archived = self.live_config.get().archive.includes(&partition.topic);
         is_archived.then(|| self.archived_end(partition).unwrap_or(Offset::ZERO))
     }
 
     /// The offset from which on records must stay as they are.
-    pub(crate) fn on(&self, replicas: &ReplicaManager, partition: &Partition) -> Option<Offset> {
-        let from = self.lacks_from(replicas, partition)?;
+    pub(crate) fn on(&self, partition: &Partition) -> Option<Offset> {
+        let from = self.lacks_from(partition)?;
         let is_short = matches!(partition.log_dir().space.room(), Room::Low | Room::Full);
         (!is_short).then_some(from)
     }
 
     /// Retention or compaction has removed records below `end`.
-    pub(crate) fn note_removal(
-        &self,
-        replicas: &ReplicaManager,
-        partition: &Partition,
-        end: Offset,
-    ) {
-        let from = self.lacks_from(replicas, partition);
+    pub(crate) fn note_removal(&self, partition: &Partition, end: Offset) {
+        let from = self.lacks_from(partition);
         let Some(from) = from.filter(|from| *from < end) else {
             return;
         };
         self.count(|counted| counted.overruns += 1);
-        let now_ms = replicas.clock.wall_ms();
+        let now_ms = self.clock.wall_ms();
         if now_ms.saturating_sub(self.said_ms.load(Ordering::Relaxed)) >= SAY_EVERY_MS {
             self.said_ms.store(now_ms, Ordering::Relaxed);
             tracing::error!(
@@ -98,30 +100,27 @@ impl Hold {
     }
 
     /// Age and lag are worked out here, so that they grow while the store hangs.
-    pub fn sample(&self, replicas: &ReplicaManager) -> ArchiveSample {
-        let (config, mut sample) = (replicas.live_config(), *self.counted.lock());
+    pub fn sample(&self, partitions: &PartitionMap, image: &MetadataImage) -> ArchiveSample {
+        let (config, mut sample) = (self.live_config.get(), *self.counted.lock());
         if config.archive.url.is_none() {
             return sample;
         }
-        let (archived, image) = (self.archived.load(), replicas.metadata.image());
+        let archived = self.archived.load();
         let topics = image.topics.iter();
         let topics = topics.filter(|topic| config.archive.includes(&topic.name));
         let times = topics.map(|topic| match archived.get(&topic.id) {
             Some(backup) => backup.time_ms,
             None => self.started_ms.max(topic.id.created_ms().unwrap_or(0)),
         });
-        let now_ms = replicas.clock.wall_ms();
+        let now_ms = self.clock.wall_ms();
         sample.age_ms = times.min().map_or(0, |oldest| (now_ms - oldest).max(0));
         sample.interval = config.archive.interval;
         let lag = |partition: &Arc<Partition>| {
-            let (from, marks) = (
-                self.lacks_from(replicas, partition)?,
-                partition.marks().ok()?,
-            );
+            let (from, marks) = (self.lacks_from(partition)?, partition.marks().ok()?);
             let lag = marks.high_watermark.0 - from.max(marks.log_start_offset).0;
             u64::try_from(lag).ok().filter(|_| partition.is_led_here())
         };
-        sample.lag_records = replicas.partitions.all().iter().filter_map(lag).sum();
+        sample.lag_records = partitions.all().iter().filter_map(lag).sum();
         sample
     }
 }

@@ -1,29 +1,27 @@
 //! What a broker does now and then without being asked: checkpoints of logs that have grown, the
 //! checkpoint files of the log directories, memory of logs that nobody uses, retention.
 //!
-//! Pure but for the small files it writes: the glue has one for each log directory, so that a disk
-//! that hangs holds nobody else's, and calls [`Housekeeper::run`] from a thread of its own; the
-//! simulator has one for all of them and calls it when its time has come.
+//! The server runs one [`Housekeeper`] for each log directory, so that a disk that hangs delays no
+//! other. The simulator runs one for all of them.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ottla_controller::record::BrokerEpoch;
-use ottla_protocol::types::{Offset, TopicPartition};
-use ottla_storage::checkpoint::{self, CheckpointError, PartitionOffsets};
-use ottla_storage::layout::{self, LayoutError};
+use ottla_config::Config;
+use ottla_storage::checkpoint::CheckpointError;
 
-use crate::flusher::Job;
-use crate::incidents;
-use crate::log_dirs::{Flag, LogDir, Room};
-use crate::log_starts;
-use crate::manager::ReplicaManager;
-use crate::partition::Partition;
+use crate::checkpoints;
+use crate::clock::Clock;
+use crate::flusher::{FlushQueue, Job};
+use crate::live_config::LiveConfig;
+use crate::log_dirs::{LogDir, Room};
+use crate::log_starts::LogStarts;
 use crate::retention::Keeper;
-use crate::strays;
-use crate::trust::{self, Trust};
+use crate::scope::ScopedLogs;
+use crate::strays::Strays;
+use crate::task::{Executor, Notifier, Task};
 
 /// How often files that nobody uses are closed while very many are open.
 const SWEEP_EVERY: Duration = Duration::from_secs(2);
@@ -42,70 +40,6 @@ const EXPIRY_EVERY: Duration = Duration::from_secs(600);
 const SLACK: Duration = Duration::from_millis(20);
 /// So many idle logs at most write their indexes after one look, to be able to release them.
 const IDLE_CHECKPOINTS_MAX: usize = 256;
-
-/// What the controller calls a broker that never registered.
-const NEVER_REGISTERED: BrokerEpoch = BrokerEpoch(-1);
-
-/// Which log directories somebody looks after.
-#[derive(Clone)]
-pub enum Scope {
-    All,
-    One(Arc<LogDir>),
-}
-
-impl Scope {
-    /// Those that work.
-    pub fn online(&self, replicas: &ReplicaManager) -> Vec<Arc<LogDir>> {
-        match self {
-            Scope::All => replicas.log_dirs.online().cloned().collect(),
-            Scope::One(dir) => [dir]
-                .into_iter()
-                .filter(|dir| dir.is_online())
-                .cloned()
-                .collect(),
-        }
-    }
-
-    /// Whether that flag was up in one of them; it is down in all afterwards.
-    pub(crate) fn take(&self, replicas: &ReplicaManager, flag: fn(&LogDir) -> &Flag) -> bool {
-        let dirs = self.online(replicas);
-        dirs.iter().fold(false, |any, dir| flag(dir).take() | any)
-    }
-
-    /// Of the one directory.
-    pub fn path(&self) -> Option<Arc<str>> {
-        match self {
-            Scope::All => None,
-            Scope::One(dir) => Some(Arc::clone(&dir.path)),
-        }
-    }
-
-    /// Whether a partition is in one of them.
-    pub fn includes(&self, partition: &Partition) -> bool {
-        match self {
-            Scope::All => true,
-            Scope::One(dir) => partition.is_in(dir),
-        }
-    }
-
-    /// What was appended in them since the start; never less than before.
-    fn appended_bytes(&self, replicas: &ReplicaManager) -> u64 {
-        let of = |dir: &Arc<LogDir>| dir.dirty.appended_bytes();
-        match self {
-            Scope::All => replicas.log_dirs.iter().map(of).sum(),
-            Scope::One(dir) => of(dir),
-        }
-    }
-
-    /// The partitions in them; those of other directories are not touched.
-    pub fn partitions(&self, replicas: &ReplicaManager) -> Vec<Arc<Partition>> {
-        let mut partitions = replicas.partitions.all();
-        if replicas.log_dirs.are_several() {
-            partitions.retain(|partition| self.includes(partition));
-        }
-        partitions
-    }
-}
 
 /// What a start after a crash may have to check, whatever the number of logs that are written to.
 #[derive(Clone, Copy)]
@@ -129,8 +63,22 @@ struct Growth {
     bounded_bytes: u64,
 }
 
+/// The parts of the broker that log maintenance works on, apart from retention.
+pub(crate) struct HousekeeperParts {
+    pub(crate) logs: ScopedLogs,
+    pub(crate) flush: Arc<FlushQueue>,
+    pub(crate) log_starts: Arc<LogStarts>,
+    pub(crate) strays: Arc<Strays>,
+    pub(crate) opening: Arc<AtomicBool>,
+    pub(crate) live_config: Arc<LiveConfig>,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// Retention notifies it when there are files to remove.
+    pub(crate) notifier: Arc<Notifier>,
+}
+
+/// The task that maintains the logs in its scope.
 pub struct Housekeeper {
-    scope: Scope,
+    parts: HousekeeperParts,
     next_sweep: Instant,
     next_full_checkpoint: Instant,
     next_files: Instant,
@@ -152,13 +100,12 @@ pub struct Housekeeper {
 }
 
 impl Housekeeper {
-    /// One for all directories.
-    pub fn new(replicas: &ReplicaManager, now: Instant) -> Housekeeper {
-        Housekeeper::of(replicas, Scope::All, now)
-    }
-
-    pub fn of(replicas: &ReplicaManager, scope: Scope, now: Instant) -> Housekeeper {
-        let config = &replicas.config;
+    pub(crate) fn new(
+        parts: HousekeeperParts,
+        keeper: Keeper,
+        config: &Config,
+        now: Instant,
+    ) -> Housekeeper {
         let full_every = Duration::from_millis(config.log_flush_offset_checkpoint_interval_ms);
         let files_every = Duration::from_millis(config.high_watermark_checkpoint_interval_ms);
         Housekeeper {
@@ -181,63 +128,71 @@ impl Housekeeper {
             full_every,
             files_every,
             files_written: None,
-            keeper: Keeper::new(replicas, scope.clone(), now),
-            scope,
+            keeper,
+            parts,
         }
     }
+}
 
-    /// Does what is due; returns when it wants to be called again.
-    pub fn run(&mut self, replicas: &Arc<ReplicaManager>, now: Instant) -> Instant {
-        self.write_new_times(replicas, now);
-        if self.scope.take(replicas, |dir| &dir.touched) {
+impl Task for Housekeeper {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        let now = executor.now();
+        self.write_new_times(now);
+        if self.parts.logs.take(|dir| &dir.touched) {
             (self.may_checkpoint, self.may_release) = (true, true);
         }
         if now >= self.next_full_checkpoint {
             self.next_full_checkpoint = now + self.full_every;
-            self.checkpoint_all(replicas);
+            self.checkpoint_all();
         }
         if now >= self.next_sweep {
             self.next_sweep = now + SWEEP_EVERY;
-            for dir in &self.scope.online(replicas) {
+            for dir in &self.parts.logs.online() {
                 dir.disk.close_idle();
             }
         }
         if now >= self.growth.next_look {
-            self.look_at_growth(replicas, now);
+            self.look_at_growth(now);
         }
         if now >= self.next_files {
             self.next_files = now + self.files_every;
-            self.write_moved_marks(replicas);
+            self.write_moved_marks();
         }
         if now >= self.next_idle {
             self.next_idle = now + IDLE_EVERY;
             if std::mem::take(&mut self.may_release) || now >= self.next_expiry {
                 self.next_expiry = now + EXPIRY_EVERY;
-                release_idle(replicas, &self.scope);
+                self.release_idle();
             }
         }
         if now >= self.next_space {
             self.next_space = now + SPACE_EVERY;
-            if look_at_disks(replicas, &self.scope) {
+            if self.look_at_disks() {
                 self.keeper.hurry(now);
             }
-            for dir in &self.scope.online(replicas) {
-                strays::review(replicas, dir, now);
+            for dir in &self.parts.logs.online() {
+                self.parts.strays.review(dir, now);
             }
         }
-        let next_retention = self.keeper.run(replicas, now);
-        next_retention.min(self.next_turn())
+        let next_retention = self.keeper.run(now);
+        Some(next_retention.min(self.next_turn()))
     }
 
-    fn checkpoint_all(&mut self, replicas: &ReplicaManager) {
-        let dirs = self.scope.online(replicas);
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(Arc::clone(&self.parts.notifier))
+    }
+}
+
+impl Housekeeper {
+    fn checkpoint_all(&mut self) {
+        let dirs = self.parts.logs.online();
         for dir in dirs.iter().filter(|dir| dir.journal.seal()) {
-            replicas.flush.push_recycling(Arc::clone(dir));
+            self.parts.flush.push_recycling(Arc::clone(dir));
         }
         // On a slow disk the last round may not be over.
-        let is_busy = dirs.iter().any(|dir| replicas.flush.has_checkpoints(dir));
+        let is_busy = dirs.iter().any(|dir| self.parts.flush.has_checkpoints(dir));
         if !is_busy && std::mem::take(&mut self.may_checkpoint) {
-            checkpoint_logs(replicas, &self.scope);
+            self.checkpoint_logs();
         }
     }
 
@@ -256,49 +211,49 @@ impl Housekeeper {
         soon.fold(first, Instant::max)
     }
 
-    fn write_moved_marks(&mut self, replicas: &ReplicaManager) {
-        if self.scope.take(replicas, |dir| &dir.marks_moved) || self.files_written.is_none() {
+    fn write_moved_marks(&mut self) {
+        if self.parts.logs.take(|dir| &dir.marks_moved) || self.files_written.is_none() {
             // Windows move without appends, too.
-            write_histories(replicas, &self.scope);
-            self.write_changed_files(replicas);
+            self.write_histories();
+            self.write_changed_files();
         }
     }
 
-    fn write_new_times(&mut self, replicas: &ReplicaManager, now: Instant) {
+    fn write_new_times(&mut self, now: Instant) {
         if now < self.next_history {
             return;
         }
         self.next_history = now + HISTORY_EVERY;
-        for dir in &self.scope.online(replicas) {
+        for dir in &self.parts.logs.online() {
             dir.dirty.a_second_passed();
         }
-        let appended = self.scope.appended_bytes(replicas);
+        let appended = self.parts.logs.appended_bytes();
         if std::mem::replace(&mut self.history_bytes, appended) != appended {
-            write_histories(replicas, &self.scope);
+            self.write_histories();
         }
     }
 
-    fn look_at_growth(&mut self, replicas: &ReplicaManager, now: Instant) {
-        let appended = self.scope.appended_bytes(replicas);
+    fn look_at_growth(&mut self, now: Instant) {
+        let appended = self.parts.logs.appended_bytes();
         let growth = &mut self.growth;
         let busy = appended.saturating_sub(growth.seen_bytes) >= BUSY_BYTES;
         growth.seen_bytes = appended;
         growth.next_look = now + if busy { BUSY_EVERY } else { SPACE_EVERY };
         if appended.saturating_sub(growth.bounded_bytes) >= growth.unchecked.max_bytes / 2 {
             growth.bounded_bytes = appended;
-            bound_unchecked(replicas, &self.scope, growth.unchecked);
+            self.bound_unchecked(self.growth.unchecked);
             // A checkpoint counts once these name it; the next look brings those begun just now.
-            self.write_changed_files(replicas);
+            self.write_changed_files();
         }
     }
 
-    fn write_changed_files(&mut self, replicas: &ReplicaManager) {
+    fn write_changed_files(&mut self) {
         // Taken before the files are written: what changes meanwhile is seen the next time.
-        let marks = Some(digest_of_marks(replicas, &self.scope));
+        let marks = Some(self.digest_of_marks());
         if marks == self.files_written {
             return;
         }
-        self.files_written = match write_files_in(replicas, &self.scope) {
+        self.files_written = match self.write_files() {
             Ok(()) => marks,
             Err(error) => {
                 tracing::warn!(%error, "the checkpoint files could not be written");
@@ -306,36 +261,103 @@ impl Housekeeper {
             }
         };
     }
-}
 
-/// A first look at the disks, before anybody is served.
-pub fn look_first(replicas: &ReplicaManager) {
-    look_at_disks(replicas, &Scope::All);
-}
+    /// Tries every directory that is online, and returns the first error.
+    fn write_files(&self) -> Result<(), CheckpointError> {
+        let write = |dir: &Arc<LogDir>| {
+            checkpoints::write(&self.parts.logs.all_partitions, &self.parts.log_starts, dir)
+        };
+        let online = self.parts.logs.online();
+        let written: Vec<_> = online.iter().map(write).collect();
+        written.into_iter().collect()
+    }
 
-/// Looks at the room of every directory and says what has changed; true when one is short of room
-/// that was not.
-fn look_at_disks(replicas: &ReplicaManager, scope: &Scope) -> bool {
-    let marks = replicas.live_config().disk_marks;
-    let mut hurry = false;
-    for dir in &scope.online(replicas) {
-        incidents::refresh_if_any(dir);
-        if !replicas.opening.load(Ordering::Acquire) {
-            trust::clear_suspect(replicas, dir);
-        }
-        match dir.space.look(&*dir.disk, &marks) {
-            Ok((before, now)) if before != now => {
-                say(dir, before, now);
-                hurry |= matches!(now, Room::Low | Room::Full);
+    /// Looks at the room of every directory and says what has changed; true when one is short of room
+    /// that was not.
+    pub(crate) fn look_at_disks(&self) -> bool {
+        let marks = self.parts.live_config.get().disk_marks;
+        let mut hurry = false;
+        for dir in &self.parts.logs.online() {
+            dir.incidents.refresh_if_any();
+            if !self.parts.opening.load(Ordering::Acquire) {
+                checkpoints::clear_suspect(&self.parts.logs.all_partitions, dir);
             }
-            Ok(_) => {}
-            Err(error) => {
-                tracing::warn!(log_dir = %dir.path, %error, "the disk cannot be looked at");
-                dir.report("a look at the disk", &error);
+            match dir.space.look(&*dir.disk, &marks) {
+                Ok((before, now)) if before != now => {
+                    say(dir, before, now);
+                    hurry |= matches!(now, Room::Low | Room::Full);
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::warn!(log_dir = %dir.path, %error, "the disk cannot be looked at");
+                    dir.report("a look at the disk", &error);
+                }
+            }
+        }
+        hurry
+    }
+
+    /// A number that changes with anything the checkpoint files say.
+    fn digest_of_marks(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        let partitions = self.parts.logs.partitions();
+        for dir in &self.parts.logs.online() {
+            dir.path.hash(&mut hasher);
+            for partition in &partitions {
+                (partition.topic_id.0, partition.index).hash(&mut hasher);
+                partition.checkpoint_marks_in(dir).hash(&mut hasher);
+            }
+        }
+        hasher.finish()
+    }
+
+    /// Append times and windows, of the logs where they are new.
+    fn write_histories(&self) {
+        for partition in self.parts.logs.partitions() {
+            partition.write_history();
+        }
+    }
+
+    fn release_idle(&self) {
+        let now_ms = self.parts.clock.wall_ms();
+        let mut checkpoints = 0;
+        for partition in self.parts.logs.partitions() {
+            let aborts = partition.abort_foreign_transactions((self.parts.clock.now(), now_ms));
+            self.parts.flush.arrange_replicated(&partition, aborts);
+            if partition.release_if_idle(now_ms) && checkpoints < IDLE_CHECKPOINTS_MAX {
+                checkpoints += 1;
+                self.parts.flush.push(Job::IdleCheckpoint(partition));
             }
         }
     }
-    hurry
+
+    /// Checkpoints the logs that grew most until the others hold half of what is allowed: the next
+    /// look comes when the other half was appended.
+    fn bound_unchecked(&self, bounds: Unchecked) {
+        let partitions = self.parts.logs.partitions().into_iter();
+        let mut grown: Vec<_> = partitions
+            .map(|partition| (partition.unchecked_bytes(), partition))
+            .collect();
+        let mut unchecked: u64 = grown.iter().map(|(bytes, _)| bytes).sum();
+        grown.retain(|(bytes, _)| *bytes >= bounds.least_bytes);
+        grown.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
+        for (bytes, partition) in grown {
+            if unchecked <= bounds.max_bytes / 2 {
+                break;
+            }
+            unchecked -= bytes;
+            self.parts.flush.push(Job::Checkpoint(partition));
+        }
+    }
+
+    /// All logs that were written to.
+    fn checkpoint_logs(&self) {
+        for partition in self.parts.logs.partitions() {
+            if partition.unchecked_bytes() > 0 {
+                self.parts.flush.push(Job::Checkpoint(partition));
+            }
+        }
+    }
 }
 
 fn say(dir: &LogDir, before: Room, now: Room) {
@@ -358,163 +380,6 @@ fn say(dir: &LogDir, before: Room, now: Room) {
         ),
         Room::ReadOnly => tracing::error!(log_dir, "the file system is read-only"),
     }
-}
-
-/// A number that changes with anything the checkpoint files say.
-fn digest_of_marks(replicas: &ReplicaManager, scope: &Scope) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    let partitions = scope.partitions(replicas);
-    for dir in &scope.online(replicas) {
-        dir.path.hash(&mut hasher);
-        for partition in &partitions {
-            (partition.topic_id.0, partition.index).hash(&mut hasher);
-            partition.checkpoint_marks_in(dir).hash(&mut hasher);
-        }
-    }
-    hasher.finish()
-}
-
-/// Append times and windows, of the logs where they are new.
-pub(crate) fn write_histories(replicas: &ReplicaManager, scope: &Scope) {
-    for partition in scope.partitions(replicas) {
-        partition.write_history();
-    }
-}
-
-fn release_idle(replicas: &ReplicaManager, scope: &Scope) {
-    let now_ms = replicas.clock.wall_ms();
-    let mut checkpoints = 0;
-    for partition in scope.partitions(replicas) {
-        partition.abort_foreign_transactions(&replicas.flush, (replicas.clock.now(), now_ms));
-        if partition.release_if_idle(now_ms) && checkpoints < IDLE_CHECKPOINTS_MAX {
-            checkpoints += 1;
-            replicas.flush.push(Job::IdleCheckpoint(partition));
-        }
-    }
-}
-
-/// Checkpoints the logs that grew most until the others hold half of what is allowed: the next
-/// look comes when the other half was appended.
-fn bound_unchecked(replicas: &ReplicaManager, scope: &Scope, bounds: Unchecked) {
-    let partitions = scope.partitions(replicas).into_iter();
-    let mut grown: Vec<_> = partitions
-        .map(|partition| (partition.unchecked_bytes(), partition))
-        .collect();
-    let mut unchecked: u64 = grown.iter().map(|(bytes, _)| bytes).sum();
-    grown.retain(|(bytes, _)| *bytes >= bounds.least_bytes);
-    grown.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-    for (bytes, partition) in grown {
-        if unchecked <= bounds.max_bytes / 2 {
-            break;
-        }
-        unchecked -= bytes;
-        replicas.flush.push(Job::Checkpoint(partition));
-    }
-}
-
-/// All logs that were written to.
-fn checkpoint_logs(replicas: &ReplicaManager, scope: &Scope) {
-    for partition in scope.partitions(replicas) {
-        if partition.unchecked_bytes() > 0 {
-            replicas.flush.push(Job::Checkpoint(partition));
-        }
-    }
-}
-
-/// Writes the checkpoint files of every directory that works; one thread at a time does. The first
-/// error, after all of them were tried.
-pub fn write_files(replicas: &ReplicaManager) -> Result<(), CheckpointError> {
-    write_files_in(replicas, &Scope::All)
-}
-
-fn write_files_in(replicas: &ReplicaManager, scope: &Scope) -> Result<(), CheckpointError> {
-    let online = scope.online(replicas);
-    let written: Vec<_> = online
-        .iter()
-        .map(|dir| write_files_of(replicas, dir))
-        .collect();
-    written.into_iter().collect()
-}
-
-fn write_files_of(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> Result<(), CheckpointError> {
-    let written = write_marks_of(replicas, dir);
-    if let Err(CheckpointError::Io { file, source }) = &written {
-        dir.report(file, source);
-    }
-    written
-}
-
-/// What an offline partition had in the files is lost, which costs a full check of its log and
-/// nothing else.
-fn write_marks_of(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> Result<(), CheckpointError> {
-    let mut recovery_points = PartitionOffsets::new();
-    let mut high_watermarks = PartitionOffsets::new();
-    let mut compacted = PartitionOffsets::new();
-    for partition in replicas.partitions.all() {
-        let Some(marks) = partition.checkpoint_marks_in(dir) else {
-            continue;
-        };
-        if marks.high_watermark == Offset::ZERO && marks.recovery_point == Offset::ZERO {
-            continue;
-        }
-        let name = TopicPartition::new(Arc::clone(&partition.topic), partition.index);
-        if marks.compacted_to > Offset::ZERO {
-            compacted.insert(name.clone(), marks.compacted_to);
-        }
-        recovery_points.insert(name.clone(), marks.recovery_point);
-        high_watermarks.insert(name, marks.high_watermark);
-    }
-    let disk = &*dir.disk;
-    checkpoint::write_offsets(disk, checkpoint::RECOVERY_POINTS, &recovery_points)?;
-    log_starts::write(replicas, dir)?;
-    checkpoint::write_offsets(disk, checkpoint::CLEANER_OFFSETS, &compacted)?;
-    checkpoint::write_offsets(disk, checkpoint::HIGH_WATERMARKS, &high_watermarks)
-}
-
-/// A clean shutdown did not succeed; the next start checks the logs as after a crash.
-#[derive(Debug, thiserror::Error)]
-pub enum StopError {
-    #[error("{failed} logs could not be closed; the next start will check them")]
-    Logs { failed: usize },
-    #[error("the checkpoints could not be written: {0}")]
-    Checkpoint(#[from] CheckpointError),
-    #[error("the journal could not be emptied; the next start will replay it: {0}")]
-    Journal(#[source] std::io::Error),
-    #[error("the marker of a clean shutdown could not be written: {0}")]
-    Marker(#[from] LayoutError),
-    #[error(
-        "log directory {path} could not be closed: its disk hangs; the next start will check it"
-    )]
-    Hung { path: Arc<str> },
-}
-
-/// The end of a clean shutdown, after all logs were closed and so many of them `failed`: the
-/// checkpoint files, and in each directory whose logs are all closed the marker that lets the next
-/// start trust it.
-pub fn finish(replicas: &ReplicaManager, failed: usize) -> Result<(), StopError> {
-    let online = replicas.log_dirs.online();
-    let finished: Vec<_> = online.map(|dir| finish_dir(replicas, dir)).collect();
-    finished.into_iter().collect::<Result<(), _>>()?;
-    match failed {
-        0 => Ok(()),
-        failed => Err(StopError::Logs { failed }),
-    }
-}
-
-/// The same for one directory.
-pub fn finish_dir(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> Result<(), StopError> {
-    let image = replicas.metadata.image();
-    let registered = image.brokers.get(replicas.node_id);
-    let epoch = registered.map_or(NEVER_REGISTERED, |registered| registered.epoch);
-    dir.journal.close().map_err(StopError::Journal)?;
-    write_files_of(replicas, dir)?;
-    // A log that is not proven current must not be so for the next start.
-    trust::clear_suspect(replicas, dir);
-    let partitions = Scope::One(Arc::clone(dir)).partitions(replicas);
-    if dir.is_clean() && partitions.iter().all(|one| one.trust() == Trust::Proven) {
-        layout::write_clean_shutdown(&*dir.disk, epoch.0)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

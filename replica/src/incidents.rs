@@ -6,11 +6,10 @@
 use std::sync::Arc;
 
 use ottla_protocol::types::TopicPartition;
+use ottla_storage::disk::Disk;
 use ottla_storage::layout;
 use ottla_storage::log::quarantine;
-
-use crate::log_dirs::LogDir;
-use crate::manager::ReplicaManager;
+use parking_lot::Mutex;
 
 /// What happened to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,49 +30,68 @@ pub struct Incident {
     pub path: String,
 }
 
-impl ReplicaManager {
-    /// Waits for no disk.
-    pub fn incidents(&self) -> Vec<Incident> {
-        let dirs = self.log_dirs.iter();
-        dirs.flat_map(|dir| dir.incidents.lock().clone()).collect()
-    }
+/// The quarantine of one log directory.
+pub(crate) struct Incidents {
+    path: Arc<str>,
+    disk: Arc<dyn Disk>,
+    listed: Mutex<Vec<Incident>>,
 }
 
-/// Lists the directory's quarantine again. Blocks on the disk.
-pub(crate) fn refresh(dir: &LogDir) {
-    let incident = |entry: quarantine::Entry| Incident {
-        topic: entry.partition.topic,
-        partition: entry.partition.partition,
-        kind: match entry.has_records {
-            true => IncidentKind::Quarantined,
-            false => IncidentKind::PossibleLoss,
-        },
-        path: format!("{}/{}", dir.path, entry.path),
-    };
-    match quarantine::list(&*dir.disk) {
-        Ok(entries) => *dir.incidents.lock() = entries.into_iter().map(incident).collect(),
-        Err(error) => tracing::warn!(log_dir = %dir.path, %error, "cannot list the quarantine"),
+impl Incidents {
+    pub(crate) fn new(path: Arc<str>, disk: Arc<dyn Disk>) -> Incidents {
+        Incidents {
+            path,
+            disk,
+            listed: Mutex::default(),
+        }
     }
-}
 
-/// Notices that an operator has removed a folder. Blocks on the disk.
-pub(crate) fn refresh_if_any(dir: &LogDir) {
-    let has_any = !dir.incidents.lock().is_empty();
-    if has_any {
-        refresh(dir);
+    /// Returns what the last refresh found. It does not wait for the disk.
+    pub(crate) fn list(&self) -> Vec<Incident> {
+        self.listed.lock().clone()
     }
-}
 
-/// Leaves a note on the only replica in sync, which may have lost records; [`refresh`] finds it.
-pub(crate) fn note_possible_loss(dir: &LogDir, name: &TopicPartition, cause: &str, now_ms: i64) {
-    tracing::error!(%name, "the only in-sync replica of a partition may have lost records: {cause}");
-    let text = format!(
-        "Partition {name} may have lost records: {cause}.\nNo other replica is known \
-         to have all of them.\nRestore the topic from a backup if you need to, then \
-         remove this folder to end the report.\n"
-    );
-    let folder = layout::partition_dir(name);
-    if let Err(error) = quarantine::write_note(&*dir.disk, &folder, now_ms, &text) {
-        tracing::error!(%name, %error, "the note on a possible loss could not be written");
+    /// Lists the directory's quarantine again. Blocks on the disk.
+    pub(crate) fn refresh(&self) {
+        let incident = |entry: quarantine::Entry| Incident {
+            topic: entry.partition.topic,
+            partition: entry.partition.partition,
+            kind: match entry.has_records {
+                true => IncidentKind::Quarantined,
+                false => IncidentKind::PossibleLoss,
+            },
+            path: format!("{}/{}", self.path, entry.path),
+        };
+        match quarantine::list(&*self.disk) {
+            Ok(entries) => *self.listed.lock() = entries.into_iter().map(incident).collect(),
+            Err(error) => {
+                tracing::warn!(log_dir = %self.path, %error, "cannot list the quarantine");
+            }
+        }
+    }
+
+    /// Notices that an operator has removed a folder. Blocks on the disk.
+    pub(crate) fn refresh_if_any(&self) {
+        let has_any = !self.listed.lock().is_empty();
+        if has_any {
+            self.refresh();
+        }
+    }
+
+    /// Leaves a note on the only replica in sync, which may have lost records.
+    pub(crate) fn note_possible_loss(&self, name: &TopicPartition, cause: &str, now_ms: i64) {
+        tracing::error!(
+            %name,
+            "the only in-sync replica of a partition may have lost records: {cause}"
+        );
+        let text = format!(
+            "Partition {name} may have lost records: {cause}.\nNo other replica is known \
+             to have all of them.\nRestore the topic from a backup if you need to, then \
+             remove this folder to end the report.\n"
+        );
+        let folder = layout::partition_dir(name);
+        if let Err(error) = quarantine::write_note(&*self.disk, &folder, now_ms, &text) {
+            tracing::error!(%name, %error, "the note on a possible loss could not be written");
+        }
     }
 }

@@ -12,7 +12,9 @@ use ottla_protocol::types::BrokerId;
 use parking_lot::Mutex;
 
 use crate::following::Key;
-use crate::manager::ReplicaManager;
+use crate::live_config::LiveConfig;
+use crate::metadata::MetadataCache;
+use crate::partition::map::PartitionMap;
 use crate::partition::{Partition, Patience};
 use crate::task::Notifier;
 use crate::trust::Trust;
@@ -22,13 +24,29 @@ use crate::trust::Trust;
 pub(crate) const SILENT_FETCHES: u32 = 4;
 
 /// See the module documentation.
-#[derive(Default)]
 pub struct IsrChanges {
+    partitions: Arc<PartitionMap>,
+    metadata: Arc<MetadataCache>,
+    live_config: Arc<LiveConfig>,
     wanted: Mutex<BTreeMap<Key, Arc<Partition>>>,
     notifier: Arc<Notifier>,
 }
 
 impl IsrChanges {
+    pub(crate) fn new(
+        partitions: Arc<PartitionMap>,
+        metadata: Arc<MetadataCache>,
+        live_config: Arc<LiveConfig>,
+    ) -> IsrChanges {
+        IsrChanges {
+            partitions,
+            metadata,
+            live_config,
+            wanted: Mutex::default(),
+            notifier: Arc::default(),
+        }
+    }
+
     /// It is notified when there is an ISR change to propose.
     pub fn notifier(&self) -> Arc<Notifier> {
         Arc::clone(&self.notifier)
@@ -45,21 +63,16 @@ impl IsrChanges {
 
     /// What is to be proposed now: for those that are wanted, or for all that this broker leads,
     /// whose followers may have fallen silent.
-    pub fn take(
-        &self,
-        replicas: &ReplicaManager,
-        all: bool,
-        now: Instant,
-    ) -> Vec<(Arc<Partition>, IsrChange)> {
+    pub fn take(&self, all: bool, now: Instant) -> Vec<(Arc<Partition>, IsrChange)> {
         let wanted = std::mem::take(&mut *self.wanted.lock());
         let partitions: Vec<_> = match all {
-            true => replicas.partitions.all(),
+            true => self.partitions.all(),
             false => wanted.into_values().collect(),
         };
-        let image = replicas.metadata.image();
+        let image = self.metadata.image();
         let alive = image.brokers.alive();
         let registrations = alive.map(|broker| (broker.id, broker.epoch)).collect();
-        let config = replicas.live_config();
+        let config = self.live_config.get();
         let patience = Patience {
             silent: Duration::from_millis(config.replication.fetch_wait_max_ms) * SILENT_FETCHES,
             behind: Duration::from_millis(config.replication.lag_time_max_ms),
@@ -73,19 +86,14 @@ impl IsrChanges {
 }
 
 /// The logs that the controller relies on although they are not proven current.
-pub fn doubted(replicas: &ReplicaManager) -> Vec<(Key, Trust)> {
+pub fn doubted(partitions: &PartitionMap) -> Vec<(Key, Trust)> {
     let doubt = |one: Arc<Partition>| Some(((one.topic_id, one.index), one.doubt()?));
-    replicas
-        .partitions
-        .all()
-        .into_iter()
-        .filter_map(doubt)
-        .collect()
+    partitions.all().into_iter().filter_map(doubt).collect()
 }
 
 /// A follower refuses to cut off committed records. A leader that resigns shows up in [`doubted`].
-pub fn hear_objection(replicas: &ReplicaManager, follower: BrokerId, objection: Objection) {
-    let topic = replicas.partitions.topic_by_id(objection.topic_id);
+pub fn hear_objection(partitions: &PartitionMap, follower: BrokerId, objection: Objection) {
+    let topic = partitions.topic_by_id(objection.topic_id);
     let Some(partition) = topic
         .as_ref()
         .and_then(|one| one.partition(objection.partition))

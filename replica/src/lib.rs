@@ -14,12 +14,13 @@
 )]
 
 pub mod assignments;
+mod checkpoints;
 pub mod cleaner;
 pub mod clock;
 pub mod cold_reads;
 pub mod deleted_topics;
 pub mod dirty;
-pub mod failures;
+mod failures;
 pub mod fatal;
 pub mod fetcher;
 pub mod flusher;
@@ -41,10 +42,14 @@ pub mod purgatory;
 pub mod readiness;
 pub mod recovery;
 pub mod retention;
+pub mod scope;
 pub mod scrubber;
+pub mod shutdown;
 pub mod strays;
 pub mod sync;
 pub mod task;
+mod tasks;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod tombstones;
 pub mod trust;

@@ -10,6 +10,7 @@ mod errands;
 mod flag;
 mod hang;
 mod space;
+mod task;
 mod watchdog;
 
 use std::io;
@@ -26,14 +27,15 @@ use ottla_storage::layout::DirectoryId;
 use parking_lot::Mutex;
 
 use crate::dirty::DirtyBudget;
-use crate::incidents::Incident;
+use crate::incidents::Incidents;
 use crate::sync;
 use errands::{Errands, Late};
 pub(crate) use flag::Flag;
 use hang::{Hang, Inside};
 use space::Space;
 pub use space::{NoRoom, Room};
-pub use watchdog::{PROBE_INTERVAL, Watchdog};
+pub use task::{DiskProbeTask, DiskQueueTask};
+pub use watchdog::Watchdog;
 
 const DIRTY_BYTES_MIN: u64 = 256 << 20;
 /// A clean stop must write it, also on a slow disk.
@@ -75,7 +77,7 @@ pub struct LogDir {
     /// It has the file [`ottla_storage::layout::SUSPECT_MARKER`].
     pub(crate) is_marked_suspect: AtomicBool,
     /// What its quarantine held when it was last listed.
-    pub(crate) incidents: Mutex<Vec<Incident>>,
+    pub(crate) incidents: Incidents,
 }
 
 /// What there is to do about a directory.
@@ -92,6 +94,7 @@ pub enum Trouble {
 impl LogDir {
     pub fn new(path: Arc<str>, id: DirectoryId, disk: Arc<dyn Disk>) -> LogDir {
         LogDir {
+            incidents: Incidents::new(Arc::clone(&path), Arc::clone(&disk)),
             path,
             id,
             journal: Arc::new(Journal::new(Arc::clone(&disk))),
@@ -114,7 +117,6 @@ impl LogDir {
             errands: Errands::default(),
             watchdog: Watchdog::default(),
             is_marked_suspect: AtomicBool::new(false),
-            incidents: Mutex::default(),
         }
     }
 

@@ -8,22 +8,24 @@
 //! takes out what an earlier one of its name left there before it takes records. What an offline
 //! partition had in the file stays, and so does, while a start is under way, what others had.
 
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_protocol::types::{Offset, TopicPartition};
 use ottla_storage::checkpoint::{self, CheckpointError, PartitionOffsets};
 use parking_lot::Mutex;
 
-use crate::flusher::Job;
-use crate::housekeeper::{Scope, write_histories};
+use crate::flusher::{FlushQueue, Job};
 use crate::log_dirs::LogDir;
-use crate::manager::ReplicaManager;
+use crate::partition::map::PartitionMap;
 use crate::purgatory::Waiter;
 
 /// Requests that wait for the files.
-#[derive(Default)]
 pub struct LogStarts {
+    partitions: Arc<PartitionMap>,
+    /// It is set while a start is under way and `partitions` is incomplete.
+    opening: Arc<AtomicBool>,
+    flush: Arc<FlushQueue>,
     waiting: Mutex<Vec<(Arc<LogDir>, Arc<Writing>)>>,
 }
 
@@ -64,46 +66,6 @@ impl Writing {
     }
 }
 
-/// Brings a directory's file up to date.
-pub fn write(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> Result<(), CheckpointError> {
-    let mut written = dir.log_starts.lock();
-    let mut now = match replicas.opening.load(Ordering::Acquire) {
-        true => written.clone(),
-        false => PartitionOffsets::new(),
-    };
-    for partition in replicas.partitions.all() {
-        if !partition.is_in(dir) && partition.future_in(dir).is_none() {
-            continue;
-        }
-        let name = TopicPartition::new(Arc::clone(&partition.topic), partition.index);
-        let start = match partition.checkpoint_marks_in(dir) {
-            Some(marks) => marks.log_start_offset,
-            None => written.get(&name).copied().unwrap_or(Offset::ZERO),
-        };
-        match start > Offset::ZERO {
-            true => now.insert(name, start),
-            false => now.remove(&name),
-        };
-    }
-    replace(dir, &mut written, now)
-}
-
-/// Brings the files of these directories up to date; answers for which that failed, and the first
-/// error.
-pub fn write_all(
-    replicas: &ReplicaManager,
-    dirs: &[Arc<LogDir>],
-) -> (Vec<Arc<LogDir>>, Option<CheckpointError>) {
-    let (mut failed, mut first) = (Vec::new(), None);
-    for dir in dirs {
-        if let Err(error) = write(replicas, dir) {
-            failed.push(Arc::clone(dir));
-            first.get_or_insert(error);
-        }
-    }
-    (failed, first)
-}
-
 /// A partition comes from another directory and begins at `start`.
 pub fn put(dir: &LogDir, name: &TopicPartition, start: Offset) -> Result<(), CheckpointError> {
     let mut written = dir.log_starts.lock();
@@ -131,11 +93,86 @@ pub fn begin(dir: &LogDir, name: &TopicPartition) -> Result<(), CheckpointError>
 }
 
 impl LogStarts {
+    pub(crate) fn new(
+        partitions: Arc<PartitionMap>,
+        opening: Arc<AtomicBool>,
+        flush: Arc<FlushQueue>,
+    ) -> LogStarts {
+        LogStarts {
+            partitions,
+            opening,
+            flush,
+            waiting: Mutex::default(),
+        }
+    }
+
+    /// Brings a directory's file up to date.
+    pub(crate) fn write(&self, dir: &Arc<LogDir>) -> Result<(), CheckpointError> {
+        let mut written = dir.log_starts.lock();
+        let mut now = match self.opening.load(Ordering::Acquire) {
+            true => written.clone(),
+            false => PartitionOffsets::new(),
+        };
+        for partition in self.partitions.all() {
+            if !partition.is_in(dir) && partition.future_in(dir).is_none() {
+                continue;
+            }
+            let name = TopicPartition::new(Arc::clone(&partition.topic), partition.index);
+            let start = match partition.checkpoint_marks_in(dir) {
+                Some(marks) => marks.log_start_offset,
+                None => written.get(&name).copied().unwrap_or(Offset::ZERO),
+            };
+            match start > Offset::ZERO {
+                true => now.insert(name, start),
+                false => now.remove(&name),
+            };
+        }
+        replace(dir, &mut written, now)
+    }
+
+    /// Brings the files of these directories up to date; answers for which that failed, and the first
+    /// error.
+    pub(crate) fn write_all(
+        &self,
+        dirs: &[Arc<LogDir>],
+    ) -> (Vec<Arc<LogDir>>, Option<CheckpointError>) {
+        let (mut failed, mut first) = (Vec::new(), None);
+        for dir in dirs {
+            if let Err(error) = self.write(dir) {
+                failed.push(Arc::clone(dir));
+                first.get_or_insert(error);
+            }
+        }
+        (failed, first)
+    }
+
+    /// Writes a directory's file for everybody who waits for it. Blocks on the disk.
+    fn write_for_waiting(&self, dir: &Arc<LogDir>) {
+        // Taken before the look: who comes later may have raised a log start after it.
+        let mut waiting = self.waiting.lock();
+        let (here, elsewhere) = std::mem::take(&mut *waiting)
+            .into_iter()
+            .partition(|(known, _)| Arc::ptr_eq(known, dir));
+        *waiting = elsewhere;
+        drop(waiting);
+        let here: Vec<(Arc<LogDir>, Arc<Writing>)> = here;
+        let partitions = self.partitions.all().into_iter();
+        partitions
+            .filter(|partition| partition.is_in(dir))
+            .for_each(|partition| partition.write_history());
+        let result = self.write(dir);
+        if let Err(error) = &result {
+            tracing::error!(log_dir = %dir.path, %error, "the log starts could not be written");
+        }
+        for (_, writing) in here {
+            writing.done(result.is_ok());
+        }
+    }
+
     /// Has the log starts as they are now written to the files of `dirs`; `waiter` is fired when
     /// that is over, however long the disks take.
     pub fn write_soon(
-        &self,
-        replicas: &Arc<ReplicaManager>,
+        self: &Arc<Self>,
         dirs: Vec<Arc<LogDir>>,
         waiter: Arc<Waiter>,
     ) -> Arc<Writing> {
@@ -152,8 +189,15 @@ impl LogStarts {
             waiting.push((Arc::clone(&dir), Arc::clone(&writing)));
             drop(waiting);
             if is_first {
-                let weak = Arc::downgrade(replicas);
-                replicas.flush.push(Job::LogStarts(weak, dir));
+                // The queue must not keep its owner alive.
+                let log_starts = Arc::downgrade(self);
+                let place = Some(Arc::clone(&dir));
+                let work = Box::new(move || {
+                    if let Some(log_starts) = log_starts.upgrade() {
+                        log_starts.write_for_waiting(&dir);
+                    }
+                });
+                self.flush.push(Job::Call { place, work });
             }
         }
         writing
@@ -172,27 +216,4 @@ fn replace(
     result?;
     *written = now;
     Ok(())
-}
-
-/// Writes a directory's file for everybody who waits for it. Blocks on the disk.
-pub fn write_for_waiting(replicas: &Weak<ReplicaManager>, dir: &Arc<LogDir>) {
-    let Some(replicas) = replicas.upgrade() else {
-        return;
-    };
-    // Taken before the look: who comes later may have raised a log start after it.
-    let mut waiting = replicas.log_starts.waiting.lock();
-    let (here, elsewhere) = std::mem::take(&mut *waiting)
-        .into_iter()
-        .partition(|(known, _)| Arc::ptr_eq(known, dir));
-    *waiting = elsewhere;
-    drop(waiting);
-    let here: Vec<(Arc<LogDir>, Arc<Writing>)> = here;
-    write_histories(&replicas, &Scope::One(Arc::clone(dir)));
-    let result = write(&replicas, dir);
-    if let Err(error) = &result {
-        tracing::error!(log_dir = %dir.path, %error, "the log starts could not be written");
-    }
-    for (_, writing) in here {
-        writing.done(result.is_ok());
-    }
 }

@@ -21,11 +21,12 @@ use crate::cleaner::Cleaner;
 use crate::clock::Clock;
 use crate::cold_reads::ColdReads;
 use crate::deleted_topics::DeletedTopics;
-use crate::failures;
+use crate::failures::DirFailures;
 use crate::fatal::FatalError;
 use crate::flusher::FlushQueue;
 use crate::following::Following;
 use crate::hold::Hold;
+use crate::incidents::Incident;
 use crate::isr_changes::IsrChanges;
 use crate::key_order::KeyOrder;
 use crate::lease::Lease;
@@ -38,6 +39,7 @@ use crate::partition::map::{HostedTopic, PartitionMap};
 use crate::retention::Retention;
 use crate::scrubber::Scrubber;
 use crate::strays::Strays;
+use crate::tombstones::TombstoneGuards;
 use crate::trust::LastRun;
 
 /// Machines whose journals are partitions of this broker: the coordinators.
@@ -77,6 +79,8 @@ pub struct ReplicaManager {
     pub log_starts: Arc<LogStarts>,
     pub retention: Arc<Retention>,
     pub cleaner: Arc<Cleaner>,
+    pub tombstones: Arc<TombstoneGuards>,
+    pub(crate) dir_failures: Arc<DirFailures>,
     pub hold: Arc<Hold>,
     pub mover: Arc<Mover>,
     pub scrubber: Arc<Scrubber>,
@@ -113,52 +117,93 @@ impl ReplicaManager {
         let tail_bytes = usize::try_from(config.tail_memory_bytes).unwrap_or(usize::MAX);
         let node_id = BrokerId(config.node_id);
         let live = with_overrides(&config, &seams.image);
-        seams
-            .log_dirs
-            .limit_dirty(live.disk_writes.dirty_max_bytes, 0);
-        seams.log_dirs.cordon(&live.cordoned_log_dirs);
-        let flush = FlushQueue::new(
+        let log_dirs = Arc::new(seams.log_dirs);
+        log_dirs.limit_dirty(live.disk_writes.dirty_max_bytes, 0);
+        log_dirs.cordon(&live.cordoned_log_dirs);
+        let mut rng = StdRng::seed_from_u64(seams.seed);
+        for dir in log_dirs.iter() {
+            dir.journal.set_salt(rng.random());
+        }
+        let rng = Arc::new(Mutex::new(rng));
+        let live_config = Arc::new(LiveConfig::new(live));
+        let metadata = Arc::new(MetadataCache::new(seams.image));
+        let partitions = Arc::<PartitionMap>::default();
+        let opening = Arc::default();
+        let fatal = Arc::default();
+        let flush = Arc::new(FlushQueue::new(
             Arc::clone(&seams.clock),
             Arc::clone(&seams.metrics),
-            &seams.log_dirs,
-        );
-        let replicas = Arc::new(ReplicaManager {
-            node_id,
-            live_config: Arc::new(LiveConfig::new(live)),
-            metadata: Arc::new(MetadataCache::new(seams.image)),
-            partitions: Arc::default(),
+            &log_dirs,
+        ));
+        let dir_failures = Arc::new(DirFailures {
+            partitions: Arc::clone(&partitions),
+            log_dirs: Arc::clone(&log_dirs),
+            flush: Arc::clone(&flush),
+            fatal: Arc::clone(&fatal),
+        });
+        dir_failures.watch();
+        Arc::new(ReplicaManager {
+            isr_changes: Arc::new(IsrChanges::new(
+                Arc::clone(&partitions),
+                Arc::clone(&metadata),
+                Arc::clone(&live_config),
+            )),
+            log_starts: Arc::new(LogStarts::new(
+                Arc::clone(&partitions),
+                Arc::clone(&opening),
+                Arc::clone(&flush),
+            )),
+            cleaner: Arc::new(Cleaner::new(
+                Arc::clone(&partitions),
+                Arc::clone(&live_config),
+                log_dirs.iter().len(),
+            )),
+            strays: Arc::new(Strays::new(
+                Arc::clone(&config),
+                Arc::clone(&metadata),
+                Arc::clone(&flush),
+                Arc::clone(&rng),
+            )),
+            hold: Arc::new(Hold::new(
+                Arc::clone(&live_config),
+                Arc::clone(&seams.clock),
+            )),
+            cold_reads: Arc::new(ColdReads::new(flush.lines())),
             deleted_topics: Arc::default(),
             following: Arc::default(),
-            isr_changes: Arc::default(),
-            lease: seams.lease,
             key_order: Arc::default(),
-            last_run: seams.last_run,
-            opening: Arc::default(),
-            cold_reads: Arc::new(ColdReads::new(flush.lines())),
-            flush: Arc::new(flush),
-            metrics: seams.metrics,
-            log_starts: Arc::default(),
             retention: Arc::default(),
-            cleaner: Arc::new(Cleaner::new(seams.log_dirs.iter().len())),
-            log_dirs: Arc::new(seams.log_dirs),
-            hold: Arc::new(Hold::new(seams.clock.wall_ms())),
+            tombstones: Arc::default(),
             mover: Arc::default(),
             scrubber: Arc::default(),
-            strays: Arc::default(),
             tail_budget: TailBudget::new(tail_bytes),
             zeros_from_bytes: AtomicU32::new(ZEROS_FROM_BYTES),
             memory_bytes: AtomicU64::new(0),
             tenants: OnceLock::new(),
-            fatal: Arc::default(),
-            rng: Arc::new(Mutex::new(StdRng::seed_from_u64(seams.seed))),
+            lease: seams.lease,
+            last_run: seams.last_run,
+            metrics: seams.metrics,
             clock: seams.clock,
+            node_id,
             config,
-        });
-        failures::watch(&replicas);
-        for dir in replicas.log_dirs.iter() {
-            dir.journal.set_salt(replicas.rng.lock().random());
-        }
-        replicas
+            live_config,
+            metadata,
+            partitions,
+            opening,
+            flush,
+            log_dirs,
+            dir_failures,
+            fatal,
+            rng,
+        })
+    }
+
+    /// Returns the incidents of all log directories. It does not wait for a disk.
+    pub fn incidents(&self) -> Vec<Incident> {
+        self.log_dirs
+            .iter()
+            .flat_map(|dir| dir.incidents.list())
+            .collect()
     }
 
     /// Says how much memory the broker and its page cache may have.

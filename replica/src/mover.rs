@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -19,15 +19,17 @@ use ottla_storage::layout;
 use ottla_storage::log::{Log, LogError, remove_copy_marker};
 use parking_lot::Mutex;
 use rand::Rng;
+use rand::rngs::StdRng;
 use uuid::Uuid;
 
-use crate::cleaner::{Pause, Throttle};
-use crate::flusher::Job;
+use crate::cleaner::{Cleaner, Throttle};
+use crate::clock::Clock;
+use crate::flusher::{FlushQueue, Job};
+use crate::live_config::LiveConfig;
 use crate::log_dirs::{LogDir, NoRoom};
-use crate::log_starts;
-use crate::manager::ReplicaManager;
+use crate::log_starts::{self, LogStarts};
 use crate::partition::{Partition, PartitionError};
-use crate::task::Notifier;
+use crate::task::{Executor, Notifier, Task};
 
 /// Copied at once.
 const STEP_BYTES: u32 = 1 << 20;
@@ -42,7 +44,6 @@ const QUIET_STEP: Duration = Duration::from_millis(1);
 const QUIET_MAX: Duration = Duration::from_secs(10);
 /// A move that has to wait is tried again then.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-const NEVER: Duration = Duration::from_secs(3_600);
 
 /// One partition to move.
 struct Wish {
@@ -55,7 +56,6 @@ struct Wish {
 pub struct Mover {
     wishes: Mutex<VecDeque<Wish>>,
     count: AtomicU64,
-    stopping: AtomicBool,
     notifier: Arc<Notifier>,
 }
 
@@ -100,20 +100,6 @@ impl MoveError {
 }
 
 impl Mover {
-    /// It is notified when a move is requested.
-    pub fn notifier(&self) -> Arc<Notifier> {
-        Arc::clone(&self.notifier)
-    }
-
-    /// Ends a move under way as soon as it reads again.
-    pub fn stop(&self) {
-        self.stopping.store(true, Ordering::Release);
-    }
-
-    fn is_stopping(&self) -> bool {
-        self.stopping.load(Ordering::Acquire)
-    }
-
     /// Moves a partition there, soon. One that is there already stays, and a move of it elsewhere
     /// is given up.
     pub fn ask(&self, partition: &Arc<Partition>, to: &Arc<LogDir>) -> Result<(), PartitionError> {
@@ -125,28 +111,44 @@ impl Mover {
         }
         Ok(())
     }
+}
 
-    /// Carries out what is wished for; returns when to come again.
-    pub fn run(&self, replicas: &Arc<ReplicaManager>, pause: Pause<'_>) -> Instant {
-        let mut again = NEVER;
-        let wishes = std::mem::take(&mut *self.wishes.lock());
+/// Carries out the requested moves, one after another.
+pub struct MoverTask {
+    pub(crate) mover: Arc<Mover>,
+    pub(crate) cleaner: Arc<Cleaner>,
+    pub(crate) flush: Arc<FlushQueue>,
+    pub(crate) log_starts: Arc<LogStarts>,
+    pub(crate) live_config: Arc<LiveConfig>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) rng: Arc<Mutex<StdRng>>,
+}
+
+impl Task for MoverTask {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        let mut must_retry = false;
+        let wishes = std::mem::take(&mut *self.mover.wishes.lock());
         for wish in wishes {
             let Some(partition) = wish.partition.upgrade() else {
                 continue;
             };
-            if self.is_stopping() {
+            if executor.is_stopping() {
                 break;
             }
-            let moved = Move::new(replicas, &partition, wish.number, pause).run();
+            let moved = Move::new(self, &partition, wish.number, executor).run();
             match moved {
                 Err(error) if error.is_for_now() => {
-                    self.wishes.lock().push_back(wish);
-                    again = RETRY_AFTER;
+                    self.mover.wishes.lock().push_back(wish);
+                    must_retry = true;
                 }
                 other => tell(&partition, wish.number, other),
             }
         }
-        replicas.clock.now() + again
+        must_retry.then(|| executor.now() + RETRY_AFTER)
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(Arc::clone(&self.mover.notifier))
     }
 }
 
@@ -162,52 +164,52 @@ fn tell(partition: &Arc<Partition>, number: u64, moved: Result<Arc<LogDir>, Move
 }
 
 /// One partition on its way.
-struct Move<'a, 'p> {
-    replicas: &'a Arc<ReplicaManager>,
+struct Move<'a> {
+    task: &'a MoverTask,
     partition: &'a Arc<Partition>,
     number: u64,
-    pause: Pause<'p>,
+    executor: &'a dyn Executor,
     throttle: Throttle,
     name: TopicPartition,
 }
 
-impl<'a, 'p> Move<'a, 'p> {
+impl<'a> Move<'a> {
     fn new(
-        replicas: &'a Arc<ReplicaManager>,
+        task: &'a MoverTask,
         partition: &'a Arc<Partition>,
         number: u64,
-        pause: Pause<'p>,
-    ) -> Move<'a, 'p> {
+        executor: &'a dyn Executor,
+    ) -> Move<'a> {
+        let rate = task.live_config.get().alter_log_dirs_bytes_per_second;
         Move {
-            replicas,
+            task,
             partition,
             number,
-            pause,
-            throttle: throttle(replicas),
+            executor,
+            throttle: Throttle::new(rate as f64, task.clock.now()),
             name: TopicPartition::new(Arc::clone(&partition.topic), partition.index),
         }
     }
 
     fn unique(&self) -> Uuid {
-        Uuid::from_u128(self.replicas.rng.lock().random())
+        Uuid::from_u128(self.task.rng.lock().random())
     }
 
     fn run(&mut self) -> Result<Arc<LogDir>, MoveError> {
         let to = self.partition.destination(self.number);
         let to = to.ok_or(MoveError::NotWanted)?;
-        if self.replicas.cleaner.is_at_work_on(self.partition) {
+        if self.task.cleaner.is_at_work_on(self.partition) {
             return Err(MoveError::Later);
         }
         let folder = layout::future_dir(&self.name, self.unique());
         let moved = self.copy_and_swap(&to, &folder);
         // After a stop the folder tells the next start that the move is to go on.
-        let kept =
-            matches!(moved, Err(MoveError::Stranded(_))) || self.replicas.mover.is_stopping();
+        let kept = matches!(moved, Err(MoveError::Stranded(_))) || self.executor.is_stopping();
         let given_up = moved.is_err() && !kept;
         if given_up && to.disk.exists(&folder).unwrap_or(false) {
             let disk = Arc::clone(&to.disk);
             let path = folder;
-            self.replicas.flush.push(Job::RemoveDir { disk, path });
+            self.task.flush.push(Job::RemoveDir { disk, path });
         }
         moved.map(|()| to)
     }
@@ -226,9 +228,7 @@ impl<'a, 'p> Move<'a, 'p> {
                     self.partition.take_offline();
                 }
                 if self.partition.release() {
-                    self.replicas
-                        .flush
-                        .push(Job::Flush(Arc::clone(self.partition)));
+                    self.task.flush.push(Job::Flush(Arc::clone(self.partition)));
                 }
                 Err(error)
             }
@@ -248,7 +248,7 @@ impl<'a, 'p> Move<'a, 'p> {
     fn catch_up(&mut self, to: &LogDir, copy: &mut Log) -> Result<(), MoveError> {
         let mut unsynced = 0;
         for _ in 0..ROUNDS_MAX {
-            if self.replicas.mover.is_stopping() || !self.partition.copied(self.number, copy) {
+            if self.executor.is_stopping() || !self.partition.copied(self.number, copy) {
                 return Err(MoveError::NotWanted);
             }
             let copied = self.step(to, copy)?;
@@ -266,8 +266,8 @@ impl<'a, 'p> Move<'a, 'p> {
     }
 
     fn keep_the_rate(&mut self, copied: u64) -> Result<(), MoveError> {
-        let wait = self.throttle.passed(copied, self.replicas.clock.now());
-        match wait.is_zero() || (self.pause)(wait) {
+        let wait = self.throttle.passed(copied, self.task.clock.now());
+        match wait.is_zero() || self.executor.sleep(wait) {
             true => Ok(()),
             false => Err(MoveError::NotWanted),
         }
@@ -281,7 +281,7 @@ impl<'a, 'p> Move<'a, 'p> {
         let bytes = bytes_of(&batches.data).map_err(reading)?;
         to.admit(bytes.len() as u64)?;
         let from = copy.log_end_offset();
-        let copied = copy.append_copies(&bytes, self.replicas.clock.wall_ms())?;
+        let copied = copy.append_copies(&bytes, self.task.clock.wall_ms())?;
         let timeline = self.partition.timeline()?;
         copy.inherit(&timeline.heritage(&(from..copy.log_end_offset())));
         copy.timeline().write()?;
@@ -294,7 +294,7 @@ impl<'a, 'p> Move<'a, 'p> {
     fn finish(&mut self, to: &Arc<LogDir>, copy: &mut Log, folder: &str) -> Result<(), MoveError> {
         self.wait_until_quiet()?;
         while self.step(to, copy)? > 0 {}
-        let now_ms = self.replicas.clock.wall_ms();
+        let now_ms = self.task.clock.wall_ms();
         self.partition.hand_over(copy, now_ms)?;
         log_starts::put(to, &self.name, copy.log_start_offset())?;
         copy.complete_copy()?;
@@ -312,7 +312,7 @@ impl<'a, 'p> Move<'a, 'p> {
     fn wait_until_quiet(&mut self) -> Result<(), MoveError> {
         let mut waited = Duration::ZERO;
         while !self.partition.is_quiet() {
-            if waited > QUIET_MAX || !(self.pause)(QUIET_STEP) {
+            if waited > QUIET_MAX || !self.executor.sleep(QUIET_STEP) {
                 return Err(MoveError::Later);
             }
             waited += QUIET_STEP;
@@ -340,7 +340,7 @@ impl<'a, 'p> Move<'a, 'p> {
         }
         if had_files {
             let disk = Arc::clone(&from.disk);
-            self.replicas.flush.push(Job::RemoveDir { disk, path: old });
+            self.task.flush.push(Job::RemoveDir { disk, path: old });
         }
         Ok(())
     }
@@ -377,24 +377,17 @@ impl<'a, 'p> Move<'a, 'p> {
     fn take_place(&self, copy: Log, to: &Arc<LogDir>) -> Result<(), MoveError> {
         let again = self.partition.take_place(copy, to)?;
         if again {
-            self.replicas
-                .flush
-                .push(Job::Flush(Arc::clone(self.partition)));
+            self.task.flush.push(Job::Flush(Arc::clone(self.partition)));
         }
         let dir = layout::partition_dir(&self.name);
         if let Err(error) = remove_copy_marker(&*to.disk, &dir) {
             tracing::debug!(dir, %error, "the marker of a copy stays");
         }
-        if let Err(error) = log_starts::write(self.replicas, to) {
+        if let Err(error) = self.task.log_starts.write(to) {
             tracing::warn!(%error, "log starts could not be saved");
         }
         Ok(())
     }
-}
-
-fn throttle(replicas: &ReplicaManager) -> Throttle {
-    let rate = replicas.live_config().alter_log_dirs_bytes_per_second;
-    Throttle::new(rate as f64, replicas.clock.now())
 }
 
 fn reading(source: io::Error) -> MoveError {

@@ -27,6 +27,7 @@ use ottla_storage::log::{
 };
 use parking_lot::Mutex;
 
+use crate::assignments;
 use crate::flusher::Job;
 use crate::log_dirs::{LogDir, LogDirs, Seat, is_of_the_device};
 use crate::manager::ReplicaManager;
@@ -34,7 +35,6 @@ use crate::partition::map::HostedTopic;
 use crate::partition::{Assignment, Partition};
 use crate::readiness::Readiness;
 use crate::trust::{self, DirEvidence, JournalEvidence, LogEvidence, Trust};
-use crate::{assignments, failures, incidents};
 
 /// A log directory that cannot be read as a whole; single logs that cannot go offline instead.
 #[derive(Debug, thiserror::Error)]
@@ -257,7 +257,8 @@ impl Recovery {
         let mut complete = role.isr.iter().chain(&role.elr);
         let is_alone = complete.all(|id| *id == role.me);
         if let Some(cause) = loss.filter(|_| is_alone) {
-            incidents::note_possible_loss(dir, &name(), cause, self.now_ms);
+            dir.incidents
+                .note_possible_loss(&name(), cause, self.now_ms);
         }
         if !role.needs_proof() {
             return Trust::Proven;
@@ -401,7 +402,7 @@ impl Recovery {
         self.replicas
             .log_dirs
             .online()
-            .for_each(|dir| incidents::refresh(dir));
+            .for_each(|dir| dir.incidents.refresh());
         self.replicas.opening.store(false, Ordering::Release);
         for (name, number) in self.moves {
             let partition = self.replicas.partitions.get(&name.topic, name.partition);
@@ -414,7 +415,7 @@ impl Recovery {
         }
         // What failed meanwhile had no partitions to take offline yet.
         for dir in self.replicas.log_dirs.iter().filter(|dir| !dir.is_online()) {
-            failures::went_offline(&self.replicas, dir);
+            self.replicas.dir_failures.went_offline(dir);
         }
     }
 }
@@ -486,7 +487,8 @@ fn look_at(
     dir: &Arc<LogDir>,
 ) -> Result<Look, RecoveryError> {
     let disk = &*dir.disk;
-    let evidence = DirEvidence::read(replicas, dir).map_err(RecoveryError::List)?;
+    let evidence = DirEvidence::read(&replicas.last_run, &replicas.metadata.image(), dir)
+        .map_err(RecoveryError::List)?;
     let clean = layout::take_clean_shutdown(disk)?;
     let replayed = replay_journal(dir).map_err(|source| RecoveryError::Journal {
         path: Arc::clone(&dir.path),

@@ -14,14 +14,17 @@ use std::time::{Duration, Instant};
 use ottla_storage::log::{AgeCheck, Expired, OldFiles};
 use parking_lot::Mutex;
 
-use crate::cleaner::Waiter;
-use crate::flusher::Job;
-use crate::housekeeper::Scope;
+use crate::clock::Clock;
+use crate::flusher::{FlushQueue, Job};
+use crate::hold::Hold;
 use crate::log_dirs::{LogDir, Room};
-use crate::log_starts;
-use crate::manager::ReplicaManager;
+use crate::log_starts::LogStarts;
 use crate::partition::{Look, Partition, PartitionError};
+use crate::scope::ScopedLogs;
 use crate::task::Notifier;
+use crate::tombstones::{TombstoneGuards, Waiter};
+use ottla_config::Config;
+use ottla_metrics::Metrics;
 
 /// Kafka waits as long before it looks for the first time.
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(30);
@@ -47,7 +50,7 @@ struct Trash {
 
 impl Retention {
     /// It is notified when files are scheduled for removal.
-    pub fn notifier(&self) -> Arc<Notifier> {
+    pub(crate) fn notifier(&self) -> Arc<Notifier> {
         Arc::clone(&self.notifier)
     }
 
@@ -90,9 +93,21 @@ impl Retention {
 /// A log and the segments that it need not keep.
 type Found = (Arc<Partition>, Expired);
 
+/// The parts of the broker that retention works on.
+pub(crate) struct KeeperParts {
+    pub(crate) logs: ScopedLogs,
+    pub(crate) retention: Arc<Retention>,
+    pub(crate) hold: Arc<Hold>,
+    pub(crate) tombstones: Arc<TombstoneGuards>,
+    pub(crate) log_starts: Arc<LogStarts>,
+    pub(crate) flush: Arc<FlushQueue>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
 /// Does the work of retention; see the module's description.
-pub struct Keeper {
-    scope: Scope,
+pub(crate) struct Keeper {
+    parts: KeeperParts,
     next_check: Instant,
     check_every: Duration,
     /// Log starts that could not be saved.
@@ -105,10 +120,10 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    pub fn new(replicas: &ReplicaManager, scope: Scope, now: Instant) -> Keeper {
-        let check_every = Duration::from_millis(replicas.config.log_retention_check_interval_ms);
+    pub(crate) fn new(parts: KeeperParts, config: &Config, now: Instant) -> Keeper {
+        let check_every = Duration::from_millis(config.log_retention_check_interval_ms);
         Keeper {
-            scope,
+            parts,
             next_check: now + check_every.min(FIRST_CHECK_AFTER),
             check_every,
             unsaved: Vec::new(),
@@ -119,38 +134,38 @@ impl Keeper {
     }
 
     /// There is little room: looks now.
-    pub fn hurry(&mut self, now: Instant) {
+    pub(crate) fn hurry(&mut self, now: Instant) {
         self.next_check = self.next_check.min(now);
     }
 
     /// Does what is due; returns when it wants to be called again.
-    pub fn run(&mut self, replicas: &Arc<ReplicaManager>, now: Instant) -> Instant {
+    pub(crate) fn run(&mut self, now: Instant) -> Instant {
         let check = now >= self.next_check;
         let mut logs = Vec::from_iter(self.walk());
         if check {
             self.next_check = now + self.check_every;
             self.unsaved.clear();
-            logs = self.scope.partitions(replicas);
+            logs = self.parts.logs.partitions();
         }
-        let mut found = self.look_for_expired(replicas, logs);
+        let mut found = self.look_for_expired(logs);
         if check || !found.is_empty() || self.next_retry.is_some_and(|at| now >= at) {
             self.next_retry = None;
             found.append(&mut self.unsaved);
-            let mut moved = self.move_log_starts(replicas, found);
+            let mut moved = self.move_log_starts(found);
             moved.append(&mut self.held_up);
-            self.delete(replicas, moved, now);
+            self.delete(moved, now);
             if !self.unsaved.is_empty() || !self.held_up.is_empty() {
                 self.next_retry = Some(now + RETRY_EVERY);
             }
         }
         let short = |dir: &Arc<LogDir>| dir.space.room() != Room::Ample;
-        let (due, next_due) = match self.scope.online(replicas).iter().any(short) {
+        let (due, next_due) = match self.parts.logs.online().iter().any(short) {
             // Readers keep the files they have open: nobody needs the delay.
-            true => (replicas.retention.all(), None),
-            false => replicas.retention.due(now),
+            true => (self.parts.retention.all(), None),
+            false => self.parts.retention.due(now),
         };
         for old in due {
-            replicas.flush.push(Job::RemoveFiles(old));
+            self.parts.flush.push(Job::RemoveFiles(old));
         }
         let walk = (!self.doubts.is_empty()).then_some(now);
         let others = [self.next_retry, next_due, walk].into_iter().flatten();
@@ -158,16 +173,15 @@ impl Keeper {
     }
 
     /// Every log is looked at; those with segments to lose want to begin behind these.
-    fn look_for_expired(
-        &mut self,
-        replicas: &ReplicaManager,
-        logs: Vec<Arc<Partition>>,
-    ) -> Vec<Found> {
-        let now_ms = replicas.clock.wall_ms();
+    fn look_for_expired(&mut self, logs: Vec<Arc<Partition>>) -> Vec<Found> {
+        let now_ms = self.parts.clock.wall_ms();
         let mut found = Vec::new();
         for partition in logs {
-            let held_from = replicas.hold.on(replicas, &partition);
-            let guard = replicas.cleaner.guard_of(replicas, &partition);
+            let held_from = self.parts.hold.on(&partition);
+            let guard = self
+                .parts
+                .tombstones
+                .guard_of(&self.parts.logs.all_partitions, &partition);
             let cleared_to = guard.map(|guard| guard.cleared_to);
             let Look {
                 expired,
@@ -182,7 +196,9 @@ impl Keeper {
                 }
             };
             if is_guarded {
-                replicas.cleaner.ask_to_clear(&partition, Waiter::Retention);
+                self.parts
+                    .tombstones
+                    .request_check(&partition, Waiter::Retention);
             }
             let walked = |doubt: &(Arc<Partition>, _)| Arc::ptr_eq(&doubt.0, &partition);
             if let Some(doubt) = doubt.filter(|_| !self.doubts.iter().any(walked)) {
@@ -210,15 +226,11 @@ impl Keeper {
     }
 
     /// Saves the new log starts, then moves the logs there.
-    fn move_log_starts(
-        &mut self,
-        replicas: &ReplicaManager,
-        found: Vec<Found>,
-    ) -> Vec<Arc<Partition>> {
+    fn move_log_starts(&mut self, found: Vec<Found>) -> Vec<Arc<Partition>> {
         if found.is_empty() {
             return Vec::new();
         }
-        let (failed, error) = log_starts::write_all(replicas, &self.scope.online(replicas));
+        let (failed, error) = self.parts.log_starts.write_all(&self.parts.logs.online());
         if let Some(error) = error {
             tracing::warn!(%error, "log starts could not be saved: nothing is deleted there");
         }
@@ -234,17 +246,17 @@ impl Keeper {
                 .marks()
                 .is_ok_and(|it| it.log_start_offset < start)
             {
-                replicas.hold.note_removal(replicas, &partition, start);
+                self.parts.hold.note_removal(&partition, start);
             }
             partition.log_start_saved(start);
             partition.write_history();
-            replicas.metrics.expired(&expired.segments);
+            self.parts.metrics.expired(&expired.segments);
             moved.push(partition);
         }
         moved
     }
 
-    fn delete(&mut self, replicas: &ReplicaManager, partitions: Vec<Arc<Partition>>, now: Instant) {
+    fn delete(&mut self, partitions: Vec<Arc<Partition>>, now: Instant) {
         let mut seen = BTreeSet::new();
         for partition in partitions {
             if !seen.insert(Arc::as_ptr(&partition)) {
@@ -252,9 +264,11 @@ impl Keeper {
             }
             match partition.delete_old_segments() {
                 Ok((old, more)) => {
-                    throw_away(replicas, &partition, old, now);
+                    throw_away(&self.parts.retention, &partition, old, now);
                     if more {
-                        replicas.flush.push(Job::Checkpoint(Arc::clone(&partition)));
+                        self.parts
+                            .flush
+                            .push(Job::Checkpoint(Arc::clone(&partition)));
                         self.held_up.push(partition);
                     }
                 }
@@ -267,7 +281,7 @@ impl Keeper {
     }
 }
 
-fn throw_away(replicas: &ReplicaManager, partition: &Partition, old: OldFiles, now: Instant) {
+fn throw_away(retention: &Retention, partition: &Partition, old: OldFiles, now: Instant) {
     if old.is_empty() {
         return;
     }
@@ -279,7 +293,7 @@ fn throw_away(replicas: &ReplicaManager, partition: &Partition, old: OldFiles, n
     );
     let delay_ms = partition.config().file_delete_delay_ms.unsigned_abs();
     let at = now.checked_add(Duration::from_millis(delay_ms));
-    replicas.retention.discard(old, at);
+    retention.discard(old, at);
 }
 
 #[cfg(test)]

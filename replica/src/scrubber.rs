@@ -1,7 +1,7 @@
 //! Reads all sealed data again, slowly, so that a disk that forgets is noticed before somebody
 //! needs what it forgot.
 //!
-//! One thread of low priority for each log directory runs [`Scrubber::run`], so that a disk that
+//! One thread of low priority for each log directory runs a [`ScrubberTask`], so that a disk that
 //! hangs holds nobody else. A pass goes through every sealed segment of every log there and is
 //! spread over most of `ottla.scrub.interval.ms`, within `ottla.scrub.max.bytes.per.second`, of
 //! which each thread has an equal share. It begins at a log that chance picks, so that a broker
@@ -12,7 +12,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_metrics::ScrubSample;
@@ -21,11 +20,15 @@ use ottla_storage::log::compact::LogAccess;
 use ottla_storage::log::{DamagedPlace, ScrubWork, Scrubbed};
 use parking_lot::Mutex;
 use rand::Rng;
+use rand::rngs::StdRng;
 
-use crate::cleaner::{Pause, Throttle, hosted};
-use crate::housekeeper::Scope;
-use crate::manager::ReplicaManager;
+use crate::cleaner::Throttle;
+use crate::clock::Clock;
+use crate::live_config::LiveConfig;
 use crate::partition::Partition;
+use crate::partition::map::PartitionMap;
+use crate::scope::ScopedLogs;
+use crate::task::{Executor, Task};
 
 /// A pass takes so much of its interval; the rest is for what is written meanwhile.
 const PASS_SHARE: f64 = 0.8;
@@ -40,102 +43,11 @@ const LOOK_AGAIN: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub struct Scrubber {
     counters: Mutex<ScrubSample>,
-    /// By log directory, or for all of them.
-    next_pass: Mutex<BTreeMap<Option<Arc<str>>, Instant>>,
     /// What was found, by log: told by `/health` until the log's files are replaced.
     damaged: Mutex<BTreeMap<(TopicId, i32), Vec<DamagedPlace>>>,
-    stopping: AtomicBool,
 }
 
 impl Scrubber {
-    /// Ends a pass under way at its next step.
-    pub fn stop(&self) {
-        self.stopping.store(true, Ordering::Release);
-    }
-
-    pub fn is_stopping(&self) -> bool {
-        self.stopping.load(Ordering::Acquire)
-    }
-
-    /// A pass if one is due; returns when to look again.
-    pub fn run(
-        &self,
-        replicas: &Arc<ReplicaManager>,
-        scope: &Scope,
-        now: Instant,
-        pause: Pause<'_>,
-    ) -> Instant {
-        self.look_at_suspects(replicas, scope, pause);
-        let config = replicas.live_config();
-        let Some(interval) = config.scrub_interval else {
-            return now + LOOK_AGAIN;
-        };
-        let due = *self
-            .next_pass
-            .lock()
-            .entry(scope.path())
-            .or_insert_with(|| now + FIRST_PASS_AFTER.min(interval));
-        if due > now {
-            return due.min(now + LOOK_AGAIN);
-        }
-        if self.pass(replicas, scope, interval, pause) {
-            self.counters.lock().passes += 1;
-            self.next_pass.lock().insert(scope.path(), now + interval);
-        }
-        now + Duration::from_secs(1)
-    }
-
-    /// Logs in which a client met damage: readers are served around it once its end is known.
-    fn look_at_suspects(&self, replicas: &Arc<ReplicaManager>, scope: &Scope, pause: Pause<'_>) {
-        if !scope.take(replicas, |dir| &dir.met_damage) {
-            return;
-        }
-        let mut throttle = Throttle::new(rate_max(replicas), replicas.clock.now());
-        for partition in scope.partitions(replicas) {
-            if partition.take_suspicion() {
-                let mut pace = |bytes| {
-                    let wait = throttle.passed(bytes, replicas.clock.now());
-                    (wait.is_zero() || pause(wait)) && !self.is_stopping()
-                };
-                self.scrub(&partition, &mut pace);
-            }
-        }
-    }
-
-    /// Reads everything that is sealed; false when it was ended before.
-    fn pass(
-        &self,
-        replicas: &Arc<ReplicaManager>,
-        scope: &Scope,
-        interval: Duration,
-        pause: Pause<'_>,
-    ) -> bool {
-        self.forget_gone(replicas);
-        let (mut partitions, mut bytes) = (scope.partitions(replicas), 0);
-        partitions.retain(|partition| {
-            let sealed = partition.sealed_bytes();
-            bytes += sealed;
-            sealed > 0
-        });
-        if partitions.is_empty() {
-            return true;
-        }
-        let first = replicas.rng.lock().random_range(0..partitions.len());
-        partitions.rotate_left(first);
-        let spread = bytes as f64 / (interval.as_secs_f64() * PASS_SHARE).max(1.0);
-        let rate = spread.max(SLOWEST_BYTES_PER_SECOND).min(rate_max(replicas));
-        let mut throttle = Throttle::new(rate, replicas.clock.now());
-        let mut pace = |bytes| {
-            let wait = throttle.passed(bytes, replicas.clock.now());
-            (wait.is_zero() || pause(wait))
-                && !self.is_stopping()
-                && replicas.live_config().scrub_interval.is_some()
-        };
-        partitions
-            .iter()
-            .all(|partition| self.scrub(partition, &mut pace))
-    }
-
     /// Every sealed segment of one log; false when `pace` ended it.
     fn scrub(&self, partition: &Arc<Partition>, pace: &mut dyn FnMut(u64) -> bool) -> bool {
         let mut from = Offset::ZERO;
@@ -191,9 +103,9 @@ impl Scrubber {
         counters.damaged = damaged.values().map(|places| places.len() as u64).sum();
     }
 
-    fn forget_gone(&self, replicas: &ReplicaManager) {
+    fn forget_gone(&self, partitions: &PartitionMap) {
         let mut damaged = self.damaged.lock();
-        damaged.retain(|id, _| hosted(replicas, *id).is_some());
+        damaged.retain(|id, _| partitions.get_by_id(*id).is_some());
         self.counters.lock().damaged = damaged.values().map(|places| places.len() as u64).sum();
     }
 
@@ -217,10 +129,89 @@ impl Scrubber {
     }
 }
 
-/// A directory's share.
-fn rate_max(replicas: &ReplicaManager) -> f64 {
-    let dirs = replicas.log_dirs.iter().len().max(1);
-    replicas.live_config().scrub_max_bytes_per_second / dirs as f64
+/// Scrubs the logs in its scope.
+pub struct ScrubberTask {
+    /// It is `None` before the first run.
+    pub(crate) next_pass: Option<Instant>,
+    pub(crate) logs: ScopedLogs,
+    pub(crate) scrubber: Arc<Scrubber>,
+    pub(crate) live_config: Arc<LiveConfig>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) rng: Arc<Mutex<StdRng>>,
+}
+
+impl Task for ScrubberTask {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        let now = executor.now();
+        self.look_at_suspects(executor);
+        let Some(interval) = self.live_config.get().scrub_interval else {
+            return Some(now + LOOK_AGAIN);
+        };
+        let due = *self
+            .next_pass
+            .get_or_insert_with(|| now + FIRST_PASS_AFTER.min(interval));
+        if due > now {
+            return Some(due.min(now + LOOK_AGAIN));
+        }
+        if self.pass(interval, executor) {
+            self.scrubber.counters.lock().passes += 1;
+            self.next_pass = Some(now + interval);
+        }
+        Some(now + Duration::from_secs(1))
+    }
+}
+
+impl ScrubberTask {
+    /// Logs in which a client met damage: readers are served around it once its end is known.
+    fn look_at_suspects(&self, executor: &dyn Executor) {
+        if !self.logs.take(|dir| &dir.met_damage) {
+            return;
+        }
+        let mut throttle = Throttle::new(self.rate_max(), self.clock.now());
+        for partition in self.logs.partitions() {
+            if partition.take_suspicion() {
+                let mut pace = |bytes| {
+                    let wait = throttle.passed(bytes, self.clock.now());
+                    (wait.is_zero() || executor.sleep(wait)) && !executor.is_stopping()
+                };
+                self.scrubber.scrub(&partition, &mut pace);
+            }
+        }
+    }
+
+    /// Reads everything that is sealed; false when it was ended before.
+    fn pass(&self, interval: Duration, executor: &dyn Executor) -> bool {
+        self.scrubber.forget_gone(&self.logs.all_partitions);
+        let (mut partitions, mut bytes) = (self.logs.partitions(), 0);
+        partitions.retain(|partition| {
+            let sealed = partition.sealed_bytes();
+            bytes += sealed;
+            sealed > 0
+        });
+        if partitions.is_empty() {
+            return true;
+        }
+        let first = self.rng.lock().random_range(0..partitions.len());
+        partitions.rotate_left(first);
+        let spread = bytes as f64 / (interval.as_secs_f64() * PASS_SHARE).max(1.0);
+        let rate = spread.max(SLOWEST_BYTES_PER_SECOND).min(self.rate_max());
+        let mut throttle = Throttle::new(rate, self.clock.now());
+        let mut pace = |bytes| {
+            let wait = throttle.passed(bytes, self.clock.now());
+            (wait.is_zero() || executor.sleep(wait))
+                && !executor.is_stopping()
+                && self.live_config.get().scrub_interval.is_some()
+        };
+        partitions
+            .iter()
+            .all(|partition| self.scrubber.scrub(partition, &mut pace))
+    }
+
+    /// One directory's share of the configured rate.
+    fn rate_max(&self) -> f64 {
+        let dirs = self.logs.all_dirs.iter().len();
+        self.live_config.get().scrub_max_bytes_per_second / dirs as f64
+    }
 }
 
 #[cfg(test)]

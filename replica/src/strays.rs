@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use ottla_controller::MetadataImage;
 use ottla_protocol::health::StrayFolder;
-use ottla_protocol::types::{LeaderEpoch, TopicPartition};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicPartition};
 use ottla_storage::checkpoint::{LEADER_EPOCHS, read_leader_epochs};
 use ottla_storage::disk::Disk;
 use ottla_storage::layout;
@@ -22,11 +22,13 @@ use ottla_storage::log::inspect::{Expected, check_partition};
 use ottla_storage::log::repair::QUARANTINE;
 use parking_lot::Mutex;
 use rand::Rng;
+use rand::rngs::StdRng;
 use uuid::Uuid;
 
-use crate::flusher::Job;
+use crate::flusher::{FlushQueue, Job};
 use crate::log_dirs::LogDir;
-use crate::manager::ReplicaManager;
+use crate::metadata::MetadataCache;
+use ottla_config::Config;
 
 /// Strays that were kept are reviewed this often: their topic may be deleted later, and an operator
 /// may move them away.
@@ -43,22 +45,43 @@ struct OfDir {
     next_review: Option<Instant>,
 }
 
-/// The strays of a broker, by the path of their log directory. No method waits for a disk.
-#[derive(Default)]
-pub struct Strays(Mutex<BTreeMap<Arc<str>, OfDir>>);
+/// The strays of a broker. Only a review waits for a disk.
+pub struct Strays {
+    /// By the path of their log directory.
+    dirs: Mutex<BTreeMap<Arc<str>, OfDir>>,
+    config: Arc<Config>,
+    metadata: Arc<MetadataCache>,
+    flush: Arc<FlushQueue>,
+    rng: Arc<Mutex<StdRng>>,
+}
 
 impl Strays {
+    pub(crate) fn new(
+        config: Arc<Config>,
+        metadata: Arc<MetadataCache>,
+        flush: Arc<FlushQueue>,
+        rng: Arc<Mutex<StdRng>>,
+    ) -> Strays {
+        Strays {
+            dirs: Mutex::default(),
+            config,
+            metadata,
+            flush,
+            rng,
+        }
+    }
+
     /// Schedules a review of `dir` if `folder` is a stray.
     pub(crate) fn found(&self, dir: &LogDir, folder: &str) {
         if layout::stray_origin(folder).is_some() {
-            let mut dirs = self.0.lock();
+            let mut dirs = self.dirs.lock();
             dirs.entry(Arc::clone(&dir.path)).or_default().has_changed = true;
         }
     }
 
     /// The strays that the last review kept.
     pub fn list(&self) -> Vec<StrayFolder> {
-        let dirs = self.0.lock();
+        let dirs = self.dirs.lock();
         dirs.values().flat_map(|dir| dir.kept.clone()).collect()
     }
 
@@ -66,7 +89,7 @@ impl Strays {
     pub fn remove(&self, folders: &[StrayFolder]) {
         let named = folders.iter().map(|one| (&*one.log_dir, &*one.folder));
         let named: BTreeSet<_> = named.collect();
-        for dir in self.0.lock().values_mut() {
+        for dir in self.dirs.lock().values_mut() {
             for stray in &dir.kept {
                 if named.contains(&(&*stray.log_dir, &*stray.folder)) {
                     dir.to_remove.insert(stray.folder.clone());
@@ -78,7 +101,7 @@ impl Strays {
 
     /// If a review of `dir` is due, returns the folders that an operator wants removed.
     fn begin_review(&self, dir: &LogDir, now: Instant) -> Option<BTreeSet<String>> {
-        let mut dirs = self.0.lock();
+        let mut dirs = self.dirs.lock();
         let dir = dirs.get_mut(&dir.path)?;
         if !std::mem::take(&mut dir.has_changed) && dir.next_review.is_none_or(|at| now < at) {
             return None;
@@ -88,67 +111,78 @@ impl Strays {
     }
 
     fn end_review(&self, dir: &LogDir, kept: Vec<StrayFolder>) {
-        if let Some(dir) = self.0.lock().get_mut(&dir.path) {
+        if let Some(dir) = self.dirs.lock().get_mut(&dir.path) {
             dir.next_review = dir.next_review.filter(|_| !kept.is_empty());
             dir.kept = kept;
         }
     }
-}
 
-/// Removes the strays of `dir` that may be removed and lists the others, if a review is due.
-pub(crate) fn review(replicas: &ReplicaManager, dir: &LogDir, now: Instant) {
-    let Some(to_remove) = replicas.strays.begin_review(dir, now) else {
-        return;
-    };
-    let log_dir = &*dir.path;
-    let entries = match dir.disk.list("") {
-        Ok(entries) => entries,
-        Err(error) => return tracing::warn!(log_dir, %error, "stray folders cannot be listed"),
-    };
-    let image = replicas.metadata.image();
-    let (mut kept, mut removed) = (Vec::new(), Vec::new());
-    let folders = entries.into_iter().filter(|entry| entry.is_dir);
-    let folders = folders.map(|entry| entry.name);
-    for folder in folders.filter(|name| layout::stray_origin(name).is_some()) {
-        let reason = match to_remove.contains(&folder) {
-            true => None,
-            false => reason_to_keep(replicas, &image, &*dir.disk, &folder),
+    /// Removes the strays of `dir` that may be removed and lists the others, if a review is due.
+    pub(crate) fn review(&self, dir: &LogDir, now: Instant) {
+        let Some(to_remove) = self.begin_review(dir, now) else {
+            return;
         };
-        let reason = reason.map(str::to_owned).or_else(|| {
-            let error = remove(replicas, dir, &folder).err()?;
-            Some(format!("it could not be removed: {error}"))
-        });
-        match reason {
-            None => removed.push(folder),
-            Some(reason) => kept.push(StrayFolder {
-                log_dir: log_dir.to_owned(),
-                size_bytes: size_bytes(&*dir.disk, &folder),
-                folder,
-                reason,
-            }),
+        let log_dir = &*dir.path;
+        let entries = match dir.disk.list("") {
+            Ok(entries) => entries,
+            Err(error) => return tracing::warn!(log_dir, %error, "stray folders cannot be listed"),
+        };
+        let image = self.metadata.image();
+        let (mut kept, mut removed) = (Vec::new(), Vec::new());
+        let folders = entries.into_iter().filter(|entry| entry.is_dir);
+        let folders = folders.map(|entry| entry.name);
+        for folder in folders.filter(|name| layout::stray_origin(name).is_some()) {
+            let reason = match to_remove.contains(&folder) {
+                true => None,
+                false => reason_to_keep(&self.config, &image, &*dir.disk, &folder),
+            };
+            let reason = reason.map(str::to_owned).or_else(|| {
+                let error = self.remove_folder(dir, &folder).err()?;
+                Some(format!("it could not be removed: {error}"))
+            });
+            match reason {
+                None => removed.push(folder),
+                Some(reason) => kept.push(StrayFolder {
+                    log_dir: log_dir.to_owned(),
+                    size_bytes: size_bytes(&*dir.disk, &folder),
+                    folder,
+                    reason,
+                }),
+            }
         }
+        if let Some(first) = removed.first() {
+            let (folders, requested) = (removed.len(), to_remove.len());
+            tracing::info!(
+                log_dir,
+                folders,
+                requested,
+                first,
+                "deleted stray partitions"
+            );
+        }
+        self.end_review(dir, kept);
     }
-    if let Some(first) = removed.first() {
-        let (folders, requested) = (removed.len(), to_remove.len());
-        tracing::info!(
-            log_dir,
-            folders,
-            requested,
-            first,
-            "deleted stray partitions"
-        );
+
+    /// Renames the folder first, so that the next start finishes a removal that a crash interrupts.
+    fn remove_folder(&self, dir: &LogDir, folder: &str) -> io::Result<()> {
+        let unique = Uuid::from_u128(self.rng.lock().random());
+        let path = layout::deleted_dir(&TopicPartition::new("stray", 0), unique);
+        dir.disk.rename(folder, &path)?;
+        dir.disk.sync_dir("")?;
+        let disk = Arc::clone(&dir.disk);
+        self.flush.push(Job::RemoveDir { disk, path });
+        Ok(())
     }
-    replicas.strays.end_review(dir, kept);
 }
 
 /// `None` if the metadata proves that the log is obsolete.
 fn reason_to_keep(
-    replicas: &ReplicaManager,
+    config: &Config,
     image: &MetadataImage,
     disk: &dyn Disk,
     folder: &str,
 ) -> Option<&'static str> {
-    if !replicas.config.replication.is_broker {
+    if !config.replication.is_broker {
         // It does not register, so its metadata may be old.
         return Some("this node is not a broker");
     }
@@ -163,7 +197,7 @@ fn reason_to_keep(
     let Some(index) = index.and_then(|(_, digits)| digits.parse().ok()) else {
         return Some("it is an unfinished copy from another log directory");
     };
-    let me = replicas.node_id;
+    let me = BrokerId(config.node_id);
     let assigned = topic.partition(index);
     if assigned.is_some_and(|partition| partition.replicas.contains(&me)) {
         return Some("this broker has another log of the partition");
@@ -193,17 +227,6 @@ fn last_leader_epoch(disk: &dyn Disk, folder: &str) -> Option<LeaderEpoch> {
     // A log that has had no checkpoint yet is short, so reading it is cheap.
     let checked = check_partition(disk, folder, Expected::default(), &mut |_| {}).ok()?;
     Some(checked.latest_epoch.unwrap_or(LeaderEpoch::NONE))
-}
-
-/// Renames the folder first, so that the next start finishes a removal that a crash interrupts.
-fn remove(replicas: &ReplicaManager, dir: &LogDir, folder: &str) -> io::Result<()> {
-    let unique = Uuid::from_u128(replicas.rng.lock().random());
-    let path = layout::deleted_dir(&TopicPartition::new("stray", 0), unique);
-    dir.disk.rename(folder, &path)?;
-    dir.disk.sync_dir("")?;
-    let disk = Arc::clone(&dir.disk);
-    replicas.flush.push(Job::RemoveDir { disk, path });
-    Ok(())
 }
 
 fn size_bytes(disk: &dyn Disk, folder: &str) -> u64 {

@@ -3,9 +3,10 @@
 //! theirs around it.
 #![allow(clippy::unwrap_used)]
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ottla_config::Config;
 use ottla_controller::command::{CreateTopics, NewTopic, TopicDefaults};
@@ -26,11 +27,14 @@ use rand::rngs::StdRng;
 use uuid::Uuid;
 
 use crate::assignments;
+use crate::checkpoints;
 use crate::clock::RealClock;
 use crate::log_dirs::{LogDir, LogDirs};
 use crate::manager::{ReplicaManager, Seams};
 use crate::partition::state::FlushDue;
 use crate::partition::{Partition, PartitionError};
+use crate::scope::Scope;
+use crate::task::{Executor, Task};
 
 /// A broker's partitions, and what makes topics for them.
 pub struct TestReplicas {
@@ -40,6 +44,45 @@ pub struct TestReplicas {
     pub disks: Vec<Arc<MemoryDisk>>,
     pub now: Instant,
     rng: Mutex<StdRng>,
+}
+
+/// An executor whose time stands still, and that calls a closure instead of sleeping.
+pub struct TestExecutor<F> {
+    pub now: Instant,
+    pub is_stopping: bool,
+    pub sleep: RefCell<F>,
+}
+
+impl<F: FnMut(Duration) -> bool> Executor for TestExecutor<F> {
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+
+    fn sleep(&self, duration: Duration) -> bool {
+        self.sleep.borrow_mut()(duration)
+    }
+}
+
+/// Runs a task once at that time, without throttling.
+pub fn run_at(task: &mut dyn Task, now: Instant) -> Option<Instant> {
+    run_with(task, now, |_| true)
+}
+
+/// Runs a task once at that time, and calls `sleep` whenever the task wants to sleep.
+pub fn run_with(
+    task: &mut dyn Task,
+    now: Instant,
+    sleep: impl FnMut(Duration) -> bool,
+) -> Option<Instant> {
+    task.run(&TestExecutor {
+        now,
+        is_stopping: false,
+        sleep: RefCell::new(sleep),
+    })
 }
 
 /// The configuration of broker 1 with these keys.
@@ -219,6 +262,25 @@ impl TestReplicas {
             rest = &rest[view.size_bytes()..];
         }
         values
+    }
+
+    pub fn run_cleaner(&self) {
+        run_at(&mut self.replicas.cleaner_task(Scope::All), self.now);
+    }
+
+    pub fn run_mover(&self) {
+        run_at(&mut self.replicas.mover_task(), self.now);
+    }
+
+    pub fn run_housekeeper(&self) {
+        let mut housekeeper = self.replicas.housekeeper_task(Scope::All);
+        run_at(&mut housekeeper, self.replicas.clock.now());
+    }
+
+    pub fn write_checkpoints(&self) {
+        for dir in self.replicas.log_dirs.online() {
+            checkpoints::write(&self.replicas.partitions, &self.replicas.log_starts, dir).unwrap();
+        }
     }
 
     /// The disks do all that waits for them.

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use ottla_config::Durability;
+use ottla_controller::MetadataImage;
 use ottla_controller::record::BrokerEpoch;
 use ottla_storage::disk::write_file_atomically;
 use ottla_storage::journal::Replayed;
@@ -16,7 +17,6 @@ use ottla_storage::log::RecoveryReport;
 use uuid::Uuid;
 
 use crate::log_dirs::LogDir;
-use crate::manager::ReplicaManager;
 
 /// What is known about a replica's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,14 +54,17 @@ pub(crate) struct DirEvidence {
 
 impl DirEvidence {
     /// Call it before the marker of a clean shutdown is removed.
-    pub(crate) fn read(replicas: &ReplicaManager, dir: &LogDir) -> io::Result<DirEvidence> {
-        let last = &replicas.last_run;
+    pub(crate) fn read(
+        last: &LastRun,
+        image: &MetadataImage,
+        dir: &LogDir,
+    ) -> io::Result<DirEvidence> {
         let closed = layout::clean_shutdown_epoch(&*dir.disk).filter(|epoch| *epoch >= 0);
         let closed = closed.map(BrokerEpoch);
         let missed_a_run = closed.is_some() && closed < last.epoch;
         // A copy of a single broker's directory brings its own metadata along, so that an earlier
         // epoch there only tells of a start that failed.
-        let is_alone = replicas.metadata.image().brokers.iter().count() == 1;
+        let is_alone = image.brokers.iter().count() == 1;
         let is_older = match dir.has_metadata() {
             true => !is_alone && (missed_a_run || last.is_metadata_older),
             false => missed_a_run,
@@ -163,21 +166,5 @@ pub(crate) fn mark_suspect(dir: &LogDir) {
         && let Err(error) = write_file_atomically(&*dir.disk, SUSPECT_MARKER, &[])
     {
         tracing::warn!(log_dir = %dir.path, %error, "{SUSPECT_MARKER} could not be written");
-    }
-}
-
-/// Removes [`SUSPECT_MARKER`] when no log is suspect any more. Blocks on the disk.
-pub(crate) fn clear_suspect(replicas: &ReplicaManager, dir: &std::sync::Arc<LogDir>) {
-    if !dir.is_marked_suspect.load(Ordering::Acquire) {
-        return;
-    }
-    let partitions = replicas.partitions.all();
-    let mut here = partitions.iter().filter(|partition| partition.is_in(dir));
-    if here.all(|partition| partition.trust() != Trust::Suspect) {
-        let is_gone = match dir.disk.remove(SUSPECT_MARKER) {
-            Ok(()) => true,
-            Err(error) => error.kind() == io::ErrorKind::NotFound,
-        };
-        dir.is_marked_suspect.store(!is_gone, Ordering::Release);
     }
 }

@@ -2,7 +2,6 @@
 //! Clients' rules about framing, order, acks, long polls and sessions, as seen on the wire.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
@@ -716,20 +715,15 @@ fn every_special_timestamp_has_its_answer() {
 #[test]
 fn a_search_by_time_is_answered_by_whoever_may_wait_for_the_disk() {
     let wire = wire("memory");
-    let searches = Arc::new(AtomicUsize::new(0));
-    let (broker, counted) = (Arc::downgrade(&wire.world.broker), Arc::clone(&searches));
-    wire.world.broker.replicas.cold_reads.on_push(move || {
-        counted.fetch_add(1, Ordering::Relaxed);
-        let broker = broker.upgrade().unwrap();
-        assert!(broker.replicas.cold_reads.run_one());
-    });
+    wire.world.broker.replicas.cold_reads.serve();
     let metrics = Arc::clone(&wire.world.broker.metrics);
-    asks_for_every_timestamp(wire);
-    assert_eq!(searches.load(Ordering::Relaxed), 5, "and nothing else is");
+    assert_eq!(asks_for_every_timestamp(wire), 5, "and nothing else is");
     assert_eq!(metrics.snapshot().cold_reads.count(), 5);
 }
 
-fn asks_for_every_timestamp(mut wire: Wire) {
+/// Returns how many reads were queued for a thread that may wait for the disk.
+fn asks_for_every_timestamp(mut wire: Wire) -> usize {
+    let mut cold_reads = 0;
     wire.produce(0, &batch(&["a", "b", "c"]));
     let list = |timestamp| {
         let partition = ListOffsetsPartition::default()
@@ -744,6 +738,9 @@ fn asks_for_every_timestamp(mut wire: Wire) {
     };
     let mut ask = |version, timestamp| {
         let id = wire.send(version, &list(timestamp));
+        while wire.world.broker.replicas.cold_reads.run_one() {
+            cold_reads += 1;
+        }
         wire.sleep(0);
         let response: ListOffsetsResponse = wire.answer(id, version);
         let answer = &response.topics[0].partitions[0];
@@ -761,6 +758,7 @@ fn asks_for_every_timestamp(mut wire: Wire) {
     assert_eq!(ask(10, 1_001), (0, 1, 1_001));
     assert_eq!(ask(10, 0), (0, 0, 1_000));
     assert_eq!(ask(10, 9_999), (0, -1, -1), "nothing is so young");
+    cold_reads
 }
 
 #[test]

@@ -5,7 +5,6 @@ use ottla_protocol::messages::offset_commit_request::{
 };
 use ottla_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use ottla_protocol::messages::*;
-use ottla_replica::housekeeper::Scope;
 use ottla_storage::disk::Disk as _;
 
 use crate::handlers::testing::TestBroker;
@@ -56,10 +55,9 @@ fn many_commits_shrink_and_a_coordinator_loads_the_same_offsets_from_what_is_lef
         .broker
         .replicas
         .cleaner
-        .compact_topic(&test.replicas, "__consumer_offsets");
+        .compact_topic("__consumer_offsets");
     assert_eq!(asked, Ok(1));
-    let cleaner = &test.replicas.cleaner;
-    cleaner.run(&test.replicas, &Scope::All, &mut |_| true);
+    test.run_cleaner();
     test.settle();
     let after = offsets.size_bytes();
     assert!(after * 50 < before, "{before} bytes became {after}");

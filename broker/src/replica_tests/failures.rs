@@ -13,6 +13,8 @@ use ottla_replica::flusher::Job;
 use ottla_replica::housekeeper::Housekeeper;
 use ottla_replica::log_dirs::Room;
 use ottla_replica::partition::{Isolation, PartitionError, ReadFrom};
+use ottla_replica::scope::Scope;
+use ottla_replica::testing::run_at;
 use ottla_storage::disk::Disk;
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, Operation};
 
@@ -28,8 +30,7 @@ fn settle(test: &TestBroker) {
 
 /// Another second passes.
 fn keep_house(test: &TestBroker) {
-    let now = test.broker.clock.now();
-    Housekeeper::new(&test.replicas, now).run(&test.replicas, now);
+    test.run_housekeeper();
     settle(test);
 }
 
@@ -259,14 +260,14 @@ fn retention_does_not_wait_when_the_disk_runs_full() {
         test.sync("t", 0);
     }
     let first = "t-0/00000000000000000000.log";
+    let mut housekeeper = test.replicas.housekeeper_task(Scope::All);
     let now = test.broker.clock.now();
-    let mut housekeeper = Housekeeper::new(&test.replicas, now);
-    housekeeper.run(&test.replicas, now);
+    run_at(&mut housekeeper, now);
     settle(&test);
     assert!(test.disk.exists(first).unwrap(), "the first check is later");
     let later = |seconds| now + std::time::Duration::from_secs(seconds);
     let run = |housekeeper: &mut Housekeeper, now: Instant| {
-        housekeeper.run(&test.replicas, now);
+        run_at(housekeeper, now);
         settle(&test);
     };
     test.disk.set_capacity_bytes(Some(2_450_000));

@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::{DeleteTopicsRequest, StrBytes, TopicName};
-use ottla_replica::housekeeper;
 use ottla_replica::incidents::IncidentKind;
+use ottla_replica::shutdown;
 use ottla_storage::disk::Disk as _;
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, Operation};
 use ottla_storage::journal::FILES;
@@ -73,7 +73,7 @@ fn a_partition_that_moves_away_and_back_is_in_one_directory_with_all_its_records
         let (partition, dirs) = (test.partition("t", 0), &test.replicas.log_dirs);
         let dir = dirs.iter().nth(to).unwrap();
         test.replicas.mover.ask(&partition, dir).unwrap();
-        test.replicas.mover.run(&test.replicas, &mut |_| true);
+        test.run_mover();
         produce(&test, 0, b"after");
         produce(&test, 0, b"the move");
         if count > 0 {
@@ -93,7 +93,7 @@ fn a_clean_stop_leaves_no_journal() {
     produce(&test, 0, b"kept");
     assert!(test.disk.exists(FILES[0]).unwrap());
     test.partition("t", 0).close().unwrap();
-    housekeeper::finish(&test.replicas, 0).unwrap();
+    shutdown::finish(&test.replicas, 0).unwrap();
     test.disk.crash(Crash::PowerLossOfAllUnsynced);
     assert!(FILES.iter().all(|path| !test.disk.exists(path).unwrap()));
     assert_eq!(power_cut(test).values("t", 0), [b"kept"]);

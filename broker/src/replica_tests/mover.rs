@@ -16,6 +16,7 @@ use ottla_storage::disk::Disk;
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, MemoryDisk, Operation};
 
 use ottla_replica::partition::Partition;
+use ottla_replica::testing::run_with;
 
 use crate::handlers::testing::TestBroker;
 
@@ -24,7 +25,7 @@ fn settle(test: &TestBroker) {
 }
 
 fn run(test: &TestBroker) {
-    test.replicas.mover.run(&test.replicas, &mut |_| true);
+    test.run_mover();
     settle(test);
 }
 
@@ -100,7 +101,7 @@ fn zeros_written_ahead_stay_behind_and_the_copy_gets_its_own() {
     let size = u64::try_from(told(&test)[0][0].partition_size).unwrap();
     assert!(file_lens(&test)[0].unwrap() > size);
     assert_eq!(ask(&test, "/data1"), 0);
-    test.replicas.mover.run(&test.replicas, &mut |_| true);
+    test.run_mover();
     let moved = &told(&test)[1][0];
     assert_eq!(
         (moved.is_future_key, moved.partition_size as u64),
@@ -200,7 +201,7 @@ fn records_that_come_meanwhile_move_along_and_a_held_log_refuses_with_a_retry() 
     let flush = partition.begin_flush();
     let mut flush = Some(flush.unwrap());
     let mut refused = 0;
-    let mut pause = |_| {
+    let pause = |_| {
         if test.try_append("t", 0, &[&value(999)]).is_err() {
             refused += 1;
         }
@@ -210,7 +211,7 @@ fn records_that_come_meanwhile_move_along_and_a_held_log_refuses_with_a_retry() 
         }
         true
     };
-    test.replicas.mover.run(&test.replicas, &mut pause);
+    run_with(&mut test.replicas.mover_task(), test.now, pause);
     settle(&test);
     assert_eq!(refused, 1, "while it was held");
     let expected: Vec<_> = (0..101).map(value).collect();
@@ -234,11 +235,11 @@ fn a_move_keeps_to_the_rate_that_is_set() {
     );
     assert_eq!(ask(&test, "/data1"), 0);
     let mut waited = Duration::ZERO;
-    let mut pause = |wait| {
+    let pause = |wait| {
         waited += wait;
         true
     };
-    test.replicas.mover.run(&test.replicas, &mut pause);
+    run_with(&mut test.replicas.mover_task(), test.now, pause);
     assert!(test.disks[1].exists("t-0").unwrap());
     let copied = partition(&test).size_bytes();
     assert!(

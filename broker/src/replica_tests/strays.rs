@@ -7,7 +7,6 @@ use ottla_controller::MetadataImage;
 use ottla_controller::record::{MetadataRecord, PartitionEpoch, PartitionRecord};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 use ottla_replica::flusher::Job;
-use ottla_replica::housekeeper::Housekeeper;
 use ottla_storage::disk::Disk as _;
 use ottla_storage::disk::memory::Crash;
 
@@ -51,7 +50,7 @@ fn restart(test: TestBroker, change: impl FnOnce(&mut MetadataImage)) -> TestBro
 }
 
 fn keep_house(test: &TestBroker) {
-    Housekeeper::new(&test.replicas, test.now).run(&test.replicas, test.now);
+    test.run_housekeeper();
     test.settle();
 }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::types::Offset;
-use ottla_replica::housekeeper::{Housekeeper, Scope};
-use ottla_replica::log_dirs::{LogDir, PROBE_INTERVAL};
+use ottla_replica::scope::Scope;
+use ottla_replica::task::{Executor, Task};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
@@ -29,6 +29,50 @@ fn scopes(broker: &Broker, name: &str) -> Vec<(String, Scope)> {
             .collect(),
         false => vec![(name.to_owned(), Scope::All)],
     }
+}
+
+struct OnThread(Arc<Broker>);
+
+impl Executor for OnThread {
+    fn now(&self) -> Instant {
+        self.0.clock.now()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.0.states.is_stopping()
+    }
+
+    fn sleep(&self, duration: Duration) -> bool {
+        threads::pause(duration, || self.is_stopping())
+    }
+}
+
+/// Runs a task on a new thread of `crew`. The tasks of one crew share their notifier.
+fn run_on(
+    crew: &mut Crew,
+    broker: &Arc<Broker>,
+    name: &str,
+    mut task: impl Task + 'static,
+) -> Result<(), StartError> {
+    let executor = OnThread(Arc::clone(broker));
+    let mut must_yield = name.starts_with("cleaner") || name.starts_with("scrubber");
+    let work = move || {
+        if std::mem::take(&mut must_yield) {
+            threads::lower_priority();
+        }
+        Some(task.run(&executor).unwrap_or_else(|| executor.now() + LONG))
+    };
+    crew.add(name, work).map_err(StartError::Threads)
+}
+
+fn crew_of(
+    broker: &Arc<Broker>,
+    name: &str,
+    task: impl Task + 'static,
+) -> Result<Crew, StartError> {
+    let mut crew = Crew::woken_by(task.notifier().unwrap_or_default());
+    run_on(&mut crew, broker, name, task)?;
+    Ok(crew)
 }
 
 pub(super) struct Crews {
@@ -62,6 +106,7 @@ pub(super) struct Crews {
     states: Vec<Crew>,
     /// With several log directories.
     waker: Crew,
+    cold_reads: Crew,
     _fatal: Crew,
 }
 
@@ -100,6 +145,7 @@ impl Crews {
             scrubber: Crew::new(),
             states: Vec::new(),
             waker: Crew::new(),
+            cold_reads: Crew::new(),
             _fatal: fatal,
         })
     }
@@ -203,16 +249,12 @@ impl Crews {
 
     fn probes(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
         for (n, dir) in broker.replicas.log_dirs.iter().enumerate() {
-            let (broker, dir) = (Arc::clone(broker), Arc::clone(dir));
-            let work = move || {
-                let has_others = broker.metadata.image().brokers.iter().nth(1).is_some();
-                if has_others && dir.is_online() {
-                    dir.probe(broker.clock.now());
-                }
-                Some(broker.clock.now() + PROBE_INTERVAL)
-            };
-            let added = self.probes.add(&format!("probe-{n}"), work);
-            added.map_err(StartError::Threads)?;
+            run_on(
+                &mut self.probes,
+                broker,
+                &format!("probe-{n}"),
+                broker.replicas.disk_probe_task(dir),
+            )?;
         }
         Ok(())
     }
@@ -259,27 +301,10 @@ impl Crews {
             .map_err(StartError::Threads)
     }
 
-    /// Compaction, out of everybody's way: it gets what time the other threads leave.
     fn cleaners(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
         for (name, scope) in scopes(broker, "cleaner") {
-            let mut crew = Crew::woken_by(broker.replicas.cleaner.notifier(self.cleaners.len()));
-            let broker = Arc::clone(broker);
-            let mut began = false;
-            let work = move || {
-                if !std::mem::replace(&mut began, true) {
-                    threads::lower_priority();
-                }
-                let mut pause =
-                    |wait| threads::pause(wait, || broker.replicas.cleaner.is_stopping());
-                Some(
-                    broker
-                        .replicas
-                        .cleaner
-                        .run(&broker.replicas, &scope, &mut pause),
-                )
-            };
-            crew.add(&name, work).map_err(StartError::Threads)?;
-            self.cleaners.push(crew);
+            self.cleaners
+                .push(crew_of(broker, &name, broker.replicas.cleaner_task(scope))?);
         }
         Ok(())
     }
@@ -303,59 +328,62 @@ impl Crews {
         self.waker.add("waker", work).map_err(StartError::Threads)
     }
 
-    /// Moves of partitions between directories; asleep without any.
     fn mover(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
-        if !broker.replicas.log_dirs.are_several() {
-            return Ok(());
+        if broker.replicas.log_dirs.are_several() {
+            self.mover = crew_of(broker, "mover", broker.replicas.mover_task())?;
         }
-        self.mover = Crew::woken_by(broker.replicas.mover.notifier());
-        let broker = Arc::clone(broker);
-        let work = move || {
-            let mut pause = |wait| threads::pause(wait, || broker.replicas.cleaner.is_stopping());
-            Some(broker.replicas.mover.run(&broker.replicas, &mut pause))
-        };
-        self.mover.add("mover", work).map_err(StartError::Threads)
+        Ok(())
     }
 
-    /// Reads old data again; nobody waits for it.
     fn scrubber(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
         for (name, scope) in scopes(broker, "scrubber") {
-            let broker = Arc::clone(broker);
-            let mut began = false;
-            let work = move || {
-                if !std::mem::replace(&mut began, true) {
-                    threads::lower_priority();
-                }
-                let mut pause =
-                    |wait| threads::pause(wait, || broker.replicas.scrubber.is_stopping());
-                let now = broker.clock.now();
-                Some(
-                    broker
-                        .replicas
-                        .scrubber
-                        .run(&broker.replicas, &scope, now, &mut pause),
-                )
-            };
-            self.scrubber
-                .add(&name, work)
-                .map_err(StartError::Threads)?;
+            run_on(
+                &mut self.scrubber,
+                broker,
+                &name,
+                broker.replicas.scrubber_task(scope),
+            )?;
         }
         Ok(())
     }
 
-    /// One for each log directory.
     fn housekeeper(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
-        self.housekeeper = Crew::woken_by(broker.replicas.retention.notifier());
         for (n, dir) in broker.replicas.log_dirs.iter().enumerate() {
-            let broker = Arc::clone(broker);
-            let (scope, now) = (Scope::One(Arc::clone(dir)), broker.clock.now());
-            let mut housekeeper = Housekeeper::of(&broker.replicas, scope, now);
-            let work = move || Some(housekeeper.run(&broker.replicas, broker.clock.now()));
-            self.housekeeper
-                .add(&format!("housekeeper-{n}"), work)
-                .map_err(StartError::Threads)?;
+            let task = broker
+                .replicas
+                .housekeeper_task(Scope::One(Arc::clone(dir)));
+            if n == 0 {
+                self.housekeeper = Crew::woken_by(task.notifier().unwrap_or_default());
+            }
+            run_on(
+                &mut self.housekeeper,
+                broker,
+                &format!("housekeeper-{n}"),
+                task,
+            )?;
         }
         Ok(())
+    }
+
+    /// Hands each cold read to the runtime's pool of threads that may block.
+    pub(super) fn serve_cold_reads(
+        &mut self,
+        broker: &Arc<Broker>,
+        runtime: &Runtime,
+    ) -> Result<(), StartError> {
+        let broker = Arc::clone(broker);
+        let handle = runtime.handle().clone();
+        self.cold_reads = Crew::woken_by(broker.replicas.cold_reads.serve());
+        let work = move || {
+            let mut task = broker.replicas.cold_read_task();
+            let executor = OnThread(Arc::clone(&broker));
+            #[allow(clippy::disallowed_methods)] // reads that block have a pool of their own
+            handle.spawn_blocking(move || crate::panics::catch(|| task.run(&executor)));
+            Some(broker.clock.now() + LONG)
+        };
+        self.cold_reads
+            .add("cold-reads", work)
+            .map_err(StartError::Threads)
     }
 }
 
@@ -453,20 +481,10 @@ fn flushers(broker: &Arc<Broker>) -> Result<Vec<Crew>, StartError> {
 }
 
 fn line_of_flushers(broker: &Arc<Broker>, line: usize, threads: usize) -> Result<Crew, StartError> {
-    let mut crew = Crew::woken_by(broker.replicas.flush.notifier(line));
+    let task = || broker.replicas.flush_task(line);
+    let mut crew = Crew::woken_by(task().notifier().unwrap_or_default());
     for n in 0..threads {
-        let broker = Arc::clone(broker);
-        let work = move || {
-            // Whichever thread the bell wakes looks at the timers: none may sleep past one.
-            let timer = broker
-                .replicas
-                .flush
-                .ring_timers_of(line, broker.clock.now());
-            while broker.replicas.flush.run_one_of(line) {}
-            Some(timer.unwrap_or_else(|| broker.clock.now() + LONG))
-        };
-        crew.add(&format!("flush-{line}-{n}"), work)
-            .map_err(StartError::Threads)?;
+        run_on(&mut crew, broker, &format!("flush-{line}-{n}"), task())?;
     }
     Ok(crew)
 }
@@ -505,37 +523,28 @@ fn schemas(broker: &Arc<Broker>) -> Result<Crew, StartError> {
 fn write_back(broker: &Arc<Broker>) -> Result<Vec<Crew>, StartError> {
     let memory_bytes = super::memory::limit_bytes();
     broker.replicas.set_memory_bytes(memory_bytes);
-    let crew = |line: usize| {
-        let mut crew = Crew::woken_by(broker.replicas.flush.serve_write_backs(line));
-        let broker = Arc::clone(broker);
-        let work = move || {
-            while broker.replicas.flush.run_write_backs_of(line) {}
-            Some(broker.clock.now() + LONG)
-        };
-        crew.add(&format!("write-back-{line}"), work)
-            .map_err(StartError::Threads)?;
-        Ok(crew)
-    };
-    (0..broker.replicas.log_dirs.iter().len())
-        .map(crew)
-        .collect()
+    let dirs = broker.replicas.log_dirs.iter().enumerate();
+    dirs.map(|(n, dir)| {
+        crew_of(
+            broker,
+            &format!("write-back-{n}"),
+            broker.replicas.write_back_task(dir),
+        )
+    })
+    .collect()
 }
 
 /// One per directory, for what the controller's thread wants of its disk; with one directory that
 /// thread does it itself.
 fn errands(broker: &Arc<Broker>) -> Result<Vec<Crew>, StartError> {
-    let crew = |(n, dir): (usize, &Arc<LogDir>)| {
-        let mut crew = Crew::woken_by(dir.errands.serve());
-        let (broker, dir) = (Arc::clone(broker), Arc::clone(dir));
-        let work = move || {
-            while dir.errands.run_one() {}
-            Some(broker.clock.now() + LONG)
-        };
-        crew.add(&format!("errands-{n}"), work)
-            .map_err(StartError::Threads)?;
-        Ok(crew)
-    };
     let dirs = broker.replicas.log_dirs.iter().enumerate();
     let dirs = dirs.filter(|_| broker.replicas.log_dirs.are_several());
-    dirs.map(crew).collect()
+    dirs.map(|(n, dir)| {
+        crew_of(
+            broker,
+            &format!("errands-{n}"),
+            broker.replicas.disk_queue_task(dir),
+        )
+    })
+    .collect()
 }

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ottla_replica::housekeeper::{self, StopError};
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::partition::Partition;
+use ottla_replica::shutdown::{self, StopError};
 use ottla_storage::log::LogError;
 use parking_lot::Mutex;
 
@@ -87,7 +87,7 @@ fn close_dir(broker: &Arc<Broker>, line: usize, dir: &Arc<LogDir>) -> Result<usi
     while broker.replicas.flush.run_one_of(line) {}
     let failed = close_logs(broker, dir);
     if dir.is_online() {
-        housekeeper::finish_dir(&broker.replicas, dir)?;
+        shutdown::finish_dir(&broker.replicas, dir)?;
     }
     Ok(failed)
 }

@@ -86,16 +86,7 @@ pub(super) fn crews(broker: &Arc<Broker>) -> io::Result<Vec<Crew>> {
 }
 
 fn tombstones(broker: &Arc<Broker>) -> io::Result<Crew> {
-    let mut crew = Crew::new();
-    let (weak, bell) = (Arc::downgrade(broker), crew.bell());
-    broker
-        .replicas
-        .cleaner
-        .guard_tombstones(move |topic, waiter| {
-            weak.upgrade()
-                .inspect(|broker| broker.states.tombstones.ask(topic, waiter));
-            bell.ring();
-        });
+    let mut crew = Crew::woken_by(broker.replicas.tombstones.serve());
     add(&mut crew, "state-tombstones", broker, |broker| {
         let checks = &broker.states.tombstones;
         checks.run(broker, &mut Inside::new(broker)).unwrap_or(LONG)

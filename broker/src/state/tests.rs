@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use ottla_replica::clock::{Clock as _, RealClock};
+use ottla_replica::task::Notifier;
 use ottla_state::Offsets;
 use ottla_state::question::{Basis, Edge, Reply, Request, VERSION, Work};
 
@@ -9,8 +11,6 @@ use super::jobs::Lane;
 use super::keeper::{IndexKeeper, SnapshotKeeper};
 use super::*;
 use crate::handlers::testing::TestBroker;
-use ottla_replica::clock::{Clock as _, RealClock};
-use ottla_replica::task::Notifier;
 
 const TOPIC: i8 = 2;
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_replica::cleaner::Waiter;
+use ottla_replica::tombstones::Waiter;
 use ottla_state::topic::expendable_tombstones;
 use ottla_state::{Brokers, StateError};
 use ottla_storage::log::compact::TombstoneGuard;
@@ -33,17 +33,20 @@ struct Turn {
 pub struct TombstoneChecks(Mutex<BTreeMap<TopicId, Turn>>);
 
 impl TombstoneChecks {
-    pub fn ask(&self, topic: TopicId, waiter: Waiter) {
+    fn take_requests(&self, broker: &Broker) {
         let mut turns = self.0.lock();
-        let turn = turns.entry(topic).or_default();
-        turn.is_wanted = true;
-        if waiter == Waiter::Retention {
-            turn.not_before = turn.soonest;
+        for (topic, waiter) in broker.replicas.tombstones.take_requests() {
+            let turn = turns.entry(topic).or_default();
+            turn.is_wanted = true;
+            if waiter == Waiter::Retention {
+                turn.not_before = turn.soonest;
+            }
         }
     }
 
     /// Checks one topic that is due. Answers how long to wait for the next one, if any is wanted.
     pub fn run(&self, broker: &Broker, brokers: &mut dyn Brokers) -> Option<Duration> {
+        self.take_requests(broker);
         let began = broker.clock.now();
         let mut turns = self.0.lock();
         turns.retain(|_, turn| turn.is_wanted || turn.not_before > Some(began));
@@ -55,6 +58,7 @@ impl TombstoneChecks {
         turn.is_wanted = false;
         drop(turns);
         let checked = check(broker, brokers, topic);
+        self.take_requests(broker);
         let (now, mut turns) = (broker.clock.now(), self.0.lock());
         let turn = turns.entry(topic).or_default();
         turn.is_wanted |= checked.is_err();

@@ -6,9 +6,6 @@ use std::time::{Duration, Instant};
 
 use crate::clock::Clock;
 
-/// Waits; false when the wait ended because everything is to end.
-pub type Pause<'a> = &'a mut dyn FnMut(Duration) -> bool;
-
 /// The most that is saved up while nothing is read.
 const SAVED_MAX: Duration = Duration::from_millis(500);
 

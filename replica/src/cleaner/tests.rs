@@ -6,8 +6,8 @@ use ottla_storage::checkpoint::{CLEANER_OFFSETS, read_offsets};
 use ottla_storage::log::compact::LogAccess;
 
 use super::*;
-use crate::housekeeper::write_files;
-use crate::testing::TestReplicas;
+use crate::scope::Scope;
+use crate::testing::{TestExecutor, TestReplicas, run_at, run_with};
 
 fn compacted(name: &str) -> TestReplicas {
     let test = TestReplicas::with_config(&[("log.segment.delete.delay.ms", "0")]);
@@ -29,13 +29,14 @@ fn fill(test: &TestReplicas, topic: &str, records: u32, keys: u32) {
             .unwrap();
     }
     test.settle();
-    seal(&test.replicas, &partition).unwrap();
+    test.replicas
+        .cleaner_task(Scope::All)
+        .seal(&partition)
+        .unwrap();
 }
 
 fn run(test: &TestReplicas) {
-    test.replicas
-        .cleaner
-        .run(&test.replicas, &Scope::All, &mut |_| true);
+    test.run_cleaner();
     test.settle();
 }
 
@@ -47,12 +48,14 @@ fn a_round_is_held_to_the_rate_that_is_configured() {
     test.configure("t", "cleanup.policy", "compact");
     fill(&test, "t", 200, 10);
     let mut waited = Duration::ZERO;
-    test.replicas
-        .cleaner
-        .run(&test.replicas, &Scope::All, &mut |wait| {
+    run_with(
+        &mut test.replicas.cleaner_task(Scope::All),
+        test.now,
+        |wait| {
             waited = wait;
             true
-        });
+        },
+    );
     let sample = test.replicas.cleaner.sample();
     assert_eq!(sample.rounds, 1);
     let bytes = sample.read_bytes + sample.written_bytes;
@@ -75,7 +78,7 @@ fn compaction_looks_at_one_directory_and_no_other() {
     let of = |n: usize| {
         let scope = Scope::One(Arc::clone(&dirs[n]));
         let cleaner = &test.replicas.cleaner;
-        cleaner.run(&test.replicas, &scope, &mut |_| true);
+        run_at(&mut test.replicas.cleaner_task(scope), test.now);
         cleaner.sample().rounds
     };
     // Whoever looked at the other directory's log would wait here for ever.
@@ -83,10 +86,7 @@ fn compaction_looks_at_one_directory_and_no_other() {
     held.with_log(|_| assert_eq!(of(0), 1));
     assert_eq!(test.values("a", 0).len(), 10);
     assert_eq!(of(0), 1, "what is left to do is elsewhere");
-    test.replicas
-        .cleaner
-        .compact_topic(&test.replicas, "b")
-        .unwrap();
+    test.replicas.cleaner.compact_topic("b").unwrap();
     assert_eq!(of(0), 1, "and so is what was asked for");
     assert_eq!(of(1), 2);
     assert_eq!(test.values("b", 0).len(), 10);
@@ -121,9 +121,9 @@ fn topics_without_the_policy_and_brokers_without_the_cleaner_are_not_compacted()
     fill(&test, "t", 20, 2);
     run(&test);
     assert_eq!(test.values("t", 0).len(), 20);
-    let refused = test.replicas.cleaner.compact_topic(&test.replicas, "t");
+    let refused = test.replicas.cleaner.compact_topic("t");
     assert_eq!(refused, Err(CompactRefused::NotCompacted));
-    let refused = test.replicas.cleaner.compact_topic(&test.replicas, "nope");
+    let refused = test.replicas.cleaner.compact_topic("nope");
     assert_eq!(refused, Err(CompactRefused::UnknownTopic));
     let off = TestReplicas::with_config(&[("log.cleaner.enable", "false")]);
     off.create_topic("t", 1);
@@ -131,7 +131,7 @@ fn topics_without_the_policy_and_brokers_without_the_cleaner_are_not_compacted()
     fill(&off, "t", 20, 2);
     run(&off);
     assert_eq!(off.values("t", 0).len(), 20);
-    let refused = off.replicas.cleaner.compact_topic(&off.replicas, "t");
+    let refused = off.replicas.cleaner.compact_topic("t");
     assert_eq!(refused, Err(CompactRefused::Disabled));
 }
 
@@ -149,14 +149,11 @@ fn who_asks_gets_everything_compacted_that_is_committed_however_clean_the_log_is
             .unwrap();
     }
     test.settle();
-    assert_eq!(
-        test.replicas.cleaner.compact_topic(&test.replicas, "t"),
-        Ok(1)
-    );
+    assert_eq!(test.replicas.cleaner.compact_topic("t"), Ok(1));
     run(&test);
     assert_eq!(test.values("t", 0), [[29]]);
     // Where the next round begins is in Kafka's file.
-    write_files(&test.replicas).unwrap();
+    test.write_checkpoints();
     let saved = read_offsets(&*test.disk, CLEANER_OFFSETS).unwrap().unwrap();
     assert_eq!(saved[&TopicPartition::new("t", 0)], Offset(30));
 }
@@ -176,10 +173,7 @@ fn a_damaged_log_is_marked_and_not_tried_again_until_somebody_asks() {
     let reason = marked.values().next().unwrap();
     assert!(reason.contains("t-0/00000000000000000000.log"), "{reason}");
     assert!(!test.partition("t", 0).is_offline());
-    assert_eq!(
-        test.replicas.cleaner.compact_topic(&test.replicas, "t"),
-        Ok(1)
-    );
+    assert_eq!(test.replicas.cleaner.compact_topic("t"), Ok(1));
     run(&test);
     assert_eq!(test.replicas.cleaner.sample().failures, 2);
 }
@@ -188,8 +182,13 @@ fn a_damaged_log_is_marked_and_not_tried_again_until_somebody_asks() {
 fn a_round_ends_when_the_broker_stops() {
     let test = compacted("t");
     fill(&test, "t", 20, 2);
-    test.replicas.cleaner.stop();
-    run(&test);
+    let stopping = TestExecutor {
+        now: test.now,
+        is_stopping: true,
+        sleep: std::cell::RefCell::new(|_| true),
+    };
+    test.replicas.cleaner_task(Scope::All).run(&stopping);
+    test.settle();
     assert_eq!(test.values("t", 0).len(), 20);
     assert_eq!(test.replicas.cleaner.sample().failures, 0);
 }
@@ -211,7 +210,7 @@ fn a_large_source_is_left_to_a_flush_thread_to_be_freed() {
     let test = compacted("t");
     fill(&test, "t", 15_000, 10);
     let replicas = &test.replicas;
-    replicas.cleaner.run(replicas, &Scope::All, &mut |_| true);
+    test.run_cleaner();
     let mut jobs = std::iter::from_fn(|| replicas.flush.take());
     let held = jobs.find_map(|job| match job {
         Job::RemoveFiles(old) => old.replaced,

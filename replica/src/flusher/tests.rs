@@ -116,9 +116,9 @@ fn a_directory_that_hangs_holds_only_its_own_partitions() {
     }
     let now = test.replicas.clock.now();
     let dir = test.replicas.log_dirs.iter().nth(healthy).unwrap();
-    let scope = crate::housekeeper::Scope::One(Arc::clone(dir));
+    let scope = crate::scope::Scope::One(Arc::clone(dir));
     let later = now + std::time::Duration::from_secs(3_600);
-    crate::housekeeper::Housekeeper::of(&test.replicas, scope, now).run(&test.replicas, later);
+    crate::testing::run_at(&mut test.replicas.housekeeper_task(scope), later);
     assert!(!stuck.is_committed(ottla_protocol::Offset(1)).unwrap());
     test.disks[hung].set_hanging(false);
     thread.join().unwrap();
@@ -136,7 +136,10 @@ fn work_goes_to_the_line_of_its_directory() {
             path: "gone".to_owned(),
         };
         assert_eq!(flush.line_for(&job), number);
-        let job = Job::LogStarts(Arc::downgrade(&test.replicas), Arc::clone(dir));
+        let job = Job::Call {
+            place: Some(Arc::clone(dir)),
+            work: Box::new(|| {}),
+        };
         assert_eq!(flush.line_for(&job), number);
     }
     let (place, work) = (None, Box::new(|| {}));
@@ -203,7 +206,7 @@ fn the_journal_waits_for_its_level_and_leaves_a_full_disk_alone() {
     test.settle();
     assert!(partition.log_dir().uses_journal());
     test.disk.set_capacity_bytes(Some(1));
-    crate::housekeeper::look_first(&test.replicas);
+    test.replicas.check_disks();
     assert!(!partition.log_dir().uses_journal());
 }
 

@@ -2,9 +2,14 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::types::Offset;
+use ottla_storage::checkpoint;
 use ottla_storage::log::compact::LogAccess as _;
 
-use crate::testing::TestReplicas;
+use crate::manager::ReplicaManager;
+use crate::partition::Partition;
+use crate::scope::Scope;
+use crate::testing::{TestReplicas, run_at};
 
 use super::*;
 
@@ -30,14 +35,14 @@ fn unchecked(replicas: &ReplicaManager) -> Vec<bool> {
 fn what_no_checkpoint_covers_is_bounded_over_all_logs() {
     let test = TestReplicas::with_config(&[("ottla.durability", "memory")]);
     test.create_topic("t", 4);
+    let mut housekeeper = test.replicas.housekeeper_task(Scope::All);
     let began = test.replicas.clock.now();
-    let mut housekeeper = Housekeeper::new(&test.replicas, began);
     housekeeper.growth.unchecked = Unchecked {
         max_bytes: 40_000,
         least_bytes: 2_000,
     };
     let mut look = |after_ms: u64| {
-        housekeeper.run(&test.replicas, began + Duration::from_millis(after_ms));
+        run_at(&mut housekeeper, began + Duration::from_millis(after_ms));
         while test.replicas.flush.run_one() {}
         unchecked(&test.replicas)
     };
@@ -64,11 +69,11 @@ fn growth_is_looked_at_often_only_while_much_is_written() {
     let test = TestReplicas::with_config(&[("ottla.durability", "memory")]);
     test.create_topic("t", 1);
     let partition = test.replicas.partitions.get("t", 0).unwrap();
+    let mut housekeeper = test.replicas.housekeeper_task(Scope::All);
     let began = test.replicas.clock.now();
-    let mut housekeeper = Housekeeper::new(&test.replicas, began);
     let mut look = |after_ms: u64| {
         let now = began + Duration::from_millis(after_ms);
-        housekeeper.run(&test.replicas, now).duration_since(now)
+        run_at(&mut housekeeper, now).unwrap().duration_since(now)
     };
     assert!(look(1) > Duration::from_millis(900), "idle");
     for _ in 0..8 {
@@ -84,10 +89,11 @@ fn marks_that_move_after_a_quiet_time_reach_their_files() {
     test.create_topic("t", 1);
     test.configure("t", "retention.ms", "-1");
     let partition = test.replicas.partitions.get("t", 0).unwrap();
-    let (dir, began) = (partition.log_dir(), test.replicas.clock.now());
-    let mut housekeeper = Housekeeper::new(&test.replicas, began);
+    let dir = partition.log_dir();
+    let mut housekeeper = test.replicas.housekeeper_task(Scope::All);
+    let began = test.replicas.clock.now();
     let mut written = |after_seconds: u64, file: &str| {
-        housekeeper.run(&test.replicas, began + Duration::from_secs(after_seconds));
+        run_at(&mut housekeeper, began + Duration::from_secs(after_seconds));
         assert!(!dir.marks_moved.take(), "looking moves nothing");
         let offsets = checkpoint::read_offsets(&*dir.disk, file).unwrap();
         offsets.unwrap().into_values().next()
@@ -105,13 +111,13 @@ fn nobody_goes_through_partitions_that_rest_until_one_is_touched() {
     let test = TestReplicas::with_config(&[("ottla.durability", "memory")]);
     test.create_topic("t", 2);
     let partition = test.replicas.partitions.get("t", 0).unwrap();
+    let mut housekeeper = test.replicas.housekeeper_task(Scope::All);
     let began = test.replicas.clock.now();
-    let mut housekeeper = Housekeeper::new(&test.replicas, began);
     let mut seconds = 0;
     let mut rests_after = |span: u64| {
         for _ in 0..span {
             seconds += 1;
-            housekeeper.run(&test.replicas, began + Duration::from_secs(seconds));
+            run_at(&mut housekeeper, began + Duration::from_secs(seconds));
             while test.replicas.flush.run_one() {}
         }
         !housekeeper.may_checkpoint && !housekeeper.may_release
@@ -129,9 +135,9 @@ fn nobody_goes_through_partitions_that_rest_until_one_is_touched() {
 #[test]
 fn turns_that_are_due_close_together_share_a_wake_up() {
     let test = TestReplicas::with_config(&[]);
+    let mut housekeeper = test.replicas.housekeeper_task(Scope::All);
     let began = test.replicas.clock.now();
-    let mut housekeeper = Housekeeper::new(&test.replicas, began);
     let at = |ms| began + Duration::from_millis(ms);
     // Files are closed after 2 s; the turns of each second have become a little late.
-    assert_eq!(housekeeper.run(&test.replicas, at(1_005)), at(2_005));
+    assert_eq!(run_at(&mut housekeeper, at(1_005)), Some(at(2_005)));
 }

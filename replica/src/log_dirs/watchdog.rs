@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// How often a log directory of a cluster's broker is probed.
-pub const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// A disk that keeps a probe for longer hangs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -4,7 +4,6 @@
 //! Everything is refused that belongs to another leadership than the one this replica knows:
 //! between an answer's way through the network and its arrival here the roles may have changed.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_config::Durability;
@@ -14,7 +13,6 @@ use ottla_storage::log::{AppendAt, Edge, Heritage, Origin, Removals};
 
 use super::state::FlushDue;
 use super::{Effects, Inner, Partition, PartitionError, PartitionWriteBack};
-use crate::flusher::{FlushQueue, Job};
 
 /// So many batches share a write.
 const WRITE_BATCHES: usize = 512;
@@ -243,17 +241,6 @@ impl Partition {
     /// Whether records count only when they are on the disk.
     pub fn waits_for_disk(&self) -> bool {
         self.config().durability == Durability::Commit
-    }
-
-    /// What is to be done for records that were appended, by whoever has the queue.
-    pub fn arrange_replicated(self: &Arc<Self>, done: Replicated, flush: &FlushQueue) {
-        for write_back in done.write_backs {
-            flush.write_back(self, write_back);
-        }
-        if done.rolled {
-            flush.push(Job::Checkpoint(Arc::clone(self)));
-        }
-        flush.arrange(self, done.flush);
     }
 }
 

@@ -68,6 +68,10 @@ impl PartitionMap {
             .cloned()
     }
 
+    pub(crate) fn get_by_id(&self, (topic, index): (TopicId, i32)) -> Option<Arc<Partition>> {
+        self.topic_by_id(topic)?.partition(index).cloned()
+    }
+
     /// Adds the topic or replaces what was known of it.
     pub fn insert(&self, topic: Arc<HostedTopic>) {
         let _writer = self.writer.lock();

@@ -3,7 +3,6 @@
 //!
 //! After a release the leader aborts what foreign producers left open, before it takes anything.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_protocol::batch::RecordBatch;
@@ -15,22 +14,21 @@ use super::state::FlushDue;
 use super::{
     Appended, Effects, Inner, LeaderMarks, Partition, PartitionError, Promise, Replicated,
 };
-use crate::flusher::FlushQueue;
 
 /// The lock is given up after about so much, for readers and followers.
 const STEP_BYTES: usize = 1 << 20;
 
 impl Partition {
     /// Blocks on the disk. After an error a part may be appended. True when the log start rose,
-    /// which the caller has to make durable.
+    /// which the caller has to make durable. `arrange` gets the disk work of each step.
     pub fn append_stretch(
-        self: &Arc<Self>,
+        &self,
         Stretch {
             at,
             batches,
             heritage,
         }: Stretch,
-        flush: &FlushQueue,
+        arrange: impl Fn(Replicated),
         times: (Instant, i64),
     ) -> Result<(Appended, bool), PartitionError> {
         let (epoch, batches) = self.with_soon(|inner, _| {
@@ -62,7 +60,7 @@ impl Partition {
                 }
                 appended.and(Ok(inner.log()?.log_end_offset()))
             });
-            self.arrange_replicated(done, flush);
+            arrange(done);
             // A second of a restore may hold the times of a month.
             self.write_history();
             end = stepped?;
@@ -154,7 +152,8 @@ impl Partition {
     }
 
     /// For a leader after a release; does nothing elsewhere. What fails is left for the next call.
-    pub fn abort_foreign_transactions(self: &Arc<Self>, flush: &FlushQueue, times: (Instant, i64)) {
+    #[must_use = "the flush queue must arrange the disk work"]
+    pub fn abort_foreign_transactions(&self, times: (Instant, i64)) -> Replicated {
         let mut done = Replicated::default();
         let aborted = self.with_soon(|inner, effects| {
             if !inner.owes_aborts {
@@ -172,10 +171,10 @@ impl Partition {
             inner.owes_aborts = false;
             Ok(())
         });
-        self.arrange_replicated(done, flush);
         if let Err(error) = aborted {
             tracing::debug!(partition = ?self, %error, "foreign transactions stay open for now");
         }
+        done
     }
 }
 

@@ -8,6 +8,7 @@ use ottla_storage::disk::Disk;
 use ottla_storage::disk::memory::{InjectedError, Injection, Operation};
 
 use super::*;
+use crate::scope::Scope;
 use crate::testing::TestReplicas;
 
 struct World {
@@ -24,7 +25,11 @@ fn world() -> World {
         test.append("t", 0, &[b"value"]);
     }
     let now = test.replicas.clock.now();
-    let keeper = Keeper::new(&test.replicas, Scope::All, now);
+    let keeper = Keeper::new(
+        test.replicas.keeper_parts(Scope::All),
+        &test.replicas.config,
+        now,
+    );
     let world = World { test, keeper, now };
     // Everything is committed and checkpointed.
     let checkpoint = Job::Checkpoint(world.partition());
@@ -52,7 +57,7 @@ impl World {
 
     fn pass(&mut self, ms: u64) {
         self.now += Duration::from_millis(ms);
-        while self.keeper.run(&self.test.replicas, self.now) <= self.now {}
+        while self.keeper.run(self.now) <= self.now {}
         self.flush();
     }
 

@@ -11,10 +11,25 @@ use ottla_protocol::types::LeaderEpoch;
 use super::*;
 use crate::flusher::Job;
 use crate::partition::{Isolation, PartitionError, ReadFrom};
-use crate::testing::TestReplicas;
+use crate::scope::Scope;
+use crate::testing::{TestReplicas, run_with};
+
+/// The task keeps the time of its next pass between runs.
+struct WithScrubber {
+    test: TestReplicas,
+    task: Mutex<ScrubberTask>,
+}
+
+impl std::ops::Deref for WithScrubber {
+    type Target = TestReplicas;
+
+    fn deref(&self) -> &TestReplicas {
+        &self.test
+    }
+}
 
 /// Some sealed segments, checkpointed.
-fn filled(settings: &[(&str, &str)]) -> (TestReplicas, Arc<Partition>) {
+fn filled(settings: &[(&str, &str)]) -> (WithScrubber, Arc<Partition>) {
     let test = TestReplicas::with_config(settings);
     test.create_topic("t", 1);
     let partition = test.replicas.partitions.get("t", 0).unwrap();
@@ -31,19 +46,18 @@ fn filled(settings: &[(&str, &str)]) -> (TestReplicas, Arc<Partition>) {
             .run(Job::Checkpoint(Arc::clone(&partition)));
     }
     while test.replicas.flush.run_one() {}
-    (test, partition)
+    let task = Mutex::new(test.replicas.scrubber_task(Scope::All));
+    (WithScrubber { test, task }, partition)
 }
 
 /// A run so long after the first one; what it waited in all.
-fn run(test: &TestReplicas, began: Instant, after: Duration) -> Duration {
+fn run(test: &WithScrubber, began: Instant, after: Duration) -> Duration {
     let mut waited = Duration::ZERO;
-    let mut pause = |wait| {
+    let pause = |wait| {
         waited += wait;
         true
     };
-    test.replicas
-        .scrubber
-        .run(&test.replicas, &Scope::All, began + after, &mut pause);
+    run_with(&mut *test.task.lock(), began + after, pause);
     waited
 }
 
@@ -89,9 +103,7 @@ fn a_pass_that_is_ended_is_begun_again() {
     let began = test.replicas.clock.now();
     run(&test, began, Duration::ZERO);
     let due = began + FIRST_PASS_AFTER;
-    test.replicas
-        .scrubber
-        .run(&test.replicas, &Scope::All, due, &mut |_| false);
+    run_with(&mut *test.task.lock(), due, |_| false);
     assert_eq!(test.replicas.scrubber.sample().passes, 0);
     run(&test, began, FIRST_PASS_AFTER);
     assert_eq!(test.replicas.scrubber.sample().passes, 1);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ottla_broker::boot::{self, Home};
 use ottla_broker::broker::Broker;
@@ -10,8 +10,11 @@ use ottla_broker::controller_driver::ControllerDriver;
 use ottla_config::Config;
 use ottla_metrics::Metrics;
 use ottla_replica::clock::Clock;
-use ottla_replica::housekeeper::{self, Housekeeper};
+use ottla_replica::housekeeper::Housekeeper;
 use ottla_replica::recovery::Recovery;
+use ottla_replica::scope::Scope;
+use ottla_replica::shutdown;
+use ottla_replica::task::{Executor, Task as _};
 use ottla_storage::disk::Disk;
 use ottla_storage::image::ImageHome;
 use ottla_storage::layout;
@@ -25,6 +28,23 @@ pub(crate) struct Node {
     driver: ControllerDriver,
     housekeeper: Housekeeper,
     next_housekeeping: Instant,
+}
+
+/// Runs tasks at a virtual time, without throttling.
+pub(crate) struct At(pub(crate) Instant);
+
+impl Executor for At {
+    fn now(&self) -> Instant {
+        self.0
+    }
+
+    fn is_stopping(&self) -> bool {
+        false
+    }
+
+    fn sleep(&self, _: Duration) -> bool {
+        true
+    }
 }
 
 /// What a broker is put on.
@@ -78,13 +98,13 @@ impl Node {
         from_bytes.store(zeros_from_bytes, Ordering::Relaxed);
         let image = broker.metadata.image();
         // The world carries them out in its turns.
-        broker.replicas.cold_reads.on_push(|| {});
+        broker.replicas.cold_reads.serve();
         let recovery = Recovery::begin(&broker.replicas, &image, Arc::default())
             .map_err(|error| error.to_string())?;
         while recovery.open_next() {}
         recovery.finish();
         let now = broker.clock.now();
-        let housekeeper = Housekeeper::new(&broker.replicas, now);
+        let housekeeper = broker.replicas.housekeeper_task(Scope::All);
         Ok(Node {
             broker,
             driver,
@@ -132,7 +152,7 @@ impl Node {
         self.broker.transactions.run(&self.broker, now);
         self.broker.coordinators.apply_images(&self.broker, now);
         if now >= self.next_housekeeping {
-            self.next_housekeeping = self.housekeeper.run(&self.broker.replicas, now);
+            self.next_housekeeping = self.housekeeper.run(&At(now)).unwrap_or(now);
         }
     }
 
@@ -148,6 +168,6 @@ impl Node {
             .iter()
             .filter(|partition| partition.close().is_err())
             .count();
-        housekeeper::finish(&self.broker.replicas, failed).is_ok()
+        shutdown::finish(&self.broker.replicas, failed).is_ok()
     }
 }

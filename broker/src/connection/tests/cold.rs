@@ -11,7 +11,7 @@ fn cold_wire() -> (Wire, usize) {
     for partition in [0, 1] {
         assert_eq!(wire.produce(partition, &sent), (0, 0));
     }
-    wire.world.broker.replicas.cold_reads.on_push(|| ());
+    wire.world.broker.replicas.cold_reads.serve();
     wire.world.disk.set_resident(false);
     (wire, records(&sent).len())
 }

@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use ottla_replica::sync::AtomicBool;
 use ottla_replica::sync::explored::explore_some;
-use ottla_replica::task::Notifier;
+use ottla_replica::task::{Notifier, Task as _};
 use shuttle::sync::{Condvar, Mutex};
 use shuttle::thread;
 
@@ -71,24 +71,14 @@ impl Worker {
     }
 
     fn flusher(world: &Arc<TestBroker>) -> Worker {
-        let of_worker = Arc::clone(world);
-        Worker::start(world.broker.replicas.flush.notifier(0), move || {
-            while of_worker.broker.replicas.flush.run_one() {}
-        })
+        let flush = Arc::clone(&world.replicas.flush);
+        let notifier = world.replicas.flush_task(0).notifier().unwrap();
+        Worker::start(notifier, move || while flush.run_one() {})
     }
 
     fn reader(world: &Arc<TestBroker>) -> Worker {
-        let of_worker = Arc::clone(world);
-        let worker = Worker::start(Arc::default(), move || {
-            while of_worker.broker.replicas.cold_reads.run_one() {}
-        });
-        let bell = Arc::clone(&worker.bell);
-        world
-            .broker
-            .replicas
-            .cold_reads
-            .on_push(move || bell.notify());
-        worker
+        let reads = Arc::clone(&world.replicas.cold_reads);
+        Worker::start(reads.serve(), move || while reads.run_one() {})
     }
 
     fn end(self) {

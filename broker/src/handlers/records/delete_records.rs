@@ -48,7 +48,7 @@ pub fn handle(
     let replicas = &ctx.broker.replicas;
     let waiter = Waiter::new(ctx.signal);
     Reply::Parked(Box::new(AwaitFiles {
-        writing: replicas.log_starts.write_soon(replicas, dirs, waiter),
+        writing: replicas.log_starts.write_soon(dirs, waiter),
         response: Some(response),
     }))
 }

@@ -57,7 +57,7 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     };
     if let Some(follower) = follower {
         for objection in request.objections(&body) {
-            hear_objection(&ctx.broker.replicas, follower.id, objection);
+            hear_objection(&ctx.broker.replicas.partitions, follower.id, objection);
         }
     }
     let (asked, forgotten) = translate(ctx, &request, &body);

@@ -1,6 +1,8 @@
 //! Two replicas of a partition in one process: what the leader reads for its follower is appended
 //! there, and what only one of them has is cut off.
 
+use std::sync::Arc;
+
 use bytes::BytesMut;
 use ottla_config::{Config, TopicConfig};
 use ottla_controller::record::{BrokerEpoch, PartitionEpoch};

@@ -7,7 +7,6 @@ use ottla_storage::log::compact::LogAccess;
 use ottla_storage::log::{Log, OpenLog};
 
 use super::*;
-use crate::housekeeper::{Housekeeper, Scope};
 use crate::testing::TestReplicas;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -52,8 +51,7 @@ fn after(crash: Crash, disk: &Arc<MemoryDisk>, partition: &Partition) -> Log {
 #[test]
 fn times_outlive_the_process_once_the_housekeeper_has_come_by() {
     let (test, partition, times) = written();
-    let now = test.replicas.clock.now();
-    Housekeeper::new(&test.replicas, now).run(&test.replicas, now);
+    test.run_housekeeper();
     let log = after(Crash::Process, &test.disks[0], &partition);
     let known = log.timeline().append_times(&[0, 1, 2].map(Offset));
     assert_eq!(known.unwrap(), times.map(Some));
@@ -84,7 +82,7 @@ fn times_and_window_move_with_a_log_and_snapshots_of_states_do_not_hinder_it() {
     test.disks[0]
         .create("t-0/state-snapshots/00000000000000000003.log")
         .unwrap();
-    replicas.cleaner.run(replicas, &Scope::All, &mut |_| true);
+    test.run_cleaner();
     partition.delete_records(Some(Offset(1))).unwrap();
     let now_ms = times[2] + HOUR_MS;
     let before = partition.history(now_ms).unwrap();
@@ -96,7 +94,7 @@ fn times_and_window_move_with_a_log_and_snapshots_of_states_do_not_hinder_it() {
         .mover
         .ask(&partition, replicas.log_dirs.iter().nth(1).unwrap())
         .unwrap();
-    replicas.mover.run(replicas, &mut |_| true);
+    test.run_mover();
     test.settle();
     assert!(
         test.disks[0]

@@ -255,32 +255,29 @@ pub(crate) async fn compact(
     node.must_be_ready()?;
     node.must_be_allowed(Operation::AlterConfigs, ResourceType::Topic, &topic)?;
     let replicas = &node.broker()?.replicas;
-    let partitions = replicas
-        .cleaner
-        .compact_topic(replicas, &topic)
-        .map_err(|refused| {
-            let (status, id, hint) = match refused {
-                CompactRefused::UnknownTopic => (
-                    StatusCode::NOT_FOUND,
-                    "E1204",
-                    "ask a broker that GET /admin/topics/{topic} names as a replica",
-                ),
-                CompactRefused::NotCompacted => (
-                    StatusCode::CONFLICT,
-                    "E1609",
-                    "PATCH /admin/topics/{topic}/config sets cleanup.policy",
-                ),
-                CompactRefused::Disabled => {
-                    (StatusCode::CONFLICT, "E1609", "set log.cleaner.enable=true")
-                }
-            };
-            Problem::new(
-                status,
-                id,
-                format!("{topic} is not compacted: {refused}"),
-                hint,
-            )
-        })?;
+    let partitions = replicas.cleaner.compact_topic(&topic).map_err(|refused| {
+        let (status, id, hint) = match refused {
+            CompactRefused::UnknownTopic => (
+                StatusCode::NOT_FOUND,
+                "E1204",
+                "ask a broker that GET /admin/topics/{topic} names as a replica",
+            ),
+            CompactRefused::NotCompacted => (
+                StatusCode::CONFLICT,
+                "E1609",
+                "PATCH /admin/topics/{topic}/config sets cleanup.policy",
+            ),
+            CompactRefused::Disabled => {
+                (StatusCode::CONFLICT, "E1609", "set log.cleaner.enable=true")
+            }
+        };
+        Problem::new(
+            status,
+            id,
+            format!("{topic} is not compacted: {refused}"),
+            hint,
+        )
+    })?;
     let body = json!({ "topic": topic, "partitions": partitions, "status": "accepted" });
     Ok((StatusCode::ACCEPTED, Json(body)))
 }

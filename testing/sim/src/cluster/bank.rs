@@ -9,7 +9,6 @@ mod books;
 mod teller;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_controller::Command;
@@ -17,7 +16,8 @@ use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp, MorePa
 use ottla_controller::record::ConfigResource;
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock as _;
-use ottla_replica::housekeeper::Scope;
+use ottla_replica::scope::Scope;
+use ottla_replica::task::Task as _;
 use ottla_state::question::{Answer, Reply, Request};
 use ottla_state::topic::Moment;
 use ottla_state::{At, Brokers, StateError, TopicLayout};
@@ -153,14 +153,13 @@ impl Bank {
         if self.world.rng.random_ratio(1, 30)
             && let Some(broker) = seat.broker().filter(|_| !seat.is_frozen())
         {
-            let (cleaner, weak) = (&broker.replicas.cleaner, Arc::downgrade(broker));
             if self.world.defect != Some(Defect::TombstonesExpireAlone) {
-                cleaner.guard_tombstones(move |topic, waiter| {
-                    weak.upgrade()
-                        .inspect(|broker| broker.states.tombstones.ask(topic, waiter));
-                });
+                broker.replicas.tombstones.serve();
             }
-            cleaner.run(&broker.replicas, &Scope::All, &mut |_| true);
+            broker
+                .replicas
+                .cleaner_task(Scope::All)
+                .run(&crate::node::At(broker.clock.now()));
         }
         Ok(())
     }

@@ -15,8 +15,9 @@ use std::time::{Duration, Instant};
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::clock::Clock as _;
 use ottla_replica::flusher::Job;
-use ottla_replica::housekeeper::Scope;
 use ottla_replica::partition::Partition;
+use ottla_replica::scope::Scope;
+use ottla_replica::task::Task as _;
 use ottla_state::question::{Answer, Reply, Request};
 use ottla_state::{Brokers, StateError, TopicLayout};
 use rand::Rng;
@@ -282,7 +283,7 @@ impl States {
         let (replicas, cleaner) = (&broker.replicas, &broker.replicas.cleaner);
         if rng.random_ratio(1, 3) {
             let topic = rng.random_range(0..2);
-            let _ = cleaner.compact_topic(replicas, TOPICS[topic]);
+            let _ = cleaner.compact_topic(TOPICS[topic]);
             // Such a round syncs first, and would remove unseen what that commits.
             for own in (0..PARTITIONS).filter_map(|index| replica(seat, (topic, index))) {
                 replicas.flush.run(Job::Checkpoint(own));
@@ -290,7 +291,10 @@ impl States {
             self.truth.observe(&self.world)?;
         }
         let before = cleaner.sample().rounds;
-        cleaner.run(replicas, &Scope::All, &mut |_| true);
+        broker
+            .replicas
+            .cleaner_task(Scope::All)
+            .run(&crate::node::At(broker.clock.now()));
         self.compacted_ms = self.world.clock.wall_ms();
         self.world
             .note(format!("broker {} compacts", broker.node_id));

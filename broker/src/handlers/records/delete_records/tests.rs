@@ -11,7 +11,6 @@ use ottla_protocol::messages::{
     DeleteRecordsRequest, DeleteTopicsRequest, ListOffsetsRequest, StrBytes, TopicName,
 };
 use ottla_protocol::types::{Offset, TopicPartition};
-use ottla_replica::housekeeper;
 use ottla_storage::checkpoint::{LOG_START_OFFSETS, PartitionOffsets, read_offsets};
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, Operation};
 
@@ -187,6 +186,6 @@ fn an_offline_partition_keeps_its_log_start() {
             .unwrap()
             .is_offline()
     );
-    housekeeper::write_files(&broker.replicas).unwrap();
+    broker.write_checkpoints();
     assert_eq!(on_disk(&broker).len(), 1);
 }

@@ -127,9 +127,7 @@ impl Produce {
         }
         let _ = wait.finish();
         let replicas = &self.broker.replicas;
-        replicas
-            .log_starts
-            .write_soon(replicas, dirs, Arc::clone(waiter))
+        replicas.log_starts.write_soon(dirs, Arc::clone(waiter))
     }
 
     fn obey(&self, task: Task) -> Result<(Appended, bool), PartitionError> {
@@ -138,11 +136,13 @@ impl Produce {
         match task.order {
             Order::TellEnd => Ok((partition.promise_end(false)?, false)),
             Order::TellEndIfReleased => {
-                partition.abort_foreign_transactions(flush, times);
+                flush.arrange_replicated(&partition, partition.abort_foreign_transactions(times));
                 Ok((partition.promise_end(true)?, false))
             }
             Order::Append(at) => {
-                partition.append_stretch(Stretch::check(at, task.batches, times.1)?, flush, times)
+                let stretch = Stretch::check(at, task.batches, times.1)?;
+                let arrange = |done| flush.arrange_replicated(&partition, done);
+                partition.append_stretch(stretch, arrange, times)
             }
         }
     }

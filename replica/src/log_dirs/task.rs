@@ -1,0 +1,43 @@
+//! The tasks that belong to one log directory.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::LogDir;
+use super::watchdog::PROBE_INTERVAL;
+use crate::metadata::MetadataCache;
+use crate::task::{Executor, Notifier, Task};
+
+/// Runs the disk work that metadata changes queue for a directory. There is at most one for each
+/// directory. Without it, whoever applies the metadata does that work.
+pub struct DiskQueueTask {
+    pub(crate) dir: Arc<LogDir>,
+    pub(crate) notifier: Arc<Notifier>,
+}
+
+impl Task for DiskQueueTask {
+    fn run(&mut self, _: &dyn Executor) -> Option<Instant> {
+        while self.dir.errands.run_one() {}
+        None
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(Arc::clone(&self.notifier))
+    }
+}
+
+/// Finds out whether a directory's disk hangs, while another broker could take over.
+pub struct DiskProbeTask {
+    pub(crate) dir: Arc<LogDir>,
+    pub(crate) metadata: Arc<MetadataCache>,
+}
+
+impl Task for DiskProbeTask {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        let has_other_brokers = self.metadata.image().brokers.iter().nth(1).is_some();
+        if has_other_brokers && self.dir.is_online() {
+            self.dir.probe(executor.now());
+        }
+        Some(executor.now() + PROBE_INTERVAL)
+    }
+}

@@ -1,0 +1,62 @@
+//! The last steps of a clean shutdown, after the logs were closed.
+
+use std::sync::Arc;
+
+use ottla_controller::record::BrokerEpoch;
+use ottla_storage::checkpoint::CheckpointError;
+use ottla_storage::layout::{self, LayoutError};
+
+use crate::checkpoints;
+use crate::log_dirs::LogDir;
+use crate::manager::ReplicaManager;
+use crate::scope::Scope;
+use crate::trust::Trust;
+
+/// What the controller calls a broker that never registered.
+const NEVER_REGISTERED: BrokerEpoch = BrokerEpoch(-1);
+
+/// A clean shutdown did not succeed; the next start checks the logs as after a crash.
+#[derive(Debug, thiserror::Error)]
+pub enum StopError {
+    #[error("{failed} logs could not be closed; the next start will check them")]
+    Logs { failed: usize },
+    #[error("the checkpoints could not be written: {0}")]
+    Checkpoint(#[from] CheckpointError),
+    #[error("the journal could not be emptied; the next start will replay it: {0}")]
+    Journal(#[source] std::io::Error),
+    #[error("the marker of a clean shutdown could not be written: {0}")]
+    Marker(#[from] LayoutError),
+    #[error(
+        "log directory {path} could not be closed: its disk hangs; the next start will check it"
+    )]
+    Hung { path: Arc<str> },
+}
+
+/// The end of a clean shutdown, after all logs were closed and so many of them `failed`: the
+/// checkpoint files, and in each directory whose logs are all closed the marker that lets the next
+/// start trust it.
+pub fn finish(replicas: &ReplicaManager, failed: usize) -> Result<(), StopError> {
+    let online = replicas.log_dirs.online();
+    let finished: Vec<_> = online.map(|dir| finish_dir(replicas, dir)).collect();
+    finished.into_iter().collect::<Result<(), _>>()?;
+    match failed {
+        0 => Ok(()),
+        failed => Err(StopError::Logs { failed }),
+    }
+}
+
+/// The same for one directory.
+pub fn finish_dir(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> Result<(), StopError> {
+    let image = replicas.metadata.image();
+    let registered = image.brokers.get(replicas.node_id);
+    let epoch = registered.map_or(NEVER_REGISTERED, |registered| registered.epoch);
+    dir.journal.close().map_err(StopError::Journal)?;
+    checkpoints::write(&replicas.partitions, &replicas.log_starts, dir)?;
+    // A log that is not proven current must not be so for the next start.
+    checkpoints::clear_suspect(&replicas.partitions, dir);
+    let partitions = replicas.logs(Scope::One(Arc::clone(dir))).partitions();
+    if dir.is_clean() && partitions.iter().all(|one| one.trust() == Trust::Proven) {
+        layout::write_clean_shutdown(&*dir.disk, epoch.0)?;
+    }
+    Ok(())
+}
