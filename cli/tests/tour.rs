@@ -4,6 +4,9 @@
 //! Lines that begin with `$ ` are run by one shell against a fresh `ottla dev`; the lines below
 //! them must come out, where `...` is any text. Another block is a file whose name its first line
 //! says; `py` is the environment of Python that `scripts/clients` makes.
+//!
+//! A command that ends in `# fails` must exit with an error. A line `<!-- test: COMMAND -->`
+//! between two blocks is a step that readers do not see, such as a wait; it must print nothing.
 
 use ottla_testkit::needs::{
     CURL, JQ, KCAT, Need, OPENSSL, PROMETHEUS, PYTHON_CLIENTS, SQLITE, have,
@@ -49,6 +52,8 @@ fn tour() -> Vec<Step> {
 }
 
 fn steps(page: &str) -> Vec<Step> {
+    let hidden = Regex::new("(?m)^<!-- test: (.*) -->$").unwrap();
+    let page = hidden.replace_all(page, "```console\n$$ ${1}\n```");
     let mut steps = Vec::new();
     for block in page.split("```").skip(1).step_by(2) {
         let (language, text) = block.split_once('\n').unwrap();
@@ -191,7 +196,8 @@ fn execute(steps: &[Step]) {
     for (n, step) in steps.iter().enumerate() {
         script += &match step {
             Step::Shell(line, _) => {
-                format!("{{ {line}\n}} >{n}.out 2>{n}.err || exit\n: >{n}.ok\n")
+                let not = if line.ends_with("# fails") { "! " } else { "" };
+                format!("{{ {not}{line}\n}} >{n}.out 2>{n}.err || exit\n: >{n}.ok\n")
             }
             Step::Program(name, text) => format!("cat >{name} <<'END'\n{text}END\n"),
         };
