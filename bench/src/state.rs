@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::cluster::{Access, ClientOptions, Cluster};
-use ottla_client::fault::Fault;
+use ottla_client::error::Error;
 use ottla_client::state::Remote;
 use ottla_state::question::Via;
 use ottla_state::topic::{Moment, delete_snapshots, take_snapshots};
@@ -116,7 +116,7 @@ fn ask<T>(
 ) -> Result<(T, f64)> {
     let began = Instant::now();
     let mut cluster = connect(bootstrap)?;
-    let found = work(&mut Remote::new(&mut cluster)).map_err(Fault::from)?;
+    let found = work(&mut Remote::new(&mut cluster)).map_err(Error::from)?;
     Ok((found, began.elapsed().as_secs_f64()))
 }
 
@@ -154,7 +154,7 @@ fn beside_digests<T>(bootstrap: &str, work: impl FnOnce() -> Result<T>) -> Resul
         while !is_over.load(Relaxed) {
             match digest(&mut brokers) {
                 Ok(_) | Err(StateError::GivenUp) => {}
-                Err(error) => return Err(Fault::from(error).into()),
+                Err(error) => return Err(Error::from(error).into()),
             }
         }
         Ok(())

@@ -14,10 +14,11 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use ottla_client::cluster::{ClientOptions, Cluster};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::Error;
 use ottla_client::values::{duration, key_value};
 use ottla_config::load::{Entry, Providers, read_properties};
 
+use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, Origin};
 use crate::output::{OutputFormat, OutputParser, say};
 use crate::profiles::Profile;
@@ -80,7 +81,7 @@ pub(crate) struct ClientArgs {
 
 impl ClientArgs {
     pub(crate) fn connect(&self) -> Outcome<Cluster> {
-        Cluster::connect(self.options()?)
+        Ok(Cluster::connect(self.options()?)?)
     }
 
     /// A profile that is typed is meant, whatever address the environment has.
@@ -365,20 +366,22 @@ pub(crate) fn client_options(properties: &Properties, timeout: Duration) -> Outc
 }
 
 /// As Kafka reads them, which passes over empty ones and the name of a listener in front.
-pub(crate) fn addresses(bootstrap: &str) -> Outcome<Vec<String>> {
+pub(crate) fn addresses(bootstrap: &str) -> Result<Vec<String>, Error> {
     let addresses = bootstrap.split(',').map(str::trim);
     let addresses = addresses.filter(|address| !address.is_empty());
     let addresses =
         addresses.map(|address| address.split_once("://").map_or(address, |(_, rest)| rest));
-    let addresses: Vec<String> = addresses.map(with_port).collect::<Outcome<_>>()?;
+    let addresses: Vec<String> = addresses.map(with_port).collect::<Result<_, _>>()?;
     if addresses.is_empty() {
-        return Err(Fault::usage("no bootstrap server was given").hint("name one as host:port"));
+        return Err(
+            Error::invalid_input("no bootstrap server was given").hint("name one as host:port")
+        );
     }
     Ok(addresses)
 }
 
 /// `host:port`; 9092 where no port is given.
-fn with_port(address: &str) -> Outcome<String> {
+fn with_port(address: &str) -> Result<String, Error> {
     let port = match address.rsplit_once(':') {
         // The colons of an IPv6 address are inside of brackets.
         Some((host, port)) if !port.ends_with(']') && !host.is_empty() => port,
@@ -389,7 +392,7 @@ fn with_port(address: &str) -> Outcome<String> {
     match port.parse::<u16>() {
         Ok(1..) => Ok(address.to_owned()),
         _ => Err(
-            Fault::usage(format!("\"{address}\" is no address of a broker"))
+            Error::invalid_input(format!("\"{address}\" is no address of a broker"))
                 .hint("write host:port, several separated by commas"),
         ),
     }

@@ -31,11 +31,11 @@ pub(crate) mod transact;
 pub(crate) mod transaction;
 pub(crate) mod user;
 
-use ottla_client::fault::{Exit, Fault, Outcome};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use regex::Regex;
 
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::confirmed;
 
 /// What was typed in any case, as it is written in `known`.
@@ -59,7 +59,8 @@ pub(crate) fn whole_names(expressions: &[String]) -> Outcome<impl Fn(&str) -> bo
 }
 
 /// The first failure; where others succeeded, the exit code says that it was partial.
-pub(crate) fn first_of(mut failures: Vec<Fault>, total: usize) -> Outcome {
+pub(crate) fn first_of(failures: Vec<impl Into<Fault>>, total: usize) -> Outcome {
+    let mut failures: Vec<Fault> = failures.into_iter().map(Into::into).collect();
     let failed = failures.len();
     if failed == 0 {
         return Ok(());

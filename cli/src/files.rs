@@ -4,8 +4,9 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::text::as_utf8;
+
+use crate::fault::{Exit, Fault, Outcome};
 
 /// Far more than a list of topics or offsets takes: a larger file was named by mistake.
 const TEXT_BYTES_MAX: u64 = 64 << 20;

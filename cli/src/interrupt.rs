@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ottla_client::fault::{Exit, Fault, Outcome};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 
 const TOLD_AFTER: Duration = Duration::from_secs(1);

@@ -5,6 +5,7 @@
 
 mod arguments;
 mod commands;
+mod fault;
 mod files;
 mod http;
 mod interrupt;
@@ -18,7 +19,6 @@ mod tips;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use ottla_client::fault::{Fault, Outcome};
 
 use arguments::ClientArgs;
 use commands::{
@@ -28,6 +28,8 @@ use commands::{
 };
 use output::{OutputFormat, all_written, say, say_as_it_is};
 use registry::decoding::all_decoded;
+
+use fault::{Fault, Outcome};
 
 /// A Kafka wire-protocol compatible, distributed commit log.
 #[derive(Debug, Parser)]

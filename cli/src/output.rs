@@ -13,9 +13,9 @@ use std::sync::OnceLock;
 use clap::ValueEnum;
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use serde_json::{Map, Value};
 
+use crate::fault::{Exit, Fault, Outcome};
 use crate::tips::runnable;
 
 pub(crate) const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ottla_client::fault::{Exit, Fault, Outcome};
 use serde::{Deserialize, Serialize};
 
+use crate::fault::{Exit, Fault, Outcome};
 use crate::files::{not_made, read_text};
 
 const PROJECT_FILE: &str = ".ottla.toml";

@@ -7,10 +7,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use ottla_client::fault::{Fault, Outcome};
 use ottla_client::record::decoded::Shown;
 use ottla_client::record::{Record, Text, put_json};
 use ottla_client::values::show_time;
+
+use crate::fault::{Fault, Outcome};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Field {

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::{Content, Reference, Registered};
 use ottla_schema::{Referenced, Schema};
@@ -19,6 +18,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::arguments::{ClientArgs, Properties, client_options};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, Site, basic, bearer};
 use named::{Named, Subject};
 

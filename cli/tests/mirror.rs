@@ -9,8 +9,8 @@ use bytes::Bytes;
 use ottla_client::cluster::offsets::{At, Leaders};
 use ottla_client::cluster::{Access, ClientOptions, Cluster, str_bytes, topic_name};
 use ottla_client::configuration::{Resource, change};
-use ottla_client::fault::Outcome;
-use ottla_client::mirror::{Limits, MIRROR_OF, Stretch, may_pass};
+use ottla_client::error::{Outcome, Reason};
+use ottla_client::mirror::{Limits, MIRROR_OF, Stretch};
 use ottla_protocol::messages as api;
 use ottla_protocol::{BatchBuilder, LeaderEpoch, Offset, ProducerId};
 use ottla_storage::log::{Heritage, Marker, Span};
@@ -168,7 +168,7 @@ impl Topic {
                 ..stretch.clone()
             });
             written
-                .inspect_err(|fault| assert!(may_pass(fault), "{fault}"))
+                .inspect_err(|fault| assert!(fault.is_retriable(), "{fault}"))
                 .ok()
         });
     }
@@ -269,8 +269,8 @@ fn a_mirror_keeps_offsets_and_bytes_and_its_release_frees_the_producer_ids() {
     assert_eq!((first.commit(1), first.commit(3)), (0, 0));
     assert_eq!(first.committed(), "0 1 5 6 7 8 0 1 0 1");
     assert_eq!(
-        first.try_write(stretch(19, 20, &[])).unwrap_err().id,
-        "E2005"
+        first.try_write(stretch(19, 20, &[])).unwrap_err().reason,
+        Reason::MirrorWriteRefused
     );
 
     // A failover, and the way back.
@@ -341,13 +341,16 @@ fn what_is_no_stretch_of_this_log_is_refused_whole() {
     ] {
         let fault = topic.try_write(bad).unwrap_err();
         assert!(fault.to_string().contains(why), "{fault}");
-        assert_eq!((may_pass(&fault), topic.end()), (why == "ends at 2", 2));
+        assert_eq!((fault.is_retriable(), topic.end()), (why == "ends at 2", 2));
     }
-    assert_eq!(topic.fetch(3).unwrap_err().id, "E2003");
+    assert_eq!(
+        topic.fetch(3).unwrap_err().reason,
+        Reason::SourceEndsEarlier
+    );
     topic.write(stretch(2, 6, &[batch(2, 1, 0), batch(4, 3, 0)]));
     assert_eq!(
-        topic.try_write(Stretch::lost(6, 7)).unwrap_err().id,
-        "E2005"
+        topic.try_write(Stretch::lost(6, 7)).unwrap_err().reason,
+        Reason::MirrorWriteRefused
     );
 }
 
@@ -385,15 +388,18 @@ fn an_answer_gives_its_whole_sound_batches_and_then_names_what_follows() {
         let stretch = Stretch::of_answer(&At::default(), from, data);
         stretch
             .map(|one| (one.end, one.headers().count()))
-            .map_err(|fault| fault.id)
+            .map_err(|fault| fault.reason)
     };
     for len in 0..batch(4, 2, 0).len() {
         assert_eq!(end_of(3, batch(4, 2, 0).slice(..len)), Ok((4, 1)));
     }
     assert_eq!(end_of(0, batch(6, 2, 0)), Ok((4, 2)));
     assert_eq!(end_of(0, changed(70, 0xff)), Ok((4, 2)));
-    assert_eq!(end_of(4, changed(70, 0xff)), Err("E2001"));
-    assert_eq!(end_of(4, changed(16, 1)), Err("E2002"));
+    assert_eq!(
+        end_of(4, changed(70, 0xff)),
+        Err(Reason::SourceBatchCorrupt)
+    );
+    assert_eq!(end_of(4, changed(16, 1)), Err(Reason::SourceFormatTooOld));
 }
 
 #[test]
@@ -469,7 +475,7 @@ fn a_full_disk_refuses_stretches_and_a_log_start_survives_kill_9() {
     let fault = topic
         .try_write(Stretch::lost(start, start + 1))
         .unwrap_err();
-    assert!(may_pass(&fault) && topic.end() == start, "{fault}");
+    assert!(fault.is_retriable() && topic.end() == start, "{fault}");
 }
 
 fn node(data: &Path, id: usize, ports: &[[u16; 2]; 3]) -> Broker {

@@ -8,7 +8,7 @@ use ottla_security::acl::{Acl, Operation, PatternType, Permission, ResourceType}
 use ottla_security::filter::ANY;
 
 use crate::cluster::{Cluster, accepted, str_bytes};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 /// The controller looks at every ACL for each filter, and does nothing else meanwhile.
 const FILTERS_MAX: usize = 100;
@@ -39,9 +39,9 @@ pub fn describe(cluster: &mut Cluster) -> Outcome<Vec<Acl>> {
         })
     });
     let mut acls = acls.collect::<Option<Vec<Acl>>>().ok_or_else(|| {
-        Fault::new(
-            "E1200",
-            Exit::Failed,
+        Error::new(
+            Reason::BrokerError,
+            ErrorKind::Other,
             "the cluster has an ACL of an unknown kind",
         )
         .hint("use the tools of that cluster's release")

@@ -22,7 +22,7 @@ pub use crate::blocking::Access;
 pub use connection::Connection;
 pub use groups::ListedGroup;
 
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 /// At most this many brokers are asked at the same time.
 const THREADS_MAX: usize = 32;
@@ -97,7 +97,7 @@ impl Cluster {
                 return Err(fault);
             }
         }
-        let none = || Fault::usage("no bootstrap server was given");
+        let none = || Error::invalid_input("no bootstrap server was given");
         self.seed.as_mut().ok_or_else(none)
     }
 
@@ -207,7 +207,7 @@ impl Cluster {
         };
         address.ok_or_else(|| {
             let what = format!("broker {node_id} is not known");
-            Fault::new("E1106", Exit::Unreachable, what)
+            Error::new(Reason::UnknownBroker, ErrorKind::Unavailable, what)
                 .why("the metadata names it, but gives no address for it")
                 .hint("the broker may be down; try again")
         })
@@ -230,7 +230,7 @@ impl Cluster {
         if !self.connections.contains_key(&node_id) {
             let address = self.reachable_at(node_id)?;
             let opened = Connection::open(address, &self.options).map_err(|fault| {
-                if fault.exit == Exit::Auth {
+                if fault.kind == ErrorKind::AccessDenied {
                     return fault;
                 }
                 fault.hint(format!(
@@ -242,7 +242,7 @@ impl Cluster {
         }
         self.connections
             .get_mut(&node_id)
-            .ok_or_else(|| Fault::usage("unreachable connection"))
+            .ok_or_else(|| Error::invalid_input("unreachable connection"))
     }
 
     /// Whether there is a broker that somebody has named. Asked after the metadata.
@@ -251,7 +251,7 @@ impl Cluster {
             return Ok(());
         }
         let what = format!("broker {node_id} is not known");
-        Err(Fault::new("E1106", Exit::NotFound, what)
+        Err(Error::new(Reason::UnknownBroker, ErrorKind::NotFound, what)
             .hint("`ottla cluster describe` shows which brokers there are"))
     }
 
@@ -280,7 +280,7 @@ impl Cluster {
             request
         })?;
         if response.error_code != 0 {
-            return Err(Fault::broker(
+            return Err(Error::broker(
                 "asking for metadata",
                 response.error_code,
                 None,
@@ -315,7 +315,7 @@ impl Cluster {
                 code => {
                     return Err(self.explained(
                         name,
-                        Fault::broker(&format!("topic \"{name}\""), code, None),
+                        Error::broker(&format!("topic \"{name}\""), code, None),
                     ));
                 }
             }
@@ -324,19 +324,19 @@ impl Cluster {
     }
 
     /// See [`ClientOptions::lacking`].
-    pub fn lacking(&self, fault: Fault, operation: &str, name: &str) -> Fault {
+    pub fn lacking(&self, fault: Error, operation: &str, name: &str) -> Error {
         self.options.lacking(fault, operation, name)
     }
 
-    pub fn unknown_topic(&mut self, name: &str) -> Fault {
+    pub fn unknown_topic(&mut self, name: &str) -> Error {
         let all = self
             .metadata(None, false)
             .map(|response| response.topics)
             .unwrap_or_default();
         let closest = closest(name, all.iter().map(name_of));
-        let fault = Fault::new(
-            "E1204",
-            Exit::NotFound,
+        let fault = Error::new(
+            Reason::UnknownTopicOrPartition,
+            ErrorKind::NotFound,
             format!("topic \"{name}\" does not exist"),
         )
         .code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
@@ -373,7 +373,7 @@ pub fn said(message: Option<&StrBytes>) -> Option<&str> {
 pub fn accepted(doing: &str, code: i16, message: Option<StrBytes>) -> Outcome {
     match (code, message) {
         (0, _) => Ok(()),
-        (_, message) => Err(Fault::broker(doing, code, said(message.as_ref()))),
+        (_, message) => Err(Error::broker(doing, code, said(message.as_ref()))),
     }
 }
 

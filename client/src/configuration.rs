@@ -6,7 +6,7 @@ use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 
 use crate::cluster::{Cluster, said, str_bytes};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome};
 
 const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
@@ -106,10 +106,10 @@ pub fn change(
         Some(refused) => {
             let doing = format!("changing {}", resource.shown());
             let message = said(refused.error_message.as_ref());
-            let mut fault = Fault::broker(&doing, refused.error_code, message);
+            let mut fault = Error::broker(&doing, refused.error_code, message);
             // Also of a key that is read-only, which Kafka calls an invalid request.
-            if fault.exit == Exit::Failed {
-                fault.exit = Exit::Usage;
+            if fault.kind == ErrorKind::Other {
+                fault.kind = ErrorKind::InvalidInput;
             }
             Err(fault)
         }
@@ -134,7 +134,7 @@ pub fn describe(
     let mut results = response.results.iter();
     match results.find(|result| result.error_code != 0) {
         None => Ok(response.results),
-        Some(refused) => Err(Fault::broker(
+        Some(refused) => Err(Error::broker(
             &format!("describing {}", resource.shown()),
             refused.error_code,
             said(refused.error_message.as_ref()),

@@ -6,16 +6,20 @@ use std::time::SystemTime;
 use ottla_state::topic::Moment;
 use ottla_state::{At, time_text};
 
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::time::{self, FORMS, When};
 
 pub fn parse(text: &str) -> Outcome<At> {
     read(text.trim()).map_err(|why| {
-        Fault::new("E1720", Exit::Usage, format!("\"{text}\" is no cut"))
-            .why(why)
-            .hint(format!(
-                "write {FORMS}, an offset for each partition (0:120,1:98), or latest"
-            ))
+        Error::new(
+            Reason::InvalidCut,
+            ErrorKind::InvalidInput,
+            format!("\"{text}\" is no cut"),
+        )
+        .why(why)
+        .hint(format!(
+            "write {FORMS}, an offset for each partition (0:120,1:98), or latest"
+        ))
     })
 }
 

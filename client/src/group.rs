@@ -8,15 +8,15 @@ pub mod view;
 use ottla_protocol::error::ErrorCode;
 
 use crate::cluster::Cluster;
-use crate::fault::{Exit, Fault};
+use crate::error::{Error, ErrorKind, Reason};
 
 /// What a coordinator's refusal means to somebody who changes a group.
-pub fn refused(cluster: &mut Cluster, group: &str, doing: &str, code: i16) -> Fault {
+pub fn refused(cluster: &mut Cluster, group: &str, doing: &str, code: i16) -> Error {
     let fault = match code {
         // A commit from outside is an unknown member's when the group has members.
-        25 | 68 | 113 => Fault::new(
-            "E1210",
-            Exit::Conflict,
+        25 | 68 | 113 => Error::new(
+            Reason::GroupNotEmpty,
+            ErrorKind::Conflict,
             format!("group \"{group}\" has members; {doing} is possible only while it is empty"),
         )
         .why(format!("the broker answered {}", error_name(code)))
@@ -24,14 +24,14 @@ pub fn refused(cluster: &mut Cluster, group: &str, doing: &str, code: i16) -> Fa
             "stop the consumers, or `ottla group remove-member {group} --all` if they are gone"
         )),
         69 => cluster.unknown_group(group),
-        86 => Fault::new(
-            "E1211",
-            Exit::Conflict,
+        86 => Error::new(
+            Reason::GroupSubscribed,
+            ErrorKind::Conflict,
             format!("group \"{group}\" reads that topic"),
         )
         .why(format!("the broker answered {}", error_name(code)))
         .hint("stop the consumers that are subscribed to it first"),
-        code => Fault::broker(&format!("{doing} of group \"{group}\""), code, None),
+        code => Error::broker(&format!("{doing} of group \"{group}\""), code, None),
     };
     fault.code(ErrorCode(code))
 }

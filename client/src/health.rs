@@ -14,7 +14,7 @@ use ottla_protocol::health::{self, Kind, Problem, Severity};
 use ottla_protocol::messages::describe_quorum_response::PartitionData;
 
 use crate::cluster::Cluster;
-use crate::fault::Outcome;
+use crate::error::Outcome;
 use partitions::{Partition, names};
 use survey::Survey;
 

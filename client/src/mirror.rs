@@ -17,11 +17,10 @@ use ottla_storage::log::{Heritage, Removals};
 pub use ottla_protocol::mirror::MIRROR_OF;
 
 use crate::cluster::offsets::{At, Leaders};
-use crate::fault::{Exit, Fault};
+use crate::error::Error;
 
 /// The last version of Fetch and of Produce that names topics.
 const VERSION_MAX: i16 = 12;
-const ENDS_ELSEWHERE: &str = "E2004";
 
 /// The offsets `from..end` of one partition, with markers and aborted records.
 #[derive(Clone, Debug, Default)]
@@ -114,13 +113,6 @@ impl Default for Limits {
     }
 }
 
-/// Whether to go on, with fresh leaders and from where the mirror ends now: a part of a stretch
-/// that failed may have been written.
-pub fn may_pass(fault: &Fault) -> bool {
-    let passes = |code: ErrorCode| code.retriable() && code != ErrorCode::CORRUPT_MESSAGE;
-    fault.exit == Exit::Unreachable || fault.id == ENDS_ELSEWHERE || fault.code.is_some_and(passes)
-}
-
 /// Broker -1 gets the partitions that have none.
 fn by_broker<'a, T>(
     brokers: &Leaders,
@@ -138,7 +130,7 @@ fn named((topic, partition): &At) -> String {
     format!("\"{topic}\" partition {partition}")
 }
 
-fn no_leader(at: &At) -> Fault {
+fn no_leader(at: &At) -> Error {
     let why = "no broker answers as its leader";
-    Fault::broker(&named(at), ErrorCode::LEADER_NOT_AVAILABLE.0, Some(why))
+    Error::broker(&named(at), ErrorCode::LEADER_NOT_AVAILABLE.0, Some(why))
 }

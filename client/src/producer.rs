@@ -1,10 +1,14 @@
-//! An idempotent producer that takes many records at once and says what became of each.
+//! The idempotent producer. It takes many records at once and says what became of each.
 //!
 //! A round sends one batch of every partition, in one request to each leader, so that they share a
-//! sync. A batch that may pass is sent again with its sequence number; one that is refused for what
-//! is in it is halved until the records at fault stand alone.
+//! sync. After a retriable error a batch is sent again with the same sequence number. A batch that
+//! is refused for its content is sent again without the bad records.
 
-use std::collections::{BTreeMap, VecDeque};
+mod delivery;
+mod limit;
+mod verdict;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -15,35 +19,24 @@ use ottla_protocol::messages as api;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::private_tags::EXPECTED_END_TAG;
 use ottla_protocol::types::ProducerId;
-use ottla_state::placement::partition_of_key;
+
+pub use delivery::{BATCH_SIZE_BYTES, DeliveryListener, Fate, can_resend};
 
 use crate::cluster::offsets::At;
 use crate::cluster::transactions::Transactions;
-use crate::cluster::{Cluster, said, topic_name};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::cluster::{Cluster, name_of, topic_name};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::record::Record;
+use crate::retry::Backoff;
 use crate::values::epoch_ms;
+use delivery::Delivery;
+use limit::BatchLimit;
+use verdict::Verdict;
 
-/// Half of what a topic takes by default.
-pub const BATCH_SIZE_BYTES: usize = 512 * 1024;
 /// Topic-name based versions only: this client does not track topic ids.
-pub const PRODUCE_VERSION_MAX: i16 = 11;
-/// Answers that speak of records, not of the partition: the others may still be written.
-pub const ABOUT_RECORDS: [ErrorCode; 4] = [
-    ErrorCode::MESSAGE_TOO_LARGE,
-    ErrorCode::RECORD_LIST_TOO_LARGE,
-    ErrorCode::INVALID_TIMESTAMP,
-    ErrorCode::INVALID_RECORD,
-];
-/// Of the answers that may pass, those that come before anything is appended.
-const BEFORE_APPEND: [ErrorCode; 3] = [
-    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-    ErrorCode::LEADER_NOT_AVAILABLE,
-    ErrorCode::NOT_ENOUGH_REPLICAS,
-];
-/// For all attempts together; longer than one may take, since a frozen leader answers none.
-const PATIENCE: Duration = Duration::from_secs(15);
-const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+const PRODUCE_VERSION_MAX: i16 = 11;
+/// Longer than one attempt may take, since a frozen leader answers none.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// New partitions of a topic are used after so long.
 const LEADERS_KEPT: Duration = Duration::from_secs(1);
 /// Brokers close idle connections, and a batch that meets a closed one has an unknown fate.
@@ -52,40 +45,29 @@ const CONNECTIONS_KEPT: Duration = Duration::from_secs(10);
 const SEQUENCES_MAX: usize = 20_000;
 const TRANSACTION_MS: i32 = 60_000;
 
-/// What became of a record.
-#[derive(Debug, Clone)]
-pub enum Fate {
-    Stored {
-        partition: i32,
-        offset: i64,
-    },
-    /// It is not in the log.
-    Refused(Arc<Fault>),
-    /// It was sent, and nobody said in time whether it is in the log.
-    Unknown(Arc<Fault>),
-}
-
-/// The batches that are still to go to one partition, each as the places of its records.
-#[derive(Default)]
-struct Queue {
-    batches: VecDeque<Vec<usize>>,
-    last_size_bytes: usize,
-    first_may_be_stored: bool,
-}
-
-/// One call of [`Producer::send`].
-struct Delivery<'a> {
-    topic: &'a str,
-    records: &'a [Record],
-    now_ms: i64,
-    give_up_at: Instant,
-    queues: BTreeMap<i32, Queue>,
-    fates: Vec<Option<Fate>>,
+pub struct ProducerConfig {
+    pub compression: Compression,
+    /// 0, 1, or -1 for all in-sync replicas.
+    pub acks: i16,
+    /// Whether a missing topic is created, where the cluster allows that.
+    pub creates_topics: bool,
+    /// The time for all attempts of one send together.
+    pub delivery_timeout: Duration,
+    /// How long a broker may wait for its replicas.
+    pub request_timeout_ms: i32,
+    /// Whether leaders are looked up again every second, or only after an error.
+    pub expires_metadata: bool,
+    /// Whether the producer gets its id itself, and a new one after it has given up a batch.
+    /// Otherwise it is idempotent only after [`Producer::init_id`] or in a transaction.
+    pub renews_id: bool,
+    /// Whether a rejected batch is split even after the timeout, or after an attempt whose result
+    /// is unknown.
+    pub always_splits: bool,
 }
 
 pub struct Producer {
-    pub compression: Compression,
-    cluster: Cluster,
+    pub config: ProducerConfig,
+    pub cluster: Cluster,
     id: Option<(ProducerId, i16)>,
     /// A batch was given up, which the next one with its sequence number would be taken for.
     needs_new_id: bool,
@@ -94,12 +76,23 @@ pub struct Producer {
     /// Of each topic's partitions; -1: none.
     leaders: BTreeMap<String, Arc<[i32]>>,
     leaders_since: Instant,
+    last_send: Instant,
+    batch_limit: Option<BatchLimit>,
 }
 
 impl Producer {
     pub fn new(cluster: Cluster) -> Producer {
         Producer {
-            compression: Compression::None,
+            config: ProducerConfig {
+                compression: Compression::None,
+                acks: -1,
+                creates_topics: true,
+                delivery_timeout: DELIVERY_TIMEOUT,
+                request_timeout_ms: cluster.timeout_ms() / 2,
+                expires_metadata: true,
+                renews_id: true,
+                always_splits: false,
+            },
             cluster,
             id: None,
             needs_new_id: true,
@@ -107,23 +100,52 @@ impl Producer {
             sequences: BTreeMap::new(),
             leaders: BTreeMap::new(),
             leaders_since: Instant::now(),
+            last_send: Instant::now(),
+            batch_limit: None,
         }
     }
 
     /// All that it sends is one transaction, which is aborted unless it ends within `timeout_ms`.
-    pub fn transactional(mut cluster: Cluster, id: &str, timeout_ms: i32) -> Outcome<Producer> {
-        let transaction = Transactions::start(&mut cluster, id, timeout_ms)?;
-        Ok(Producer {
-            id: Some((transaction.producer_id, transaction.epoch)),
-            needs_new_id: false,
-            transaction: Some(transaction),
-            ..Producer::new(cluster)
-        })
+    pub fn transactional(cluster: Cluster, id: &str, timeout_ms: i32) -> Outcome<Producer> {
+        let mut producer = Producer::new(cluster);
+        producer.init_transactions(id, timeout_ms)?;
+        Ok(producer)
     }
 
-    pub fn end_transaction(mut self, commit: bool) -> Outcome {
-        let end = |mut open: Transactions| open.end(&mut self.cluster, commit);
-        self.transaction.map_or(Ok(()), end)
+    /// Gets a new producer id, with which all sequence numbers begin at 0.
+    pub fn init_id(&mut self) -> Outcome {
+        self.id = Some(self.cluster.new_producer_id()?);
+        self.sequences.clear();
+        self.needs_new_id = false;
+        Ok(())
+    }
+
+    /// Makes the producer transactional. It must not have sent anything yet.
+    pub fn init_transactions(&mut self, id: &str, timeout_ms: i32) -> Outcome {
+        let transaction = Transactions::start(&mut self.cluster, id, timeout_ms)?;
+        self.id = Some((transaction.producer_id, transaction.epoch));
+        self.transaction = Some(transaction);
+        self.config.renews_id = false;
+        Ok(())
+    }
+
+    pub fn send_offsets_to_transaction(
+        &mut self,
+        group: &str,
+        offsets: &BTreeMap<At, i64>,
+    ) -> Outcome {
+        match &mut self.transaction {
+            Some(open) => open.commit_offsets(&mut self.cluster, group, offsets),
+            None => Ok(()),
+        }
+    }
+
+    /// Commits or aborts what was sent. The next send begins another transaction.
+    pub fn end_transaction(&mut self, commit: bool) -> Outcome {
+        match &mut self.transaction {
+            Some(open) => open.end(&mut self.cluster, commit),
+            None => Ok(()),
+        }
     }
 
     /// Sends the records in one transaction: readers of committed records see all or none. With an
@@ -138,7 +160,7 @@ impl Producer {
         let sent = producer.send(topic, records).and_then(|fates| {
             for fate in &fates {
                 if let Fate::Refused(fault) | Fate::Unknown(fault) = fate {
-                    return Err(Fault::clone(fault));
+                    return Err(Error::clone(fault));
                 }
             }
             Ok(fates)
@@ -147,24 +169,37 @@ impl Producer {
             // An abort that fails is made up for by the timeout, or by the next one with this id.
             (_, Err(fault)) => Err(fault),
             (Ok(()), fates) => fates,
-            (Err(fault), _) if fault.exit == Exit::Conflict => Err(fault),
+            (Err(fault), _) if fault.kind == ErrorKind::Conflict => Err(fault),
             (Err(fault), _) => Ok(vec![Fate::Unknown(Arc::new(fault)); records.len()]),
         }
     }
 
-    /// The fate of each record, with `acks=all`. With an error nothing was sent.
+    /// Returns what became of each record. With an error nothing was sent.
     pub fn send(&mut self, topic: &str, records: &[Record]) -> Outcome<Vec<Fate>> {
-        let give_up_at = Instant::now() + PATIENCE;
-        if self.leaders_since.elapsed() > CONNECTIONS_KEPT {
+        self.send_to(topic, None, records, &mut ())
+    }
+
+    /// Like [`Producer::send`], with a listener. All records go to `partition`, if one is given.
+    pub fn send_to(
+        &mut self,
+        topic: &str,
+        partition: Option<i32>,
+        records: &[Record],
+        listener: &mut dyn DeliveryListener,
+    ) -> Outcome<Vec<Fate>> {
+        let mut backoff = Backoff::within(self.config.delivery_timeout);
+        if std::mem::replace(&mut self.last_send, Instant::now()).elapsed() > CONNECTIONS_KEPT {
             self.cluster.hang_up();
         }
-        let mut leaders = patiently(give_up_at, || self.leaders_of(topic))?;
-        if self.needs_new_id || self.sequences.len() > SEQUENCES_MAX {
-            self.id = Some(patiently(give_up_at, || self.cluster.new_producer_id())?);
-            self.sequences.clear();
-            self.needs_new_id = false;
+        let mut leaders = backoff
+            .clone()
+            .retry(Error::is_unavailable, || self.leaders_of(topic))?;
+        if self.config.renews_id && (self.needs_new_id || self.sequences.len() > SEQUENCES_MAX) {
+            backoff
+                .clone()
+                .retry(Error::is_unavailable, || self.init_id())?;
         }
-        let mut delivery = Delivery::plan(topic, records, &leaders, give_up_at);
+        let mut delivery = Delivery::plan(topic, partition, records, &leaders, listener);
         if let Some(transaction) = &mut self.transaction {
             for partition in delivery.queues.keys() {
                 transaction.add(&mut self.cluster, &(topic.to_owned(), *partition))?;
@@ -178,34 +213,88 @@ impl Producer {
             }
             let mut must_wait = false;
             for (leader, partitions) in by_leader {
-                let answer = self.ask(leader, &partitions, &delivery);
-                for partition in partitions {
-                    let verdict = verdict(&answer, topic, partition);
-                    must_wait |= !self.settle(&mut delivery, partition, verdict);
+                for (partition, verdict) in self.send_first_batches(leader, &partitions, &delivery)
+                {
+                    must_wait |=
+                        self.settle(&mut delivery, partition, verdict, backoff.is_expired());
                 }
             }
+            delivery.queues.retain(|_, queue| !queue.batches.is_empty());
             if must_wait {
-                std::thread::sleep(RETRY_BACKOFF);
+                backoff.wait();
                 self.leaders.clear();
+                // A broker that restarts is unreachable for a moment, so the old leaders are kept.
                 leaders = self.leaders_of(topic).unwrap_or(leaders);
+                if !self.config.expires_metadata {
+                    self.leaders.insert(topic.to_owned(), Arc::clone(&leaders));
+                }
             }
         }
-        let known = |fate: Option<Fate>| fate.expect("a record leaves its queue with a fate");
-        Ok(delivery.fates.into_iter().map(known).collect())
+        Ok(delivery.into_fates())
+    }
+
+    /// Waits until the topic exists and every partition has a leader. After the timeout, one
+    /// leader is enough. Returns the number of partitions.
+    pub fn wait_for_leaders(&mut self, topic: &str) -> Outcome<i32> {
+        let mut backoff = Backoff::within(self.cluster.timeout());
+        let creates = self.config.creates_topics;
+        loop {
+            let topics = self
+                .cluster
+                .metadata(Some(&[topic.to_owned()]), creates)?
+                .topics;
+            let Some(mut found) = topics.into_iter().find(|one| name_of(one) == topic) else {
+                return Err(self.cluster.unknown_topic(topic));
+            };
+            found.partitions.sort_by_key(|one| one.partition_index);
+            let leaders: Arc<[i32]> = found.partitions.iter().map(|one| one.leader_id.0).collect();
+            let led = leaders.iter().filter(|leader| **leader >= 0).count();
+            let is_late = backoff.is_expired();
+            let code = match ErrorCode(found.error_code) {
+                ErrorCode::NONE if led > 0 && (led == leaders.len() || is_late) => {
+                    self.leaders.insert(topic.to_owned(), leaders);
+                    return Ok(found.partitions.len() as i32);
+                }
+                ErrorCode::NONE => ErrorCode::LEADER_NOT_AVAILABLE,
+                code => code,
+            };
+            if code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
+                if is_late || !creates || !self.cluster.makes_missing_topics() {
+                    return Err(self.cluster.unknown_topic(topic));
+                }
+            } else if is_late || code != ErrorCode::LEADER_NOT_AVAILABLE {
+                return Err(Error::broker(&format!("topic \"{topic}\""), code.0, None));
+            }
+            backoff.wait();
+        }
+    }
+
+    /// From now on the producer itself rejects batches that are too large for `topic` or its
+    /// broker. Returns the limit in bytes, if the cluster shows it.
+    pub fn limit_batches_to(&mut self, topic: &str) -> Option<usize> {
+        let leader = *self
+            .leaders_of(topic)
+            .ok()?
+            .iter()
+            .find(|leader| **leader >= 0)?;
+        self.batch_limit = BatchLimit::fetch(&mut self.cluster, topic, leader);
+        self.batch_limit.as_ref().map(|limit| limit.size_bytes)
     }
 
     /// A topic that does not exist is made, where the cluster does that.
     fn leaders_of(&mut self, topic: &str) -> Outcome<Arc<[i32]>> {
-        if self.leaders_since.elapsed() > LEADERS_KEPT {
+        if self.config.expires_metadata && self.leaders_since.elapsed() > LEADERS_KEPT {
             self.leaders.clear();
             self.leaders_since = Instant::now();
         }
         if let Some(known) = self.leaders.get(topic) {
             return Ok(Arc::clone(known));
         }
-        let response = self.cluster.metadata(Some(&[topic.to_owned()]), true)?;
+        let response = self
+            .cluster
+            .metadata(Some(&[topic.to_owned()]), self.config.creates_topics)?;
         let mut told = response.topics.into_iter().next().unwrap_or_default();
-        let refused = |code: ErrorCode| Fault::broker(&format!("topic \"{topic}\""), code.0, None);
+        let refused = |code: ErrorCode| Error::broker(&format!("topic \"{topic}\""), code.0, None);
         match ErrorCode(told.error_code) {
             _ if told.is_internal => {
                 let why = "only the cluster itself writes to it";
@@ -226,203 +315,148 @@ impl Producer {
         Ok(leaders)
     }
 
-    /// Sends the first batch of each of these partitions.
-    fn ask(
+    /// Sends the first batch of each of these partitions in one request.
+    fn send_first_batches(
         &mut self,
         leader: i32,
         partitions: &[i32],
         delivery: &Delivery<'_>,
-    ) -> Outcome<api::ProduceResponse> {
-        let no_leader =
-            |why: &str| Fault::broker("producing", ErrorCode::LEADER_NOT_AVAILABLE.0, Some(why));
-        if leader < 0 {
-            return Err(no_leader("the partition has no leader"));
+    ) -> Vec<(i32, Verdict)> {
+        let topic = delivery.topic;
+        let mut verdicts = Vec::new();
+        let mut data = TopicProduceData::default().with_name(topic_name(topic));
+        for &partition in partitions {
+            match self.first_batch(delivery, partition) {
+                Err(verdict) => verdicts.push((partition, *verdict)),
+                Ok(_) if leader < 0 => {
+                    let what = format!("partition {partition} of \"{topic}\" has no leader");
+                    let error = Error::new(Reason::NoLeader, ErrorKind::Unavailable, what);
+                    verdicts.push((partition, Verdict::NotSent(error)));
+                }
+                Ok(batch) => {
+                    let one = PartitionProduceData::default().with_index(partition);
+                    data.partition_data.push(one.with_records(Some(batch)));
+                }
+            }
         }
-        self.cluster
-            .connection(leader)
-            .map_err(|fault| no_leader(&fault.what))?;
-        let mut data = TopicProduceData::default().with_name(topic_name(delivery.topic));
-        for partition in partitions {
-            let batch = self.first_batch(delivery, *partition)?;
-            let one = PartitionProduceData::default().with_index(*partition);
-            data.partition_data.push(one.with_records(Some(batch)));
+        let sent = Vec::from_iter(data.partition_data.iter().map(|one| one.index));
+        if sent.is_empty() {
+            return verdicts;
         }
         let request = api::ProduceRequest::default()
-            .with_acks(-1)
+            .with_acks(self.config.acks)
             .with_transactional_id(self.transaction.as_ref().map(Transactions::wire_id))
-            .with_timeout_ms(self.cluster.timeout_ms() / 2)
+            .with_timeout_ms(self.config.request_timeout_ms)
             .with_topic_data(vec![data]);
-        self.cluster
-            .on_broker(leader, PRODUCE_VERSION_MAX, |_version| request)
+        let connected = self.cluster.connection(leader).map(|_| ());
+        let exchanged = connected.map(|()| self.exchange(leader, &request));
+        verdicts.extend(sent.into_iter().map(|partition| {
+            let verdict = match &exchanged {
+                Ok(Ok(Some(response))) => Verdict::of(response, topic, partition),
+                Ok(Ok(None)) => Verdict::Stored(-1),
+                Ok(Err(error)) => Verdict::Failed(error.clone()),
+                Err(error) => Verdict::NotSent(error.clone()),
+            };
+            (partition, verdict)
+        }));
+        verdicts
     }
 
-    fn first_batch(&self, delivery: &Delivery<'_>, partition: i32) -> Outcome<Bytes> {
-        let (id, epoch) = self.id.expect("a delivery begins with an id");
-        let sequence = self.sequences.get(&(delivery.topic.to_owned(), partition));
-        let mut batch = BatchBuilder::new()
-            .compression(self.compression)
-            .producer(id, epoch, sequence.copied().unwrap_or(0))
-            .transactional(self.transaction.is_some());
-        for place in &delivery.queues[&partition].batches[0] {
-            delivery.records[*place].append_to(&mut batch, delivery.now_ms);
+    /// With `acks=0` there is no response.
+    fn exchange(
+        &mut self,
+        leader: i32,
+        request: &api::ProduceRequest,
+    ) -> Outcome<Option<api::ProduceResponse>> {
+        self.cluster.on_connection(leader, |connection| {
+            let version = connection.version_of::<api::ProduceRequest>(PRODUCE_VERSION_MAX)?;
+            if request.acks == 0 {
+                return connection.tell(version, request).map(|()| None);
+            }
+            connection.call(version, request).map(Some)
+        })
+    }
+
+    fn first_batch(&self, delivery: &Delivery<'_>, partition: i32) -> Result<Bytes, Box<Verdict>> {
+        let mut batch = BatchBuilder::new().compression(self.config.compression);
+        if let Some((id, epoch)) = self.id {
+            let sequence = self.sequences.get(&(delivery.topic.to_owned(), partition));
+            batch = batch
+                .producer(id, epoch, sequence.copied().unwrap_or(0))
+                .transactional(self.transaction.is_some());
         }
-        built(&batch)
+        for index in &delivery.queues[&partition].batches[0] {
+            delivery.records[*index].append_to(&mut batch, delivery.now_ms);
+        }
+        let batch = built(&batch).map_err(Verdict::Failed)?;
+        match self
+            .batch_limit
+            .as_ref()
+            .and_then(|limit| limit.violation(batch.len()))
+        {
+            Some(why) => Err(Verdict::too_large(delivery.topic, partition, why).into()),
+            None => Ok(batch),
+        }
     }
 
-    /// Takes the verdict on a partition's first batch; false: it is to be sent again in a moment.
+    /// Applies the verdict on a partition's first batch. Returns whether that batch is to be sent
+    /// again after a delay.
     fn settle(
         &mut self,
         delivery: &mut Delivery<'_>,
         partition: i32,
-        verdict: Outcome<i64>,
+        verdict: Verdict,
+        is_late: bool,
     ) -> bool {
-        let queue = delivery.queues.get_mut(&partition).expect("it was sent");
-        let mut batch = queue.batches.pop_front().expect("no queue is empty");
-        let is_late = Instant::now() >= delivery.give_up_at;
-        match verdict {
-            Ok(base_offset) => {
+        let is_safe_to_split = !delivery.queues[&partition].first_may_be_stored && !is_late;
+        let was_sent = !matches!(verdict, Verdict::NotSent(_));
+        let mut error = match verdict {
+            Verdict::Stored(base_offset) => {
+                let count = delivery.stored(partition, base_offset);
                 let at = (delivery.topic.to_owned(), partition);
                 let sequence = self.sequences.entry(at).or_default();
-                *sequence = sequence_after(*sequence, batch.len());
-                for (offset, place) in (base_offset..).zip(batch) {
-                    delivery.fates[place] = Some(Fate::Stored { partition, offset });
-                }
-                queue.first_may_be_stored = false;
+                *sequence = sequence_after(*sequence, count);
+                return false;
             }
-            Err(fault)
-                if is_among(&fault, &ABOUT_RECORDS) && !queue.first_may_be_stored && !is_late =>
-            {
-                match batch[..] {
-                    [place] => delivery.fates[place] = Some(Fate::Refused(Arc::new(fault))),
-                    _ => {
-                        queue.batches.push_front(batch.split_off(batch.len() / 2));
-                        queue.batches.push_front(batch);
-                    }
-                }
+            Verdict::Rejected(rejection) if is_safe_to_split || self.config.always_splits => {
+                delivery.split(partition, &rejection);
+                return false;
             }
-            Err(fault) => {
-                let may_pass = fault
-                    .code
-                    .map_or(fault.exit == Exit::Unreachable, ErrorCode::retriable);
-                queue.first_may_be_stored |= may_pass && !is_among(&fault, &BEFORE_APPEND);
-                if may_pass && !is_late {
-                    queue.batches.push_front(batch);
-                    return false;
-                }
-                self.needs_new_id = true;
-                let fault = Arc::new(fault);
-                for place in queue.batches.drain(..).flatten() {
-                    delivery.fates[place] = Some(Fate::Refused(Arc::clone(&fault)));
-                }
-                let fate = match queue.first_may_be_stored {
-                    true => Fate::Unknown(fault),
-                    false => Fate::Refused(fault),
-                };
-                for place in batch {
-                    delivery.fates[place] = Some(fate.clone());
-                }
-            }
-        }
-        if queue.batches.is_empty() {
-            delivery.queues.remove(&partition);
-        }
-        true
-    }
-}
-
-impl<'a> Delivery<'a> {
-    fn plan(topic: &'a str, records: &'a [Record], leaders: &[i32], give_up_at: Instant) -> Self {
-        let now_ms = epoch_ms(SystemTime::now());
-        let count = leaders.len() as i32;
-        // Records without a key stay together and in order, in a partition that the clock draws.
-        let drawn = partition_of_key(&now_ms.to_be_bytes(), count);
-        let mut from_drawn = (drawn..count).chain(0..drawn);
-        let any = from_drawn
-            .find(|one| leaders[*one as usize] >= 0)
-            .unwrap_or(drawn);
-        let mut fates = vec![None; records.len()];
-        let mut queues: BTreeMap<i32, Queue> = BTreeMap::new();
-        for (place, record) in records.iter().enumerate() {
-            let partition = match (record.partition, &record.key) {
-                (named @ 0.., _) => named,
-                (_, Some(key)) => partition_of_key(key, count),
-                (_, None) => any,
+            Verdict::Rejected(rejection) => rejection.first_error(),
+            Verdict::NotSent(error) | Verdict::Failed(error) => error,
+        };
+        let may_retry = delivery.listener.on_failure(&error) && !is_late;
+        if !was_sent {
+            // This code is retried, and says that nothing was appended.
+            let has_leader = error.reason != Reason::NoLeader;
+            let why = if has_leader {
+                &error.what
+            } else {
+                "the partition has no leader"
             };
-            if partition >= count {
-                let fault = Fault::no_partition(topic, partition, leaders.len());
-                fates[place] = Some(Fate::Refused(Arc::new(fault)));
-                continue;
-            }
-            let queue = queues.entry(partition).or_default();
-            queue.last_size_bytes += record.size_bytes();
-            match queue.batches.back_mut() {
-                Some(last) if queue.last_size_bytes <= BATCH_SIZE_BYTES => last.push(place),
-                _ => {
-                    queue.batches.push_back(vec![place]);
-                    queue.last_size_bytes = record.size_bytes();
-                }
-            }
+            error = Error::broker("producing", ErrorCode::LEADER_NOT_AVAILABLE.0, Some(why));
         }
-        Delivery {
-            topic,
-            records,
-            now_ms,
-            give_up_at,
-            queues,
-            fates,
-        }
+        let is_retried = delivery.failed(partition, error, may_retry);
+        self.needs_new_id |= !is_retried;
+        is_retried
     }
 }
 
-fn is_among(fault: &Fault, codes: &[ErrorCode]) -> bool {
-    fault.code.is_some_and(|code| codes.contains(&code))
-}
-
-/// The base offset of the partition's batch.
-fn verdict(answer: &Outcome<api::ProduceResponse>, topic: &str, partition: i32) -> Outcome<i64> {
-    let topics = &answer.as_ref().map_err(Fault::clone)?.responses;
-    let mut answered = topics.iter().flat_map(|topic| &topic.partition_responses);
-    let (code, message) = match answered.find(|one| one.index == partition) {
-        Some(one) if one.error_code == 0 => return Ok(one.base_offset),
-        Some(one) => {
-            let of_record = one.record_errors.first();
-            let of_record = of_record.and_then(|named| named.batch_index_error_message.as_ref());
-            (
-                one.error_code,
-                said(of_record.or(one.error_message.as_ref())),
-            )
-        }
-        None => (
-            ErrorCode::NETWORK_EXCEPTION.0,
-            Some("the answer leaves it out"),
-        ),
-    };
-    let doing = format!("producing to \"{topic}\" partition {partition}");
-    Err(Fault::broker(&doing, code, message))
-}
-
-pub fn built(batch: &BatchBuilder) -> Outcome<Bytes> {
+fn built(batch: &BatchBuilder) -> Outcome<Bytes> {
     let batch = batch.build().map_err(|error| {
-        Fault::new("E1306", Exit::Failed, "a batch cannot be built").why(error.to_string())
+        Error::new(
+            Reason::BatchBuildFailed,
+            ErrorKind::Other,
+            "a batch cannot be built",
+        )
+        .why(error.to_string())
     })?;
     Ok(batch.freeze())
 }
 
 /// After `i32::MAX` comes 0.
-pub fn sequence_after(sequence: i32, records: usize) -> i32 {
+fn sequence_after(sequence: i32, records: usize) -> i32 {
     ((i64::from(sequence) + records as i64) % (1 << 31)) as i32
-}
-
-/// Tries again while a broker is out of reach or not ready.
-fn patiently<T>(give_up_at: Instant, mut attempt: impl FnMut() -> Outcome<T>) -> Outcome<T> {
-    loop {
-        match attempt() {
-            Err(fault) if fault.exit == Exit::Unreachable && Instant::now() < give_up_at => {
-                std::thread::sleep(RETRY_BACKOFF);
-            }
-            outcome => return outcome,
-        }
-    }
 }
 
 impl Cluster {
@@ -439,7 +473,7 @@ impl Cluster {
         let mut told = told.topics.iter().flat_map(|topic| &topic.partitions);
         let Some(led) = told.find(|one| one.partition_index == partition && one.leader_id.0 >= 0)
         else {
-            return Err(Fault::broker(
+            return Err(Error::broker(
                 "producing",
                 ErrorCode::LEADER_NOT_AVAILABLE.0,
                 None,
@@ -460,15 +494,19 @@ impl Cluster {
             .with_topic_data(vec![data])
             .with_unknown_tagged_field(EXPECTED_END_TAG as i32, condition);
         let answer = self.on_broker(led.leader_id.0, PRODUCE_VERSION_MAX, |_version| request);
-        match verdict(&answer, topic, partition) {
-            Err(fault) if fault.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => Ok(false),
-            stored => stored.map(|_| true),
+        match Verdict::of(&answer?, topic, partition) {
+            Verdict::Stored(_) => Ok(true),
+            Verdict::Failed(error) if error.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
+                Ok(false)
+            }
+            Verdict::Rejected(rejection) => Err(rejection.first_error()),
+            Verdict::NotSent(error) | Verdict::Failed(error) => Err(error),
         }
     }
 
     /// A broker that has just started may have none to give yet.
     pub fn new_producer_id(&mut self) -> Outcome<(ProducerId, i16)> {
-        patiently(Instant::now() + self.timeout(), || {
+        Backoff::within(self.timeout()).retry(Error::is_unavailable, || {
             let response = self.any(|_version| {
                 api::InitProducerIdRequest::default()
                     .with_transactional_id(None)
@@ -476,7 +514,7 @@ impl Cluster {
             })?;
             match response.error_code {
                 0 => Ok((ProducerId(response.producer_id.0), response.producer_epoch)),
-                code => Err(Fault::broker("asking for a producer id", code, None)),
+                code => Err(Error::broker("asking for a producer id", code, None)),
             }
         })
     }

@@ -6,7 +6,7 @@ use ottla_security::quota::{ENTITY_TYPES, Entity, Part};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Cluster, accepted, str_bytes};
-use crate::fault::Outcome;
+use crate::error::Outcome;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Quota {

@@ -11,7 +11,7 @@ use ottla_state::topic::decided::TRANSACTIONS_TOPIC;
 use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout, time_text};
 
 use crate::cluster::{Cluster, name_of};
-use crate::fault::{Exit, Fault};
+use crate::error::{Error, ErrorKind, Reason};
 
 pub struct Remote<'a> {
     pub cluster: &'a mut Cluster,
@@ -101,29 +101,34 @@ fn layout_of(mut topic: MetadataResponseTopic) -> TopicLayout {
     }
 }
 
-fn passed_on(fault: Fault) -> StateError {
-    match (fault.exit, &fault.why) {
-        (Exit::Unreachable, Some(why)) => StateError::Unreachable(format!("{}: {why}", fault.what)),
+fn passed_on(fault: Error) -> StateError {
+    match (fault.kind, &fault.why) {
+        (ErrorKind::Unavailable, Some(why)) => {
+            StateError::Unreachable(format!("{}: {why}", fault.what))
+        }
         _ => StateError::Client(Box::new(fault)),
     }
 }
 
-impl From<StateError> for Fault {
-    fn from(error: StateError) -> Fault {
-        let fault = |id, exit| Fault::new(id, exit, error.to_string());
+impl From<StateError> for Error {
+    fn from(error: StateError) -> Error {
+        let fault = |reason, kind| Error::new(reason, kind, error.to_string());
         let see_window = "`ottla state window TOPIC` shows which cuts there are";
         match &error {
             StateError::UnknownTopic(_) => {
-                fault("E1204", Exit::NotFound).code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+                fault(Reason::UnknownTopicOrPartition, ErrorKind::NotFound)
+                    .code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
             }
-            StateError::OutsideWindow { .. } => fault("E1701", Exit::NotFound)
-                .why("the topic did not exist yet, or records of that state have been removed")
-                .hint(
-                    "--partial (in HTTP partial=true) gives what the log still has; \
+            StateError::OutsideWindow { .. } => {
+                fault(Reason::CutOutsideWindow, ErrorKind::NotFound)
+                    .why("the topic did not exist yet, or records of that state have been removed")
+                    .hint(
+                        "--partial (in HTTP partial=true) gives what the log still has; \
                      ottla.state.window.ms keeps states for longer",
-                ),
+                    )
+            }
             StateError::NotArchived { lack, .. } => {
-                fault("E2090", Exit::NotFound).why(match &lack.window {
+                fault(Reason::StateNotArchived, ErrorKind::NotFound).why(match &lack.window {
                     Some(window) => format!(
                         "its oldest cut is {} (offsets {}), its newest {} (offsets {})",
                         time_text(window.from_ms),
@@ -134,28 +139,28 @@ impl From<StateError> for Fault {
                     None => "it has no exact state of this topic".to_owned(),
                 })
             }
-            StateError::Future { .. } => fault("E1702", Exit::Usage)
+            StateError::Future { .. } => fault(Reason::CutOutOfRange, ErrorKind::InvalidInput)
                 .hint("a time without a zone is UTC; write yours as in 2026-12-18T04:00:00+01:00"),
             StateError::BeyondEnd { .. } | StateError::Partitions { .. } => {
-                fault("E1702", Exit::Usage).hint(see_window)
+                fault(Reason::CutOutOfRange, ErrorKind::InvalidInput).hint(see_window)
             }
             StateError::Unreachable(_)
             | StateError::Refused {
                 refusal: Refusal::NotNow(_),
                 ..
-            } => fault("E1703", Exit::Unreachable)
+            } => fault(Reason::StateUnavailable, ErrorKind::Unavailable)
                 .hint("`ottla cluster health` shows what is missing"),
             StateError::Refused {
                 refusal: Refusal::NotAuthorized(_),
                 ..
-            } => fault("E1206", Exit::Auth).code(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
-            StateError::NotServed => {
-                fault("E1704", Exit::Failed).why("it is an older Ottla, or another kind of broker")
-            }
-            StateError::Garbled(_) => fault("E1104", Exit::Failed),
-            StateError::Client(own) if let Some(own) = own.downcast_ref::<Fault>() => own.clone(),
+            } => fault(Reason::NotAuthorized, ErrorKind::AccessDenied)
+                .code(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+            StateError::NotServed => fault(Reason::StateUnsupported, ErrorKind::Other)
+                .why("it is an older Ottla, or another kind of broker"),
+            StateError::Garbled(_) => fault(Reason::MalformedResponse, ErrorKind::Other),
+            StateError::Client(own) if let Some(own) = own.downcast_ref::<Error>() => own.clone(),
             StateError::Refused { .. } | StateError::GivenUp | StateError::Client(_) => {
-                fault("E1705", Exit::Failed)
+                fault(Reason::StateRebuildFailed, ErrorKind::Other)
             }
         }
     }

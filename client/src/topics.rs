@@ -1,16 +1,13 @@
 //! Creating, growing and deleting topics.
 
-use std::time::{Duration, Instant};
-
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
 
 use crate::cluster::{Cluster, said, str_bytes, topic_name};
-use crate::fault::{Fault, Outcome};
-
-const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+use crate::error::{Error, Outcome};
+use crate::retry::Backoff;
 
 /// -1 is the broker's default, of either number.
 pub fn new_topic(
@@ -108,7 +105,7 @@ pub fn delete_all(cluster: &mut Cluster, names: &[String]) -> Outcome<Vec<(Strin
 pub fn accepted(doing: &str, topic: &str, code: i16, message: Option<&api::StrBytes>) -> Outcome {
     match code {
         0 => Ok(()),
-        code => Err(Fault::broker(
+        code => Err(Error::broker(
             &format!("{doing} topic \"{topic}\""),
             code,
             said(message),
@@ -118,13 +115,12 @@ pub fn accepted(doing: &str, topic: &str, code: i16, message: Option<&api::StrBy
 
 /// Apache Kafka confirms a change before its brokers know of it; the next step needs them to.
 fn wait_until_told(cluster: &mut Cluster, name: &str, partitions: i32) -> Outcome {
-    let give_up_at = Instant::now() + cluster.timeout();
+    let mut backoff = Backoff::within(cluster.timeout());
     loop {
         let topics = cluster.metadata(Some(&[name.to_owned()]), false)?.topics;
         let mut told = topics.iter().flat_map(|topic| &topic.partitions);
-        if told.any(|one| one.partition_index == partitions - 1) || Instant::now() >= give_up_at {
+        if told.any(|one| one.partition_index == partitions - 1) || !backoff.wait() {
             return Ok(());
         }
-        std::thread::sleep(RETRY_BACKOFF);
     }
 }

@@ -11,7 +11,7 @@ use ottla_security::credential::{ScramCredential, ScramMechanism};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Cluster, accepted, str_bytes};
-use crate::fault::Outcome;
+use crate::error::Outcome;
 
 /// What is stored for one mechanism of a user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::fault::{Fault, Outcome};
+use crate::error::{Error, Outcome};
 use crate::time::{self, FORMS, When};
 
 /// `k=v` into its halves. An empty value is allowed, an empty key is not.
@@ -13,7 +13,7 @@ pub fn key_value(text: &str) -> Outcome<(String, String)> {
         Some((key, value)) if !key.trim().is_empty() => {
             Ok((key.trim().to_owned(), value.to_owned()))
         }
-        _ => Err(Fault::usage(format!(
+        _ => Err(Error::invalid_input(format!(
             "\"{text}\" is not of the form key=value"
         ))),
     }
@@ -37,7 +37,7 @@ pub fn config_value(key: &str, value: &str) -> Outcome<String> {
     }
     if key.ends_with(".ms") {
         let duration = humantime::parse_duration(value).map_err(|error| {
-            Fault::usage(format!("{key}: \"{value}\" is not a duration"))
+            Error::invalid_input(format!("{key}: \"{value}\" is not a duration"))
                 .why(error.to_string())
                 .hint("write milliseconds, or a duration such as 90s, 12h, 7d")
         })?;
@@ -47,7 +47,7 @@ pub fn config_value(key: &str, value: &str) -> Outcome<String> {
         return size_bytes(value)
             .map(|bytes| bytes.to_string())
             .ok_or_else(|| {
-                Fault::usage(format!("{key}: \"{value}\" is not a size"))
+                Error::invalid_input(format!("{key}: \"{value}\" is not a size"))
                     .hint("write bytes, or a size such as 64KiB, 128MiB, 1GiB")
             });
     }
@@ -80,9 +80,11 @@ pub fn time_ms(text: &str, now: SystemTime) -> Outcome<i64> {
     match time::read(text, now) {
         Ok(When::Time(time_ms)) => Ok(time_ms),
         Ok(When::Age(age_ms)) => Ok(epoch_ms(now).saturating_sub(age_ms).max(0)),
-        Err(why) => Err(Fault::usage(format!("\"{text}\" is not a point in time"))
-            .why(why)
-            .hint(format!("write {FORMS}"))),
+        Err(why) => Err(
+            Error::invalid_input(format!("\"{text}\" is not a point in time"))
+                .why(why)
+                .hint(format!("write {FORMS}")),
+        ),
     }
 }
 
@@ -90,7 +92,7 @@ pub fn time_ms(text: &str, now: SystemTime) -> Outcome<i64> {
 pub fn time_ms_or(text: &str, now: SystemTime, what: &str, others: &str) -> Outcome<i64> {
     time_ms(text, now).map_err(|fault| {
         let what = format!("\"{text}\" is {what}");
-        Fault { what, ..fault }.hint(format!("write {others}, or {FORMS}"))
+        Error { what, ..fault }.hint(format!("write {others}, or {FORMS}"))
     })
 }
 

@@ -5,12 +5,12 @@ use ottla_state::topic::Moment;
 use ottla_state::view_name;
 
 use crate::cluster::Cluster;
-use crate::fault::Fault;
+use crate::error::Error;
 use crate::state::Remote;
 
 impl Cluster {
     /// `fault` of the topic `name`, or its cause if that is a view that was refused.
-    pub(crate) fn explained(&mut self, name: &str, fault: Fault) -> Fault {
+    pub(crate) fn explained(&mut self, name: &str, fault: Error) -> Error {
         let is_refused = fault.code == Some(ErrorCode::INVALID_TOPIC_EXCEPTION);
         let Some(topic) = view_name::topic_of(name).filter(|_| is_refused) else {
             return fault;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_client::cluster::Access;
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_config::SecurityProtocol;
 use ottla_security::sasl::Login;
 use ottla_security::tls::{KEYS, Settings};
@@ -34,8 +34,12 @@ pub(crate) fn access(properties: &Properties) -> Outcome<Access> {
 pub(crate) fn protocol(properties: &Properties) -> Outcome<SecurityProtocol> {
     let name = properties.get(PROTOCOL).map_or("PLAINTEXT", String::as_str);
     SecurityProtocol::parse(name).ok_or_else(|| {
-        Fault::new("E1003", Exit::Usage, format!("\"{name}\" is no {PROTOCOL}"))
-            .hint("write PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
+        Error::new(
+            Reason::InvalidSecurityConfig,
+            ErrorKind::InvalidInput,
+            format!("\"{name}\" is no {PROTOCOL}"),
+        )
+        .hint("write PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
     })
 }
 
@@ -52,7 +56,7 @@ pub(crate) fn login(properties: &Properties) -> Outcome<Option<Login>> {
     login.map_err(|error| unusable(protocol.name(), &error))
 }
 
-fn unusable(protocol: &str, why: &impl ToString) -> Fault {
+fn unusable(protocol: &str, why: &impl ToString) -> Error {
     let what = format!("the properties for {protocol} cannot be used");
-    Fault::new("E1003", Exit::Usage, what).why(why.to_string())
+    Error::new(Reason::InvalidSecurityConfig, ErrorKind::InvalidInput, what).why(why.to_string())
 }

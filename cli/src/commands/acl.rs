@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use clap::{Args, Subcommand};
 use ottla_client::acls;
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::rights::super_users;
 use ottla_security::acl::{
     Acl, Acls, CLUSTER, Decision, Operation, PatternType, Permission, Policy, ResourceType,
@@ -17,6 +16,7 @@ use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::commands::may_delete;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Subcommand)]

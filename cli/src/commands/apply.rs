@@ -10,7 +10,6 @@ use std::path::PathBuf;
 use clap::Args;
 use ottla_client::cluster::Cluster;
 use ottla_client::configuration::{Resource, change};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::topics;
 use ottla_protocol::error::ErrorCode;
 use serde_json::json;
@@ -20,6 +19,7 @@ use super::first_of;
 use super::produce::counted;
 use super::topic::replicas;
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 use difference::{Difference, Present};
 use file::Topic;
@@ -141,7 +141,8 @@ fn remove(cluster: &mut Cluster, difference: &Difference, dry_run: bool) -> Outc
             .filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
         let (partitions, copies) = (partitions.unwrap_or(-1), replication_factor.unwrap_or(-1));
         let topic = topics::new_topic(name, partitions, copies, &Vec::from_iter(config));
-        return topics::create(cluster, topic, dry_run).map_err(in_files_words);
+        return topics::create(cluster, topic, dry_run)
+            .map_err(|error| in_files_words(error.into()));
     };
     if let Some(total) = *partitions {
         let has = present.replicas.len();

@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 use ottla_archive::store::Store;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::values::key_value;
 
 use crate::arguments::ClientArgs;
 use crate::commands::whole_names;
+use crate::fault::{Exit, Fault, Outcome};
 
 mod create;
 mod list;
@@ -72,7 +72,7 @@ pub(crate) fn open_store(
         // What was typed is not repeated: it may be a secret.
         all.push(key_value(option).map_err(|_| Fault::usage("--archive-option takes NAME=VALUE"))?);
     }
-    Store::open(&url, &all)
+    Ok(Store::open(&url, &all)?)
 }
 
 fn of_cluster(client: &ClientArgs) -> Outcome<String> {

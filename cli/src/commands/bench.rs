@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand, value_parser};
 use ottla_client::consumer::place::Place;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::values::duration;
 
 use super::consume::feed::{Feed, OpenFeed, Step};
 use super::group::delete::delete_one;
 use super::scratch_name;
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::interrupt::stop_signal;
 use crate::output::{OutputFormat, say};
 use load::{Load, LoadArgs};

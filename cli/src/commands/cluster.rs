@@ -8,9 +8,9 @@ mod strays;
 mod upgrade;
 
 use clap::Subcommand;
-use ottla_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
+use crate::fault::Outcome;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {

@@ -2,8 +2,8 @@
 
 use clap::{Args, Command};
 use clap_complete::{Shell, generate};
-use ottla_client::fault::Outcome;
 
+use crate::fault::Outcome;
 use crate::output::put;
 
 #[derive(Debug, Args)]

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::Notice;
 use ottla_config::check::{self, Verdict};
 use serde_json::json;
 
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Subcommand)]

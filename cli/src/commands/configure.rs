@@ -5,12 +5,12 @@ use ottla_client::cluster::{Cluster, str_bytes};
 use ottla_client::configuration::{
     Changed, Resource, SOURCE_DEFAULT, SOURCE_TOPIC, change, describe, source_name,
 };
-use ottla_client::fault::{Fault, Outcome};
 use ottla_client::values::{config_value, key_value};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use serde_json::json;
 
+use crate::fault::{Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]

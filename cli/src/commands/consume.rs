@@ -9,10 +9,10 @@ use std::time::SystemTime;
 
 use clap::{Args, ValueEnum};
 use ottla_client::consumer::place::Place;
-use ottla_client::fault::Outcome;
 use ottla_protocol::error::ErrorCode;
 
 use crate::arguments::ClientArgs;
+use crate::fault::Outcome;
 use crate::interrupt::stop_signal;
 use crate::output::say_place;
 use crate::registry::decoding::DecodeArgs;
@@ -85,10 +85,15 @@ pub(crate) fn run(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
         (Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED), all) => all.iter().find(is_named),
         _ => None,
     };
-    Err(match name {
-        Some(name) => client.options()?.lacking(fault, "READ", name),
-        None => fault,
-    })
+    let Some(name) = name else {
+        return Err(fault);
+    };
+    Err(
+        match client.options()?.missing_right(fault.code, "READ", name) {
+            Some((why, hint)) => fault.why(why).hint(hint),
+            None => fault,
+        },
+    )
 }
 
 fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {

@@ -9,11 +9,11 @@ use std::time::Instant;
 use clap::Args;
 use ottla_broker::logging::Output;
 use ottla_broker::start::Storage;
-use ottla_client::fault::Outcome;
 use ottla_config::load::Sources;
 use ottla_http::REGISTRY_KEY;
 
 use super::server::{Node, PortFlags, Stop, data_of, refused, start};
+use crate::fault::Outcome;
 use crate::output::say;
 use crate::profiles;
 use crate::tips::program;

@@ -11,7 +11,7 @@ use clap::Args;
 use ottla_client::blocking::Client;
 use ottla_client::cluster::{ClientOptions, Cluster, Connection};
 use ottla_client::consumer::place::Place;
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{ErrorKind, Reason};
 use ottla_client::health::troubles;
 use ottla_client::record::Record;
 use ottla_client::topics::{create, delete_all, new_topic};
@@ -26,6 +26,7 @@ use super::produce::sender::{Sender, SenderOptions};
 use super::produce::tally::Tally;
 use super::{first_of, scratch_name};
 use crate::arguments::{BOOTSTRAP, ClientArgs, Properties};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, Site};
 use crate::output::{OutputFormat, Table, put, say};
 
@@ -152,8 +153,8 @@ impl Doctor {
                 new_topic(&topic, partitions, -1, &[]),
                 false,
             );
-            made.map_err(|fault| match fault.id {
-                "E1208" => {
+            made.map_err(|fault| match fault.reason {
+                Reason::InvalidReplicationFactor => {
                     fault.hint("start the missing brokers, or lower default.replication.factor")
                 }
                 _ => fault.hint("--read-only leaves out the steps that write"),
@@ -175,20 +176,19 @@ fn groups(group: &str, options: &ClientOptions) -> Outcome<String> {
     match cluster.coordinator(group) {
         Ok(id) => Ok(format!("broker {id} would coordinate a new group")),
         // An application's user has rights on its own groups only.
-        Err(fault) if fault.exit == Exit::Auth => {
+        Err(fault) if fault.kind == ErrorKind::AccessDenied => {
             let why = cluster.lacking(fault, "DESCRIBE", group).why;
             Ok(format!("not known: {}", why.unwrap_or_default()))
         }
-        Err(fault) if fault.code == Some(ErrorCode::COORDINATOR_NOT_AVAILABLE) => {
-            Err(fault
-                .hint("are there as many brokers as offsets.topic.replication.factor asks for?"))
-        }
-        Err(fault) => Err(fault),
+        Err(fault) if fault.code == Some(ErrorCode::COORDINATOR_NOT_AVAILABLE) => Err(fault
+            .hint("are there as many brokers as offsets.topic.replication.factor asks for?")
+            .into()),
+        Err(fault) => Err(fault.into()),
     }
 }
 
 fn open(options: &ClientOptions) -> Outcome<Cluster> {
-    Cluster::connect(options.clone())
+    Ok(Cluster::connect(options.clone())?)
 }
 
 fn cluster_id(told: &MetadataResponse) -> &str {
@@ -236,7 +236,7 @@ fn versions(address: &str, options: &ClientOptions) -> Outcome<String> {
     let connection = opened.map_err(|fault| match speaks_http(address, options) {
         true => Fault::new("E1104", Exit::Failed, format!("{address} speaks HTTP"))
             .hint("Kafka's clients need the port of the key listeners, by default 9092"),
-        false => fault,
+        false => fault.into(),
     })?;
     let served = ottla_protocol::api::all()
         .iter()
@@ -279,7 +279,7 @@ fn advertised(told: &MetadataResponse, index: usize, options: &ClientOptions) ->
         bootstrap: vec![address.clone()],
         ..options.clone()
     };
-    let found = open(&there).and_then(|mut there| there.metadata(Some(&[]), false));
+    let found = open(&there).and_then(|mut there| Ok(there.metadata(Some(&[]), false)?));
     let found = found.map_err(|mut fault| match fault.exit {
         // It answers, and TLS or the login has advice of its own.
         Exit::Auth => {
@@ -367,8 +367,8 @@ fn consume(topic: &str, partitions: i32, options: &ClientOptions) -> Outcome<Str
 
 fn delete(topic: &str, options: &ClientOptions) -> Outcome<String> {
     let results =
-        open(options).and_then(|mut cluster| delete_all(&mut cluster, &[topic.to_owned()]));
-    let deleted = results.and_then(|all| all.into_iter().try_for_each(|(_, outcome)| outcome));
+        open(options).and_then(|mut cluster| Ok(delete_all(&mut cluster, &[topic.to_owned()])?));
+    let deleted = results.and_then(|all| all.into_iter().try_for_each(|(_, outcome)| Ok(outcome?)));
     deleted
         .map_err(|fault| fault.hint(format!("the topic is left: `ottla topic delete {topic}`")))?;
     Ok(format!("topic {topic}"))

@@ -4,10 +4,10 @@
 //! Each line of the two tables is `codes | what it means | what to do`.
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::error::ErrorCode;
 use serde_json::json;
 
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, put};
 
 const IDS: &str = include_str!("error/ids.txt");

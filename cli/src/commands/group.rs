@@ -14,12 +14,13 @@ pub(super) mod seek;
 
 use clap::Subcommand;
 use ottla_client::cluster::{Cluster, closest};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::Reason;
 use ottla_client::group::refused;
 use ottla_client::group::view::GroupView;
 
 use crate::arguments::ClientArgs;
 use crate::commands::whole_names;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 
 #[derive(Debug, Subcommand)]
@@ -70,7 +71,7 @@ pub(crate) fn run(command: GroupCommand, client: &ClientArgs) -> Outcome {
 
 /// The name of a group that is about to be created may be a typing mistake.
 pub(super) fn announce_if_new(cluster: &mut Cluster, group: &str) {
-    if !GroupView::of(cluster, group).is_err_and(|fault| fault.id == "E1209") {
+    if !GroupView::of(cluster, group).is_err_and(|fault| fault.reason == Reason::UnknownGroup) {
         return;
     }
     let all = cluster.list_groups(&[], &[]).unwrap_or_default();

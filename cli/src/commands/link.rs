@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 use ottla_client::cluster::{ClientOptions, Cluster};
-use ottla_client::fault::{Fault, Outcome};
+use ottla_client::error::Error;
 use ottla_client::values::{epoch_ms, show_time};
 use ottla_link::admin::{self, Status};
 use ottla_link::definition::Link;
@@ -14,6 +14,7 @@ use serde_json::json;
 
 use crate::arguments::access::{access, is_of_security};
 use crate::arguments::{CLIENT_ID, ClientArgs, addresses, properties_of_another};
+use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, put, say};
 
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
@@ -79,7 +80,7 @@ pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
         LinkCommand::List => {
             let names = admin::names(here)?;
             let all = names.iter().map(|name| admin::status(here, name));
-            summary(&all.collect::<Outcome<Vec<_>>>()?).print(client.output);
+            summary(&all.collect::<Result<Vec<_>, _>>()?).print(client.output);
         }
         LinkCommand::Status(Named { name }) => show(&admin::status(here, name)?, client.output),
         LinkCommand::Pause(Named { name }) => {
@@ -150,14 +151,14 @@ fn create(args: &CreateArgs, here: &mut Cluster, client: &ClientArgs) -> Outcome
     Ok(())
 }
 
-pub(super) fn way_to_source(link: &Link, timeout: Duration) -> Outcome<ClientOptions> {
+pub(super) fn way_to_source(link: &Link, timeout: Duration) -> Result<ClientOptions, Error> {
     if link
         .client
         .get(TOKEN_URL)
         .is_some_and(|url| url.trim().starts_with("file:"))
     {
         return Err(
-            Fault::usage(format!("{TOKEN_URL} of a link cannot name a file"))
+            Error::invalid_input(format!("{TOKEN_URL} of a link cannot name a file"))
                 .why("a broker would send what is in one of its files to the source"),
         );
     }

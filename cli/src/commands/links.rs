@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_client::fault::Outcome;
 
 use super::scripts;
+use crate::fault::Outcome;
 use crate::files::not_made;
 use crate::output::say;
 

@@ -15,13 +15,13 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::record::Record;
 use ottla_client::values::key_value;
 use ottla_protocol::batch::Compression;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 use crate::record_format::RecordFormat;
 use crate::registry::encoding::{Encoder, KeySchemaArgs, ValueSchemaArgs};

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use serde_json::json;
 
 use crate::arguments::{BOOTSTRAP, CLIENT_ID, ClientArgs, client_options};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 use crate::profiles::{Profile, Profiles};
 

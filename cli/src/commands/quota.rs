@@ -2,12 +2,12 @@
 
 use clap::{Args, Subcommand};
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::quotas::{self, Quota, all};
 use ottla_security::quota::{ENTITY_TYPES, Entity, Part, QuotaError};
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Subcommand)]

@@ -7,9 +7,9 @@ mod lines;
 mod show;
 
 use clap::Subcommand;
-use ottla_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
+use crate::fault::Outcome;
 use crate::registry::Registry;
 use crate::registry::named::Named;
 

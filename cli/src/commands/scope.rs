@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::cluster::offsets::At;
 use ottla_client::cluster::{Cluster, name_of};
-use ottla_client::fault::{Exit, Fault, Outcome};
+
+use crate::fault::{Exit, Fault, Outcome};
 
 /// Topics, and their partitions where only some are meant.
 pub(crate) type Scope = BTreeMap<String, Option<BTreeSet<i32>>>;

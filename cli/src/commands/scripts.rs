@@ -18,22 +18,22 @@ mod topics;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Args, Command, CommandFactory, Parser};
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::retry::Backoff;
 use ottla_client::values::key_value;
 
 use super::server;
 use crate::arguments::{BOOTSTRAP, Properties, client_options, properties};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 
 /// Kafka's defaults of `request.timeout.ms` and `default.api.timeout.ms`.
 const REQUEST_MS: u32 = 30_000;
 const PATIENCE_MS: u32 = 60_000;
-const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Parser)]
 #[command(
@@ -194,20 +194,17 @@ fn open(properties: &Properties, patience_ms: u32) -> Outcome<Cluster> {
         value(properties, key, default).map(|ms| Duration::from_millis(ms.max(1).into()))
     };
     let options = client_options(properties, time("request.timeout.ms", REQUEST_MS)?)?;
-    let give_up_at = Instant::now() + time("default.api.timeout.ms", patience_ms)?;
+    let mut backoff = Backoff::within(time("default.api.timeout.ms", patience_ms)?);
     let mut is_told = false;
     loop {
         match Cluster::connect(options.clone()) {
-            Err(fault)
-                if fault.exit == Exit::Unreachable
-                    && Instant::now() + RETRY_BACKOFF < give_up_at =>
-            {
+            Err(fault) if fault.is_unavailable() && !backoff.is_expired() => {
                 if !std::mem::replace(&mut is_told, true) {
                     say(&format!("{}; trying again", fault.what));
                 }
-                std::thread::sleep(RETRY_BACKOFF);
+                backoff.wait();
             }
-            outcome => return outcome,
+            outcome => return Ok(outcome?),
         }
     }
 }

@@ -15,7 +15,6 @@ use ottla_archive::past::Served;
 use ottla_broker::logging::{self, Output};
 use ottla_broker::net::BindError;
 use ottla_broker::start::{EndError, Running, StartError, Starting, Storage};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::load::{LoadError, Loaded, Sources};
 use ottla_config::{Config, LogFormat, Origin};
 use ottla_controller::ControllerError;
@@ -28,6 +27,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::apply::at_start::TopicsFile;
 use super::error::add_next_step;
+use crate::fault::{Exit, Fault, Outcome};
 
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs {

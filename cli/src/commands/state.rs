@@ -20,10 +20,10 @@ mod writer;
 
 use clap::{Args, Subcommand};
 use ottla_client::cut;
-use ottla_client::fault::Outcome;
 use ottla_state::At;
 
 use crate::arguments::ClientArgs;
+use crate::fault::Outcome;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StateCommand {
@@ -69,7 +69,7 @@ pub(crate) struct AtArgs {
 
 impl AtArgs {
     pub(crate) fn parse(&self) -> Outcome<At> {
-        cut::parse(&self.at)
+        Ok(cut::parse(&self.at)?)
     }
 }
 

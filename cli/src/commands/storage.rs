@@ -11,8 +11,8 @@ mod journal;
 mod repair;
 
 use clap::Subcommand;
-use ottla_client::fault::Outcome;
 
+use crate::fault::Outcome;
 use crate::output::OutputFormat;
 
 #[derive(Debug, Subcommand)]

@@ -8,11 +8,11 @@ use std::io::IsTerminal;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use ottla_client::fault::{Fault, Outcome};
 use ottla_client::values::{duration, epoch_ms, show_time};
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
+use crate::fault::{Fault, Outcome};
 use crate::output::{CLEAR_SCREEN, OutputFormat, Table, put, say};
 use look::{Ends, Load, Look};
 

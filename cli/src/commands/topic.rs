@@ -13,10 +13,10 @@ mod trim;
 
 use clap::Subcommand;
 use ottla_client::cluster::{Cluster, name_of};
-use ottla_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
 use crate::commands::whole_names;
+use crate::fault::Outcome;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {

@@ -11,13 +11,13 @@ use clap::Args;
 use ottla_client::cluster::name_of;
 use ottla_client::cluster::offsets::{At, EARLIEST, LATEST};
 use ottla_client::consumer::reader::{Reader, Reading, spans};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::record::Record;
 
 use crate::arguments::ClientArgs;
 use crate::commands::produce::sender::{Sender, SenderOptions};
 use crate::commands::produce::tally::Tally;
 use crate::commands::produce::{Acks, Codec};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 use crate::record_format::RecordFormat;
 

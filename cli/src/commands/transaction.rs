@@ -4,12 +4,12 @@ use clap::{Args, Subcommand};
 use ottla_client::cluster::offsets::At;
 use ottla_client::cluster::transactions::Transactions;
 use ottla_client::cluster::{Cluster, str_bytes, topic_name};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::messages as api;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::commands::{scope, spelled};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, confirmed, say};
 
 /// As the brokers write them; they compare letter by letter.

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use ottla_client::cluster::str_bytes;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::users::{alter, credentials};
 use ottla_protocol::messages::AlterUserScramCredentialsRequest;
 use ottla_protocol::messages::alter_user_scram_credentials_request::{
@@ -21,6 +20,7 @@ use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::commands::may_delete;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::files::read_text;
 use crate::output::{OutputFormat, Table, put, say};
 

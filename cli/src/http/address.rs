@@ -4,13 +4,13 @@
 use std::net::IpAddr;
 
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Fault, Outcome};
 use ottla_security::Secret;
 use percent_encoding::percent_decode_str;
 use ureq::http::Uri;
 
 use crate::arguments::Properties;
 use crate::arguments::access::protocol;
+use crate::fault::{Fault, Outcome};
 
 const HTTP_LISTENERS: &str = "ottla.http.listeners";
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use ottla_archive::past::Archived;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::schema_id::{SCHEMAS_TOPIC, SchemaId};
 use ottla_registry::bodies::{Deleted, Level, Version};
 use ottla_registry::codec::{Missing, Source};
@@ -14,6 +13,7 @@ use ottla_state::At;
 use super::ABSENT;
 use super::named::Named;
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 
 /// Where the schemas of some records are.
 #[derive(Clone)]

@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::codec::{Decoder, Missing, Source};
 use ottla_schema::Schema;
@@ -14,6 +13,7 @@ use ottla_schema::Schema;
 use super::archived::Schemas;
 use super::{ABSENT, FORBIDDEN, FOREIGN, INVALID, Registry};
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::http::path_segment;
 use crate::output::{OutputFormat, say};
 

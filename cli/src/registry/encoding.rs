@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Args;
-use ottla_client::fault::Outcome;
 use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_schema::{Format, Schema};
 use serde_json::Value;
@@ -14,6 +13,7 @@ use super::Registry;
 use super::archived::Schemas;
 use super::named::Named;
 use crate::arguments::ClientArgs;
+use crate::fault::Outcome;
 
 /// Each step reads its part of the JSON again.
 const PATH_STEPS_MAX: usize = 16;

@@ -7,7 +7,7 @@ use ottla_protocol::messages as api;
 
 use super::offsets::At;
 use super::{Cluster, str_bytes, topic_name};
-use crate::fault::{Fault, Outcome};
+use crate::error::{Error, Outcome};
 
 const OFFSET_FETCH_VERSION_MAX: i16 = 9;
 const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
@@ -58,7 +58,7 @@ impl Cluster {
         let code = answered(&response);
         if code != 0 && code != GROUP_ID_NOT_FOUND {
             let doing = format!("reading the offsets of group \"{group}\"");
-            return Err(Fault::broker(&doing, code, None));
+            return Err(Error::broker(&doing, code, None));
         }
         let mut offsets = BTreeMap::new();
         let mut take = |topic: &api::TopicName, partition, error_code, offset, metadata: &str| {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::messages as api;
 
 use super::{Cluster, str_bytes};
-use crate::fault::Outcome;
+use crate::error::Outcome;
 
 const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;

@@ -13,7 +13,7 @@ use ottla_protocol::messages::{
 use ottla_security::tls;
 
 use super::{ClientOptions, str_bytes};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 const SOFTWARE: Software = Software {
     name: "ottla-cli",
@@ -110,44 +110,49 @@ impl Connection {
 }
 
 impl Remote {
-    fn fault(&self, api: &str, error: CallError) -> Fault {
+    fn fault(&self, api: &str, error: CallError) -> Error {
         let error = match error {
             CallError::Unreachable(error) => {
                 let what = format!("cannot connect to {}", self.address);
-                return Fault::new("E1101", Exit::Unreachable, what)
+                return Error::new(Reason::ConnectFailed, ErrorKind::Unavailable, what)
                     .why(error.to_string())
                     .hint(how_to_start(&self.address));
             }
             CallError::Login(why) => {
                 let what = format!("cannot log in to {}", self.address);
-                return Fault::new("E1810", Exit::Auth, what).why(why);
+                return Error::new(Reason::LoginFailed, ErrorKind::AccessDenied, what).why(why);
             }
             CallError::Io(error) => return self.lost(&error),
             CallError::Client(error) => error,
         };
         let why = error.to_string();
         match error {
-            ClientError::Encode(_) => {
-                Fault::new("E1102", Exit::Failed, "this request cannot be encoded").why(why)
-            }
+            ClientError::Encode(_) => Error::new(
+                Reason::EncodeFailed,
+                ErrorKind::Other,
+                "this request cannot be encoded",
+            )
+            .why(why),
             ClientError::NotServed | ClientError::TooDifferent { .. } => {
                 let what = format!("{} cannot be asked for {api}", self.address);
-                Fault::new("E1103", Exit::Failed, what).why(why)
+                Error::new(Reason::UnsupportedApi, ErrorKind::Other, what).why(why)
             }
             ClientError::Garbled(_) => {
                 let what = format!("{} sent an unreadable reply", self.address);
-                Fault::new("E1104", Exit::Failed, what).why(why).hint(
-                    "ports of HTTP look like this, and those of TLS without security.protocol",
-                )
+                Error::new(Reason::MalformedResponse, ErrorKind::Other, what)
+                    .why(why)
+                    .hint(
+                        "ports of HTTP look like this, and those of TLS without security.protocol",
+                    )
             }
-            ClientError::Refused(code) => Fault::broker("asking for API versions", code, None),
+            ClientError::Refused(code) => Error::broker("asking for API versions", code, None),
         }
     }
 
-    fn lost(&self, error: &io::Error) -> Fault {
+    fn lost(&self, error: &io::Error) -> Error {
         if let Some(cause) = tls::cause(error) {
             let what = format!("TLS with {} failed", self.address);
-            return Fault::new("E1801", Exit::Auth, what)
+            return Error::new(Reason::TlsFailed, ErrorKind::AccessDenied, what)
                 .why(tls::describe(cause))
                 .hint(tls::advice(cause));
         }
@@ -160,9 +165,9 @@ impl Remote {
         } else {
             error.to_string()
         };
-        Fault::new(
-            "E1105",
-            Exit::Unreachable,
+        Error::new(
+            Reason::ConnectionLost,
+            ErrorKind::Unavailable,
             format!("lost the connection to {}", self.address),
         )
         .why(why)

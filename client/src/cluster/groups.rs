@@ -1,20 +1,20 @@
 //! Groups as a client sees them: who coordinates one, what groups there are, and requests to the
 //! coordinator that wait while it is loading or moves.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::{Request, Response};
 
 use super::{Cluster, str_bytes};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::health::fenced;
+use crate::retry::Backoff;
 
 const GROUP_KEY: i8 = 0;
 /// Loading, not available yet, moved; the last transaction is still ending.
 const TRANSIENT: [i16; 4] = [14, 15, 16, 51];
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// ListGroups tells states from here on, and types from the other.
 const STATES_FROM: i16 = 4;
 const TYPES_FROM: i16 = 5;
@@ -41,7 +41,7 @@ impl Cluster {
         if let Some(id) = self.coordinators.get(&known) {
             return Ok(*id);
         }
-        let give_up_at = self.give_up_at();
+        let mut backoff = Backoff::within(self.timeout());
         loop {
             let response = self.any(|version| {
                 let mut request = api::FindCoordinatorRequest::default();
@@ -65,12 +65,11 @@ impl Cluster {
                 self.coordinators.insert(known, id);
                 return Ok(id);
             }
-            if !TRANSIENT.contains(&code) || Instant::now() >= give_up_at {
+            if !TRANSIENT.contains(&code) || !backoff.wait() {
                 let whose = if key_type == GROUP_KEY { "group" } else { "id" };
                 let doing = format!("finding the coordinator of {whose} \"{key}\"");
-                return Err(Fault::broker(&doing, code, None));
+                return Err(Error::broker(&doing, code, None));
             }
-            std::thread::sleep(RETRY_BACKOFF);
         }
     }
 
@@ -102,7 +101,7 @@ impl Cluster {
         R: Request,
         R::Response: Response,
     {
-        let give_up_at = self.give_up_at();
+        let mut backoff = Backoff::within(self.timeout());
         let known = (key.0, key.1.to_owned());
         loop {
             let id = self.coordinator_of(key)?;
@@ -110,11 +109,10 @@ impl Cluster {
                 // Another broker may have taken over.
                 self.coordinators.remove(&known);
             })?;
-            if !TRANSIENT.contains(&error(&response)) || Instant::now() >= give_up_at {
+            if !TRANSIENT.contains(&error(&response)) || !backoff.wait() {
                 return Ok(response);
             }
             self.coordinators.remove(&known);
-            std::thread::sleep(RETRY_BACKOFF);
         }
     }
 
@@ -175,16 +173,16 @@ impl Cluster {
         states: &[String],
         types: &[String],
     ) -> Outcome<(i16, api::ListGroupsResponse)> {
-        let give_up_at = self.give_up_at();
+        let mut backoff = Backoff::within(self.timeout());
         let texts = |texts: &[String]| texts.iter().map(|text| str_bytes(text)).collect();
         loop {
             let version = self
                 .connection(id)?
                 .version_of::<api::ListGroupsRequest>(i16::MAX)?;
             let too_old = |what: &str| {
-                Fault::new(
-                    "E1103",
-                    Exit::Failed,
+                Error::new(
+                    Reason::UnsupportedApi,
+                    ErrorKind::Other,
                     format!("broker {id} cannot filter by {what}"),
                 )
                 .hint(format!("leave --{what} out"))
@@ -203,23 +201,17 @@ impl Cluster {
             })?;
             match response.error_code {
                 0 => return Ok((version, response)),
-                code if TRANSIENT.contains(&code) && Instant::now() < give_up_at => {
-                    std::thread::sleep(RETRY_BACKOFF);
-                }
+                code if TRANSIENT.contains(&code) && backoff.wait() => {}
                 code => {
                     let doing = format!("listing the groups of broker {id}");
-                    return Err(Fault::broker(&doing, code, None));
+                    return Err(Error::broker(&doing, code, None));
                 }
             }
         }
     }
 
-    fn give_up_at(&self) -> Instant {
-        Instant::now() + self.options.timeout
-    }
-
     /// "There is no such group", with the name that was perhaps meant.
-    pub fn unknown_group(&mut self, name: &str) -> Fault {
+    pub fn unknown_group(&mut self, name: &str) -> Error {
         let all = self.list_groups(&[], &[]).unwrap_or_default();
         let closest = all
             .iter()
@@ -232,7 +224,8 @@ impl Cluster {
             .min()
             .filter(|(distance, _)| *distance <= name.len().max(3) / 3 + 1);
         let what = format!("group \"{name}\" does not exist");
-        let fault = Fault::new("E1209", Exit::NotFound, what).code(ErrorCode::GROUP_ID_NOT_FOUND);
+        let fault = Error::new(Reason::UnknownGroup, ErrorKind::NotFound, what)
+            .code(ErrorCode::GROUP_ID_NOT_FOUND);
         match closest {
             Some((_, known)) => fault.hint(format!("did you mean \"{known}\"?")),
             None => fault.hint("`ottla group list` shows what exists"),

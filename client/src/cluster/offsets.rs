@@ -9,7 +9,7 @@ use ottla_protocol::record::{RecordLimits, Records};
 
 use super::{Cluster, topic_name};
 use crate::cluster::name_of;
-use crate::fault::Outcome;
+use crate::error::Outcome;
 
 pub const EARLIEST: i64 = -2;
 pub const LATEST: i64 = -1;

@@ -3,20 +3,33 @@
 use ottla_protocol::error::ErrorCode;
 
 use super::{Access, ClientOptions};
-use crate::fault::Fault;
+use crate::error::Error;
 use crate::values::shell_word;
 
 impl ClientOptions {
     /// Names the user, and the right on a topic, a group or a transactional id that it lacks, if
     /// that is what `fault` is about.
-    pub fn lacking(&self, fault: Fault, operation: &str, name: &str) -> Fault {
-        let (resource, flag) = match fault.code {
+    pub fn lacking(&self, fault: Error, operation: &str, name: &str) -> Error {
+        match self.missing_right(fault.code, operation, name) {
+            Some((why, hint)) => fault.why(why).hint(hint),
+            None => fault,
+        }
+    }
+
+    /// The explanation and the hint for `code`, if it says that an authorization failed.
+    pub fn missing_right(
+        &self,
+        code: Option<ErrorCode>,
+        operation: &str,
+        name: &str,
+    ) -> Option<(String, String)> {
+        let (resource, flag) = match code {
             Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => ("topic", "topic"),
             Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => ("group", "group"),
             Some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED) => {
                 ("transactional id", "transactional-id")
             }
-            _ => return fault,
+            _ => return None,
         };
         let Access { login, tls, .. } = &self.access;
         let (who, user) = match login {
@@ -37,6 +50,6 @@ impl ClientOptions {
              ottla acl create {user} {word} --{flag} {quoted}"
         );
         let why = format!("{who} needs {operation} on {resource} \"{name}\"");
-        fault.why(why).hint(hint)
+        Some((why, hint))
     }
 }

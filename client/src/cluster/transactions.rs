@@ -10,7 +10,7 @@ use ottla_protocol::types::ProducerId;
 
 use super::offsets::At;
 use super::{Cluster, str_bytes, topic_name};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 const TRANSACTION_KEY: i8 = 1;
 /// Above these each transaction has its own epoch, and partitions are not named.
@@ -36,12 +36,12 @@ fn check(id: &str, doing: &str, code: i16) -> Outcome {
         0 => Ok(()),
         code if LOCKED_OUT.contains(&code) => {
             let what = format!("another producer has taken over the transactional id \"{id}\"");
-            Err(Fault::new("E1308", Exit::Conflict, what)
+            Err(Error::new(Reason::ProducerFenced, ErrorKind::Conflict, what)
                 .code(ErrorCode(code))
                 .why("the transaction was aborted: it was open for too long, or the id is in use")
                 .hint("choose another --transactional-id, or end the other producer"))
         }
-        code => Err(Fault::broker(doing, code, None)),
+        code => Err(Error::broker(doing, code, None)),
     }
 }
 

@@ -19,7 +19,8 @@ use crate::cluster::committed::Committer;
 use crate::cluster::name_of;
 use crate::cluster::offsets::At;
 use crate::cluster::{Cluster, str_bytes};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
+use crate::retry::Backoff;
 
 const CONSUMER: &str = "consumer";
 /// Kafka's default, and with it a heartbeat every three seconds.
@@ -29,7 +30,6 @@ const HEARTBEATS_PER_SESSION: u32 = 15;
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// And this one for them: consumers may take five minutes between two polls by default.
 const JOIN_PATIENCE: Duration = Duration::from_secs(310);
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const VERSION_MAX: i16 = 5;
 
 pub struct Member {
@@ -98,7 +98,7 @@ impl Member {
             return Ok(());
         }
         let why = "the group shares its partitions out again; nothing was committed";
-        Err(Fault::broker("committing", code, Some(why)))
+        Err(Error::broker("committing", code, Some(why)))
     }
 
     /// Keeps the membership alive; joins, and tells `reader` what to read, when that is needed.
@@ -115,7 +115,7 @@ impl Member {
         };
         match attended {
             Ok(()) => Ok(self.generation.is_some()),
-            Err(fault) if fault.exit == Exit::Unreachable => {
+            Err(fault) if fault.is_unavailable() => {
                 reader.wait_out(fault)?;
                 Ok(false)
             }
@@ -130,27 +130,19 @@ impl Member {
         self.due
             .retain(|at, offset| committed.get(at) != Some(offset));
         match self.commit_due(cluster) {
-            Err(fault) if fault.exit == Exit::Unreachable => Ok(()),
+            Err(fault) if fault.is_unavailable() => Ok(()),
             outcome => outcome,
         }
     }
 
     /// The last commit, which has no next time.
     pub fn settle(&mut self, cluster: &mut Cluster) -> Outcome {
-        let timeout = cluster.timeout();
-        let give_up_at = Instant::now() + timeout;
-        loop {
-            match self.commit_due(cluster) {
-                Err(fault) if fault.exit == Exit::Unreachable => {
-                    if Instant::now() >= give_up_at {
-                        return Err(
-                            fault.hint("the last records are not committed: they come again")
-                        );
-                    }
-                    std::thread::sleep(RETRY_BACKOFF);
-                }
-                outcome => return outcome,
+        let backoff = Backoff::within(cluster.timeout());
+        match backoff.retry(Error::is_unavailable, || self.commit_due(cluster)) {
+            Err(error) if error.is_unavailable() => {
+                Err(error.hint("the last records are not committed: they come again"))
             }
+            outcome => outcome,
         }
     }
 
@@ -246,13 +238,15 @@ impl Member {
             }
             ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {
                 let what = format!("group \"{}\" shares its partitions differently", self.group);
-                return Err(Fault::new("E1212", Exit::Conflict, what)
-                    .why(format!("this member knows {}", NAMES.join(", ")))
-                    .hint("use another group, or add that assignor to the other consumers"));
+                return Err(
+                    Error::new(Reason::GroupProtocolMismatch, ErrorKind::Conflict, what)
+                        .why(format!("this member knows {}", NAMES.join(", ")))
+                        .hint("use another group, or add that assignor to the other consumers"),
+                );
             }
             _ => {
                 let doing = format!("{doing} in group \"{}\"", self.group);
-                return Err(Fault::broker(&doing, code, None));
+                return Err(Error::broker(&doing, code, None));
             }
         }
         Ok(())
@@ -289,9 +283,9 @@ impl Member {
         let assigned = consumer_protocol::assignment(&synced.assignment).unwrap_or_default();
         // A broker that has just started may not lead all of its partitions yet.
         let timeout = reader.cluster.timeout();
-        let give_up_at = Instant::now() + timeout.min(self.session / 2);
+        let mut backoff = Backoff::within(timeout.min(self.session / 2));
         while !self.read(reader, &assigned, false)? {
-            if Instant::now() >= give_up_at {
+            if !backoff.wait() {
                 self.read(reader, &assigned, true)?;
                 reader
                     .cluster
@@ -299,7 +293,6 @@ impl Member {
                 self.incomplete = Some(assigned);
                 break;
             }
-            std::thread::sleep(RETRY_BACKOFF);
         }
         self.give_up_due(&reader.cluster);
         self.generation = Some(joined.generation_id);

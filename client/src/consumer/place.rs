@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use crate::cluster::Cluster;
 use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
-use crate::fault::{Fault, Outcome};
+use crate::error::{Error, Outcome};
 use crate::values::{epoch_ms, time_ms_or};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl Place {
     pub fn parse_until(text: &str, now: SystemTime) -> Outcome<Self> {
         match Self::parse(text, now)? {
             Self::TimeMs(time) if time > epoch_ms(now) => {
-                Err(Fault::usage(format!("\"{text}\" lies ahead"))
+                Err(Error::invalid_input(format!("\"{text}\" lies ahead"))
                     .why("records that are still to come have no place yet")
                     .hint("read on without --until, and end with Ctrl-C"))
             }

@@ -12,15 +12,15 @@ use ottla_protocol::record::{RecordLimits, Records};
 use super::place::Place;
 use crate::cluster::offsets::{At, EARLIEST, Leaders};
 use crate::cluster::{Cluster, topic_name};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::record::Record;
+use crate::retry::Backoff;
 
 /// Topic-name based versions only: this client does not track topic ids.
 const FETCH_VERSION_MAX: i16 = 12;
 const FETCH_SIZE_BYTES: usize = 8 * 1024 * 1024;
 const PARTITION_SIZE_BYTES: i32 = 1024 * 1024;
 const WAIT: Duration = Duration::from_millis(500);
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Of one step of the client: so long one failure after the other is waited out.
 const PATIENCE_TIMEOUTS: u32 = 3;
 
@@ -97,9 +97,10 @@ pub struct Reader {
     /// The last poll brought records.
     is_flowing: bool,
     trouble_since: Option<Instant>,
+    backoff: Backoff,
     last_trouble: Instant,
     /// Told when the records before it are out.
-    failure: Option<Fault>,
+    failure: Option<Error>,
 }
 
 impl Reader {
@@ -112,6 +113,7 @@ impl Reader {
             turn: 0,
             is_flowing: false,
             trouble_since: None,
+            backoff: Backoff::endless(),
             last_trouble: Instant::now(),
             failure: None,
         }
@@ -192,7 +194,7 @@ impl Reader {
             match answered.and_then(|response| self.take(&response, &mut left, &mut records)) {
                 Ok(None) => {}
                 Ok(Some(fault)) => trouble = Some(fault),
-                Err(fault) if fault.exit == Exit::Unreachable => trouble = Some(fault),
+                Err(fault) if fault.is_unavailable() => trouble = Some(fault),
                 Err(fault) if records.is_empty() => return Err(fault),
                 Err(fault) => self.failure = Some(fault),
             }
@@ -227,19 +229,20 @@ impl Reader {
     }
 
     /// A moment of patience with a failure that may pass; the failure itself when it does not.
-    pub fn wait_out(&mut self, fault: Fault) -> Outcome {
-        let unreachable = fault.exit == Exit::Unreachable;
+    pub fn wait_out(&mut self, fault: Error) -> Outcome {
+        let unreachable = fault.is_unavailable();
         // Without polls nothing says that an earlier failure has passed, but the time since.
         if self.last_trouble.elapsed() > self.cluster.timeout() * PATIENCE_TIMEOUTS {
             self.trouble_since = None;
         }
         let since = *self.trouble_since.get_or_insert_with(|| {
+            self.backoff = Backoff::endless();
             if unreachable {
                 self.cluster.say(&format!("{}; trying again", fault.what));
             }
             Instant::now()
         });
-        std::thread::sleep(RETRY_BACKOFF);
+        self.backoff.wait();
         self.find_leaders();
         self.last_trouble = Instant::now();
         let timeout = self.cluster.timeout();
@@ -251,7 +254,7 @@ impl Reader {
         }
         // The broker may be back without the topic.
         match self.cluster.existing_topics(&Vec::from_iter(self.topics())) {
-            Err(gone) if gone.exit == Exit::NotFound => Err(gone),
+            Err(gone) if gone.kind == ErrorKind::NotFound => Err(gone),
             _ => Ok(()),
         }
     }
@@ -274,7 +277,7 @@ impl Reader {
         left: &Portion<'_>,
     ) -> Outcome<api::FetchResponse> {
         if leader < 0 {
-            return Err(Fault::broker(
+            return Err(Error::broker(
                 "fetching",
                 ErrorCode::LEADER_NOT_AVAILABLE.0,
                 None,
@@ -316,9 +319,9 @@ impl Reader {
         response: &api::FetchResponse,
         left: &mut Portion<'_>,
         into: &mut Vec<Record>,
-    ) -> Outcome<Option<Fault>> {
+    ) -> Outcome<Option<Error>> {
         if response.error_code != 0 {
-            return Err(Fault::broker("fetching", response.error_code, None));
+            return Err(Error::broker("fetching", response.error_code, None));
         }
         let mut trouble = None;
         for topic in &response.responses {
@@ -337,7 +340,7 @@ impl Reader {
                     }
                     error => {
                         let doing = format!("fetching \"{name}\" partition {index}");
-                        let fault = Fault::broker(&doing, error.0, None);
+                        let fault = Error::broker(&doing, error.0, None);
                         if !error.retriable() {
                             return Err(self.cluster.explained(name, fault));
                         }
@@ -438,9 +441,9 @@ fn unpack(
             break;
         };
         let corrupt = |why: String| {
-            Fault::new(
-                "E1305",
-                Exit::Failed,
+            Error::new(
+                Reason::CorruptBatch,
+                ErrorKind::Other,
                 format!("a batch of \"{topic}\" partition {partition} is unreadable"),
             )
             .why(why)
@@ -497,8 +500,8 @@ fn owned(topic: &str, partition: i32, record: ottla_protocol::record::Record) ->
     }
 }
 
-fn out_of_range(topic: &str, partition: i32, offset: i64) -> Fault {
-    Fault::broker(
+fn out_of_range(topic: &str, partition: i32, offset: i64) -> Error {
+    Error::broker(
         &format!("reading \"{topic}\" partition {partition} at offset {offset}"),
         ErrorCode::OFFSET_OUT_OF_RANGE.0,
         Some("the partition ends before that offset"),

@@ -13,7 +13,7 @@ use ottla_protocol::lag::lag;
 use super::view::GroupView;
 use crate::cluster::Cluster;
 use crate::cluster::offsets::{At, EARLIEST, Found, LATEST};
-use crate::fault::Outcome;
+use crate::error::Outcome;
 use crate::values::epoch_ms;
 
 /// One partition that the group has committed an offset for, or that one of its members reads.

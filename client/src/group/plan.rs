@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::cluster::offsets::At;
 use crate::csv;
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 /// Where to.
 #[derive(Clone, Debug, PartialEq)]
@@ -53,9 +53,11 @@ impl Target {
                 Some(committed) => committed.saturating_add(*by),
                 None => {
                     let what = format!("nothing is committed for {topic} partition {partition}");
-                    return Err(Fault::new("E1213", Exit::Failed, what)
-                        .why("a shift starts from the committed offset")
-                        .hint("leave the partition out, or use --to"));
+                    return Err(
+                        Error::new(Reason::NoCommittedOffset, ErrorKind::Other, what)
+                            .why("a shift starts from the committed offset")
+                            .hint("leave the partition out, or use --to"),
+                    );
                 }
             },
             Target::Each(offsets) => offsets.get(at).copied().unwrap_or(marks.end),
@@ -95,8 +97,8 @@ pub fn from_csv(text: &str, group: &str) -> Outcome<BTreeMap<At, i64>> {
     Ok(offsets)
 }
 
-fn bad_line(number: usize, line: &str) -> Fault {
-    Fault::usage(format!(
+fn bad_line(number: usize, line: &str) -> Error {
+    Error::invalid_input(format!(
         "line {number} of the plan is not understood: {line}"
     ))
     .hint("write topic,partition,offset, or use what --dry-run -o csv prints")

@@ -9,7 +9,7 @@ use super::refused;
 use crate::cluster::Cluster;
 use crate::cluster::committed::OUTSIDER;
 use crate::cluster::offsets::{At, EARLIEST, LATEST};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::values::time_ms_or;
 
 pub fn parse_to(text: &str, now: SystemTime) -> Outcome<Target> {
@@ -50,9 +50,11 @@ pub fn plan(
         let (Some(start), Some(end)) = (starts.get(at), ends.get(at)) else {
             let (topic, partition) = at;
             let what = format!("{topic} partition {partition} has no leader or does not exist");
-            return Err(Fault::new("E1204", Exit::NotFound, what)
-                .why("nothing was moved")
-                .hint("leave it out with --topic"));
+            return Err(
+                Error::new(Reason::UnknownTopicOrPartition, ErrorKind::NotFound, what)
+                    .why("nothing was moved")
+                    .hint("leave it out with --topic"),
+            );
         };
         let marks = Marks {
             committed: current.get(at).copied(),

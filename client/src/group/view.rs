@@ -8,7 +8,7 @@ use ottla_protocol::messages as api;
 
 use crate::cluster::said;
 use crate::cluster::{Cluster, str_bytes};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 const CONSUMER_GROUP_DESCRIBE: i16 = 69;
 const CONSUMER_GROUP_DESCRIBE_VERSION_MAX: i16 = 1;
@@ -74,7 +74,7 @@ impl GroupView {
 }
 
 /// Share and streams groups are listed like all others, and described by requests of their own.
-fn other_kind(cluster: &mut Cluster, group: &str) -> Fault {
+fn other_kind(cluster: &mut Cluster, group: &str) -> Error {
     let listed = cluster.list_groups(&[], &[]).unwrap_or_default();
     let kind = listed
         .into_iter()
@@ -83,15 +83,15 @@ fn other_kind(cluster: &mut Cluster, group: &str) -> Fault {
     match kind {
         Some(kind) => {
             let what = format!("group \"{group}\" is a {kind} group");
-            Fault::new("E1212", Exit::Failed, what)
+            Error::new(Reason::GroupProtocolMismatch, ErrorKind::Other, what)
                 .why("only classic and consumer groups are shown here")
         }
         None => cluster.unknown_group(group),
     }
 }
 
-fn described(group: &str, code: i16, message: Option<&str>) -> Fault {
-    Fault::broker(&format!("describing group \"{group}\""), code, message)
+fn described(group: &str, code: i16, message: Option<&str>) -> Error {
+    Error::broker(&format!("describing group \"{group}\""), code, message)
 }
 
 fn texts(names: &[api::TopicName]) -> Vec<String> {

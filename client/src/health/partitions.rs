@@ -6,7 +6,7 @@ use ottla_protocol::health::{self, Problem};
 use ottla_protocol::messages::metadata_response::MetadataResponsePartition;
 
 use crate::cluster::{Cluster, name_of};
-use crate::fault::Outcome;
+use crate::error::Outcome;
 
 pub(super) struct Partition {
     pub(super) topic: String,

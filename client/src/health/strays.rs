@@ -9,7 +9,7 @@ use ottla_protocol::private_tags::{REMOVE_STRAYS_TAG, STRAYS_TAG};
 
 use super::survey::{request, tagged};
 use crate::cluster::Cluster;
-use crate::fault::{Fault, Outcome};
+use crate::error::{Error, Outcome};
 
 const DESCRIBE_CLUSTER: i16 = 60;
 const POLL_EVERY: Duration = Duration::from_millis(200);
@@ -35,7 +35,7 @@ pub fn remove(cluster: &mut Cluster, broker: i32, folders: &[StrayFolder]) -> Ou
     let tags = response.unknown_tagged_fields;
     if !tags.contains_key(&REMOVE_STRAYS_TAG) {
         let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-        return Err(Fault::broker(
+        return Err(Error::broker(
             &doing,
             code,
             Some("it needs ALTER on the cluster"),
@@ -51,7 +51,7 @@ pub fn remove(cluster: &mut Cluster, broker: i32, folders: &[StrayFolder]) -> Ou
         if Instant::now() >= give_up_at {
             let why = format!("{} is still there: {}", left.folder, left.reason);
             let code = ErrorCode::REQUEST_TIMED_OUT.0;
-            return Err(Fault::broker(&doing, code, Some(&why)));
+            return Err(Error::broker(&doing, code, Some(&why)));
         }
         std::thread::sleep(POLL_EVERY);
     }

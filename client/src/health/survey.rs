@@ -12,7 +12,7 @@ use ottla_protocol::private_tags::REPORT_TAG;
 
 use super::partitions;
 use crate::cluster::{Cluster, Connection, accepted, topic_name};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 const DESCRIBE_LOG_DIRS: i16 = 35;
 const DESCRIBE_QUORUM: i16 = 55;
@@ -71,7 +71,7 @@ impl Survey {
             Ok(Some(quorum)) => survey.add_voters(&quorum),
             // A cluster with ZooKeeper names its controller only in Metadata.
             Ok(None) if metadata.controller_id.0 >= 0 => {}
-            Err(fault) if fault.exit == Exit::Auth => survey.add(not_authorized()),
+            Err(fault) if fault.kind == ErrorKind::AccessDenied => survey.add(not_authorized()),
             Ok(None) | Err(_) => {
                 survey.add([health::NO_CONTROLLER.problem().on(survey.bootstrap_id)]);
             }
@@ -219,8 +219,12 @@ pub(super) fn tagged<T: serde::de::DeserializeOwned>(
     let json = response.unknown_tagged_fields.get(&tag);
     let parsed = json.map(|json| serde_json::from_slice(json)).transpose();
     parsed.map_err(|error| {
-        Fault::new("E1104", Exit::Failed, "a broker sent an unreadable report")
-            .why(error.to_string())
+        Error::new(
+            Reason::MalformedResponse,
+            ErrorKind::Other,
+            "a broker sent an unreadable report",
+        )
+        .why(error.to_string())
     })
 }
 
@@ -255,7 +259,7 @@ pub(super) fn quorum(cluster: &mut Cluster) -> Outcome<Option<PartitionData>> {
     let mut partitions = response.topics.into_iter().flat_map(|one| one.partitions);
     match partitions.next() {
         Some(one) if one.error_code == 0 && one.leader_id.0 >= 0 => Ok(Some(one)),
-        _ => Err(Fault::broker(
+        _ => Err(Error::broker(
             DOING,
             ErrorCode::LEADER_NOT_AVAILABLE.0,
             None,

@@ -14,7 +14,7 @@ use ottla_protocol::private_tags::{HERITAGE_TAG, REMOVALS_TAG, VERBATIM_TAG};
 use super::{Limits, Stretch, VERSION_MAX, by_broker, named, no_leader};
 use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
 use crate::cluster::{Cluster, topic_name};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 /// Several of Apache Kafka's quota windows, which are 11 s by default.
 const QUOTA_PATIENCE: Duration = Duration::from_secs(60);
@@ -61,9 +61,11 @@ impl Cluster {
                 }),
                 Some((_, &end)) if end < from => {
                     let what = format!("{} ends at {end}, and its copy at {from}", named(&at));
-                    Err(Fault::new("E2003", Exit::Conflict, what)
-                        .why("the source has lost records, or the topic was created anew")
-                        .hint("keep this copy as it is, and begin a new one"))
+                    Err(
+                        Error::new(Reason::SourceEndsEarlier, ErrorKind::Conflict, what)
+                            .why("the source has lost records, or the topic was created anew")
+                            .hint("keep this copy as it is, and begin a new one"),
+                    )
                 }
                 _ => Err(no_leader(&at)),
             };
@@ -109,7 +111,7 @@ impl Cluster {
         }
         let response = self.fetch_within_quota(broker, asked, limits)?;
         if response.error_code != 0 {
-            return Err(Fault::broker("fetching", response.error_code, None));
+            return Err(Error::broker("fetching", response.error_code, None));
         }
         for topic in response.responses {
             for data in topic.partitions {
@@ -137,7 +139,7 @@ impl Cluster {
             let pause = Duration::from_millis(response.throttle_time_ms.max(100) as u64);
             patience = patience.checked_sub(pause).ok_or_else(|| {
                 let why = "the quota lets no batch through: raise this client's consumer_byte_rate";
-                Fault::broker(
+                Error::broker(
                     "fetching",
                     ErrorCode::THROTTLING_QUOTA_EXCEEDED.0,
                     Some(why),
@@ -159,7 +161,7 @@ fn take_turns(asked: &mut [(&At, i64)]) {
 }
 
 fn out_of_range(fetched: &Fetched) -> BTreeSet<At> {
-    let is_outside = |fault: &Fault| fault.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE);
+    let is_outside = |fault: &Error| fault.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE);
     let outside = fetched
         .iter()
         .filter(|(_, one)| one.as_ref().is_err_and(is_outside));
@@ -197,7 +199,7 @@ impl Stretch {
             ErrorCode::NONE => {}
             ErrorCode::CORRUPT_MESSAGE => return Err(damaged(at, from, "its broker says so")),
             error => {
-                return Err(Fault::broker(
+                return Err(Error::broker(
                     &format!("fetching {}", named(at)),
                     error.0,
                     None,
@@ -247,19 +249,19 @@ impl Stretch {
     }
 }
 
-fn damaged(at: &At, offset: i64, why: &str) -> Fault {
+fn damaged(at: &At, offset: i64, why: &str) -> Error {
     let what = format!("the batch at offset {offset} of {} is damaged", named(at));
-    Fault::new("E2001", Exit::Failed, what)
+    Error::new(Reason::SourceBatchCorrupt, ErrorKind::Other, what)
         .why(why)
         .hint("let another replica lead at the source, or repair its log")
 }
 
-fn too_old(at: &At, offset: i64, magic: i8) -> Fault {
+fn too_old(at: &At, offset: i64, magic: i8) -> Error {
     let what = format!(
         "offset {offset} of {} is in message format v{magic}",
         named(at)
     );
-    Fault::new("E2002", Exit::Failed, what)
+    Error::new(Reason::SourceFormatTooOld, ErrorKind::Other, what)
         .why("Ottla stores only format v2, which Kafka writes since 0.11")
         .hint("delete the old records at the source, or copy the topic with MirrorMaker 2")
 }

@@ -1,7 +1,6 @@
 //! Stretches into mirrors, and the step from a mirror to an ordinary topic.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use ottla_protocol::error::ErrorCode;
@@ -12,18 +11,16 @@ use ottla_protocol::mirror::{MIRROR_ACKS, Order, Placement};
 use ottla_protocol::private_tags::ORDERS_TAG;
 use ottla_protocol::types::Offset;
 
-use super::{
-    ENDS_ELSEWHERE, MIRROR_OF, Stretch, VERSION_MAX, by_broker, may_pass, named, no_leader,
-};
+use super::{MIRROR_OF, Stretch, VERSION_MAX, by_broker, named, no_leader};
 use crate::cluster::offsets::{At, Leaders};
 use crate::cluster::{Cluster, said, topic_name};
 use crate::configuration::{self, Resource};
-use crate::fault::{Exit, Fault, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, Reason};
+use crate::retry::Backoff;
 
 /// A request is larger only for a single stretch.
 const REQUEST_BYTES: usize = 16 << 20;
 const IN_FLIGHT_MAX: usize = 8;
-const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// An order for a partition, with its batches.
 type Ordered<'a> = (&'a At, (Order, Bytes));
@@ -89,15 +86,7 @@ impl Cluster {
     /// Makes a mirror an ordinary topic, and waits until its leaders have aborted the transactions
     /// that were open. To an ordinary topic it does nothing.
     pub fn release(&mut self, topic: &str) -> Outcome {
-        let give_up_at = Instant::now() + self.timeout();
-        loop {
-            match self.try_release(topic) {
-                Err(fault) if may_pass(&fault) && Instant::now() < give_up_at => {
-                    std::thread::sleep(RETRY_BACKOFF);
-                }
-                outcome => return outcome,
-            }
-        }
+        Backoff::within(self.timeout()).retry(Error::is_retriable, || self.try_release(topic))
     }
 
     fn try_release(&mut self, topic: &str) -> Outcome {
@@ -113,7 +102,7 @@ impl Cluster {
             .filter_map(Result::err);
         // The leaders do their part also for somebody who may not ask them about it.
         faults
-            .find(|fault| fault.exit != Exit::Auth)
+            .find(|fault| fault.kind != ErrorKind::AccessDenied)
             .map_or(Ok(()), Err)
     }
 
@@ -213,19 +202,19 @@ fn verdict(at: &At, answer: Option<Answer>) -> Outcome<Answer> {
         return Ok(answer);
     }
     let doing = format!("copying to {}", named(at));
-    let fault = Fault::broker(
+    let fault = Error::broker(
         &doing,
         answer.error_code,
         said(answer.error_message.as_ref()),
     );
-    let refused = |fault| Fault {
-        id: "E2005",
+    let refused = |fault| Error {
+        reason: Reason::MirrorWriteRefused,
         ..fault
     };
     Err(match ErrorCode(answer.error_code) {
-        ErrorCode::OFFSET_OUT_OF_RANGE => Fault {
-            id: ENDS_ELSEWHERE,
-            exit: Exit::Conflict,
+        ErrorCode::OFFSET_OUT_OF_RANGE => Error {
+            reason: Reason::MirrorEndMismatch,
+            kind: ErrorKind::Conflict,
             ..fault
         },
         ErrorCode::INVALID_RECORD | ErrorCode::POLICY_VIOLATION => refused(fault),

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::TopicId;
 
 use crate::catalog::{Catalog, Hole};
@@ -53,7 +53,7 @@ pub struct Copied {
     pub objects: u64,
     /// What was wanted, and gone.
     pub holes: Vec<Hole>,
-    pub fault: Option<Fault>,
+    pub fault: Option<Error>,
     /// Compaction had taken records that states before this time need.
     exact_from_ms: Option<i64>,
     generation: u32,
@@ -80,7 +80,7 @@ pub struct Created {
     pub objects: u64,
     /// By topic, partition and first offset.
     pub holes: BTreeMap<(String, i32, i64), Hole>,
-    pub faults: Vec<Fault>,
+    pub faults: Vec<Error>,
 }
 
 /// One whole backup. `whole`: with the settings that belong to no topic.
@@ -146,30 +146,32 @@ fn publish(catalog: &Catalog, created: Created) -> Outcome<Created> {
     if !created.manifest.topics.is_empty() {
         catalog.publish(created.manifest.clone())?;
     } else if created.faults.is_empty() {
-        return Err(
-            Fault::new("E2050", Exit::NotFound, "there is no topic to back up")
-                .why("the cluster has none, or this user may not see any"),
-        );
+        return Err(Error::new(
+            Reason::NothingToBackUp,
+            ErrorKind::NotFound,
+            "there is no topic to back up",
+        )
+        .why("the cluster has none, or this user may not see any"));
     }
     Ok(created)
 }
 
-fn unfinished(task: &Task, why: &str) -> Fault {
+fn unfinished(task: &Task, why: &str) -> Error {
     let what = format!("{}-{} was not copied", task.topic, task.partition);
-    Fault::new("E2048", Exit::Failed, what).why(why)
+    Error::new(Reason::BackupIncomplete, ErrorKind::Other, what).why(why)
 }
 
-fn overtaken(task: &Task) -> Fault {
+fn overtaken(task: &Task) -> Error {
     unfinished(task, "its records were deleted before they were copied")
         .hint("raise --rate or the topic's retention, or let the brokers archive continuously")
 }
 
-fn diverged(task: &Task, why: &str) -> Fault {
+fn diverged(task: &Task, why: &str) -> Error {
     let what = format!(
         "{}-{} is not the log that was archived",
         task.topic, task.partition
     );
-    Fault::new("E2047", Exit::Conflict, what).why(format!(
+    Error::new(Reason::LogTruncatedBelowArchive, ErrorKind::Conflict, what).why(format!(
         "{why}: it was cut, as after an unclean election or a lost disk"
     ))
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use serde_json::{Value, json};
 
 use crate::format::VERSION;
@@ -18,10 +18,6 @@ pub(crate) use objects::folder;
 pub use parts::{Cause, Hole, Object, Part, arrange};
 pub use pruned::Pruned;
 
-/// The id of the fault that there is nothing at this place.
-pub const NO_ARCHIVE: &str = "E2043";
-/// The id of the fault that one object is damaged, missing or swapped; the others may be sound.
-pub const DAMAGED: &str = "E2046";
 const IDENTITY: &str = "ottla-archive.json";
 
 #[derive(Clone)]
@@ -37,23 +33,28 @@ impl Catalog {
         // In this order, since another writer may be founding the archive: its identity is first.
         let other = store.list("", None)?.into_iter().next();
         let foreign = |why: String| {
-            Fault::new("E2044", Exit::Conflict, format!("{url} is not an archive")).why(why)
+            Error::new(
+                Reason::ForeignArchive,
+                ErrorKind::Conflict,
+                format!("{url} is not an archive"),
+            )
+            .why(why)
         };
         let Some(bytes) = store.get(IDENTITY, 1 << 16)? else {
             return Err(match other {
                 Some(name) => foreign(format!("it holds {name:?} and no {IDENTITY}")),
-                None => Fault::new(
-                    NO_ARCHIVE,
-                    Exit::NotFound,
+                None => Error::new(
+                    Reason::NoArchive,
+                    ErrorKind::NotFound,
                     format!("no archive is at {url}"),
                 ),
             });
         };
         let identity: Value = serde_json::from_slice(&bytes).unwrap_or_default();
         match (identity["format"].as_u64(), identity["cluster_id"].as_str()) {
-            (Some(format), _) if format > VERSION.into() => Err(Fault::new(
-                "E2045",
-                Exit::Failed,
+            (Some(format), _) if format > VERSION.into() => Err(Error::new(
+                Reason::ArchiveTooNew,
+                ErrorKind::Other,
                 format!("a newer Ottla has written {url}"),
             )
             .why(format!(
@@ -71,7 +72,7 @@ impl Catalog {
     /// For a writer: an empty place becomes this cluster's archive.
     pub fn open_for(store: Store, cluster_id: &str) -> Outcome<Catalog> {
         let catalog = match Catalog::open(store.clone()) {
-            Err(fault) if fault.id == NO_ARCHIVE => {
+            Err(fault) if fault.reason == Reason::NoArchive => {
                 let identity = json!({"format": VERSION, "cluster_id": cluster_id});
                 store.prepare()?;
                 store.put(IDENTITY, vec![format!("{identity}\n").into()])?;
@@ -94,7 +95,7 @@ impl Catalog {
             "it belongs to {:?}, and this is {cluster_id:?}",
             self.cluster_id
         );
-        Err(Fault::new("E2044", Exit::Conflict, what).why(why))
+        Err(Error::new(Reason::ForeignArchive, ErrorKind::Conflict, what).why(why))
     }
 
     pub(crate) fn reusing_memory(&self) -> Catalog {
@@ -122,6 +123,12 @@ impl Catalog {
         let decoded = bytes
             .as_ref()
             .map_or_else(|| Err("is missing".to_owned()), decode);
-        decoded.map_err(|flaw| Fault::new(DAMAGED, Exit::Unhealthy, format!("{path} {flaw}")))
+        decoded.map_err(|flaw| {
+            Error::new(
+                Reason::ArchiveDamaged,
+                ErrorKind::Corrupt,
+                format!("{path} {flaw}"),
+            )
+        })
     }
 }

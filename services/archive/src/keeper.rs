@@ -18,7 +18,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
 use ottla_protocol::types::TopicId;
 
 use crate::format::{Manifest, Topic};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
 
 /// So many requests of one job are under way at a time.
 pub(crate) const PARALLEL: usize = 4;

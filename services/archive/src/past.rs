@@ -18,7 +18,7 @@ mod window;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use ottla_state::question::Basis;
 use ottla_state::topic::{Moment, Window};
@@ -133,7 +133,11 @@ impl Archived {
 
     fn no_topic(&self, name: &str) -> StateError {
         let what = format!("{} has no topic \"{name}\"", self.shelf.catalog.url());
-        failed(Fault::new("E2091", Exit::NotFound, what))
+        failed(Error::new(
+            Reason::UnknownArchivedTopic,
+            ErrorKind::NotFound,
+            what,
+        ))
     }
 }
 
@@ -155,6 +159,6 @@ fn time_of(at: &At) -> Option<i64> {
     }
 }
 
-fn failed(fault: Fault) -> StateError {
+fn failed(fault: Error) -> StateError {
     StateError::Client(Box::new(fault))
 }

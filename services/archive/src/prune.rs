@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use ottla_client::fault::Outcome;
+use ottla_client::error::{Outcome, Reason};
 use ottla_protocol::types::TopicId;
 
-use crate::catalog::{Catalog, DAMAGED, Pruned, folder};
+use crate::catalog::{Catalog, Pruned, folder};
 use crate::format::{Kind, Manifest, Marks, Name, Topic};
 use crate::parallel::in_parallel;
 use crate::settings::Settings;
@@ -104,7 +104,7 @@ fn shows_gone(whole: &Manifest, topic: &Topic) -> bool {
 
 fn if_sound(catalog: &Catalog, time_ms: i64) -> Outcome<Option<Manifest>> {
     match catalog.manifest(time_ms) {
-        Err(fault) if fault.id == DAMAGED => Ok(None),
+        Err(fault) if fault.reason == Reason::ArchiveDamaged => Ok(None),
         read => read.map(Some),
     }
 }

@@ -14,7 +14,7 @@ pub mod target;
 use std::collections::BTreeMap;
 
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
 
 use crate::catalog::Catalog;
 use plan::Plan;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::configuration::{self, Resource};
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
 use ottla_client::quotas::{self, Quota};
 use ottla_client::users::User;
 use ottla_client::{acls, users};

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
 mod bucket;
 mod directory;
@@ -122,11 +122,12 @@ impl Store {
         in_bucket: impl FnOnce(&Bucket) -> Outcome<T>,
     ) -> Outcome<T> {
         let outcome = match &*self.place {
-            Place::Directory(directory) => in_directory(directory)
-                .map_err(|error| Fault::new("E2041", Exit::Failed, "").why(error.to_string())),
+            Place::Directory(directory) => in_directory(directory).map_err(|error| {
+                Error::new(Reason::StoreFailed, ErrorKind::Other, "").why(error.to_string())
+            }),
             Place::Bucket(bucket) => in_bucket(bucket),
         };
-        outcome.map_err(|fault| Fault {
+        outcome.map_err(|fault| Error {
             what: format!("cannot {verb} {}/{path}", self.url.trim_end_matches('/')),
             ..fault
         })
@@ -134,6 +135,11 @@ impl Store {
 }
 
 /// The URL is not repeated: a wrong one may hold a secret.
-fn unusable(why: impl Into<String>) -> Fault {
-    Fault::new("E2040", Exit::Usage, "the archive's address cannot be used").why(why)
+fn unusable(why: impl Into<String>) -> Error {
+    Error::new(
+        Reason::InvalidArchiveUrl,
+        ErrorKind::InvalidInput,
+        "the archive's address cannot be used",
+    )
+    .why(why)
 }

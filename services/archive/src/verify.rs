@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ottla_client::fault::{Fault, Outcome};
+use ottla_client::error::{Error, Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use parking_lot::Mutex;
 
-use crate::catalog::{Catalog, Cause, DAMAGED, Object, Part, Pruned, arrange};
+use crate::catalog::{Catalog, Cause, Object, Part, Pruned, arrange};
 use crate::format::{Kind, Name, batches};
 use crate::parallel::in_parallel;
 
@@ -31,7 +31,7 @@ pub struct Report {
     pub size_bytes: u64,
     pub findings: Vec<Finding>,
     /// Why a note could not be left or taken back.
-    pub unnoted: Option<Fault>,
+    pub unnoted: Option<Error>,
 }
 
 /// By topic, partition and generation.
@@ -120,7 +120,7 @@ fn read_manifests(catalog: &Catalog, pruned: &Pruned, report: &mut Report) -> Ou
     let promises = Mutex::new(Promises::new());
     let flaws = in_parallel(&times, |time_ms| {
         let manifest = match catalog.manifest(*time_ms) {
-            Err(fault) if fault.id == DAMAGED => return Ok(Some(fault.what)),
+            Err(fault) if fault.reason == Reason::ArchiveDamaged => return Ok(Some(fault.what)),
             other => other?,
         };
         let mut promises = promises.lock();
@@ -188,7 +188,7 @@ fn read_objects(
 
 fn flaw_of(catalog: &Catalog, object: &Object) -> Outcome<Option<String>> {
     let pieces = match catalog.read(object) {
-        Err(fault) if fault.id == DAMAGED => return Ok(Some(fault.what)),
+        Err(fault) if fault.reason == Reason::ArchiveDamaged => return Ok(Some(fault.what)),
         other => other?,
     };
     // The producers' own checksums also cover the way from the broker into the object.

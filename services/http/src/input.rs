@@ -8,7 +8,7 @@ use axum::body::{Bytes, HttpBody as _, to_bytes};
 use axum::extract::{self, FromRef, FromRequest, FromRequestParts, RawPathParams, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
-use ottla_client::fault::Fault;
+use ottla_client::error::Error;
 use ottla_config::text::as_utf8;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::topic_name;
@@ -48,7 +48,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T>
 pub(crate) fn check_topic(name: &str) -> Answer<()> {
     topic_name::validate(name).map_err(|why| {
         let code = ErrorCode::INVALID_TOPIC_EXCEPTION.0;
-        let fault = Fault::broker("the topic's name", code, Some(&why.to_string()));
+        let fault = Error::broker("the topic's name", code, Some(&why.to_string()));
         fault
             .hint("use up to 249 letters, digits, dots, dashes and underscores")
             .into()

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use ottla_client::fault::{Exit, Fault};
+use ottla_client::error::{Error, ErrorKind};
 use ottla_protocol::error::ErrorCode;
 use ottla_state::{StateError, time_text};
 use schemars::JsonSchema;
@@ -120,8 +120,8 @@ impl Problem {
 const SEE_DOCS: &str = "GET /docs shows what each route takes";
 const SEE_ROUTES: &str = "GET /docs shows the routes; probes and scrapers want /ready and /metrics";
 
-impl From<Fault> for Problem {
-    fn from(fault: Fault) -> Problem {
+impl From<Error> for Problem {
+    fn from(fault: Error) -> Problem {
         let (status, hint) = status_and_hint(&fault);
         // Hints that name commands or their options are for the command line.
         let own = fault.hint.as_deref();
@@ -133,7 +133,7 @@ impl From<Fault> for Problem {
         Problem {
             kafka_error: fault.code.map(ErrorCode::name),
             kafka_code: fault.code.map(ErrorCode::code),
-            ..Problem::new(status, fault.id, detail, own.unwrap_or(hint))
+            ..Problem::new(status, fault.reason.id(), detail, own.unwrap_or(hint))
         }
     }
 }
@@ -143,7 +143,7 @@ impl From<StateError> for Problem {
         let window = match &error {
             StateError::OutsideWindow { window, .. } => Some(window),
             StateError::NotArchived { lack, .. } => lack.window.as_ref(),
-            _ => return Fault::from(error).into(),
+            _ => return Error::from(error).into(),
         };
         let oldest = window.map(|window| Oldest {
             at: time_text(window.from_ms),
@@ -151,7 +151,7 @@ impl From<StateError> for Problem {
         });
         let Problem {
             id, detail, hint, ..
-        } = Fault::from(error).into();
+        } = Error::from(error).into();
         Problem {
             oldest: oldest.map(Box::new),
             ..Problem::new(StatusCode::GONE, id, detail, hint)
@@ -159,11 +159,11 @@ impl From<StateError> for Problem {
     }
 }
 
-fn status_and_hint(fault: &Fault) -> (StatusCode, &'static str) {
+fn status_and_hint(fault: &Error) -> (StatusCode, &'static str) {
     use ErrorCode as E;
     use StatusCode as S;
     let code = fault.code.unwrap_or(E::NONE);
-    match (code, fault.exit) {
+    match (code, fault.kind) {
         (E::MESSAGE_TOO_LARGE | E::RECORD_LIST_TOO_LARGE, _) => (
             S::PAYLOAD_TOO_LARGE,
             "send a smaller record, or raise the topic's max.message.bytes",
@@ -178,19 +178,19 @@ fn status_and_hint(fault: &Fault) -> (StatusCode, &'static str) {
             "send it again; requests at the same time need different transaction ids",
         ),
         (E::GROUP_ID_NOT_FOUND, _) => (S::NOT_FOUND, "GET /admin/consumer-groups lists the groups"),
-        (_, Exit::NotFound) => (S::NOT_FOUND, "GET /admin/topics shows what exists"),
-        (_, Exit::Conflict) => (S::CONFLICT, "stop the group's consumers first"),
+        (_, ErrorKind::NotFound) => (S::NOT_FOUND, "GET /admin/topics shows what exists"),
+        (_, ErrorKind::Conflict) => (S::CONFLICT, "stop the group's consumers first"),
         (E::REBALANCE_IN_PROGRESS | E::ILLEGAL_GENERATION | E::UNKNOWN_MEMBER_ID, _) => (
             S::CONFLICT,
             "consume again: what is not committed comes again",
         ),
         (E::THROTTLING_QUOTA_EXCEEDED, _) => (S::TOO_MANY_REQUESTS, "try again later"),
-        (_, Exit::Auth) => (S::FORBIDDEN, "ask the cluster's operator"),
-        (_, exit) if exit == Exit::Unreachable || code.retriable() => (
+        (_, ErrorKind::AccessDenied) => (S::FORBIDDEN, "ask the cluster's operator"),
+        (_, kind) if kind == ErrorKind::Unavailable || code.retriable() => (
             S::SERVICE_UNAVAILABLE,
             "try again; GET /api/v1/cluster says what is wrong",
         ),
-        (E::NONE | E::UNKNOWN_SERVER_ERROR | E::OUT_OF_ORDER_SEQUENCE_NUMBER, Exit::Failed) => {
+        (E::NONE | E::UNKNOWN_SERVER_ERROR | E::OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorKind::Other) => {
             (S::BAD_GATEWAY, "try again; the brokers' logs say more")
         }
         _ => (S::BAD_REQUEST, SEE_DOCS),

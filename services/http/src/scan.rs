@@ -8,7 +8,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
 use ottla_client::consumer::place::Place;
 use ottla_client::consumer::reader::{Portion, Reader, Reading, spans};
-use ottla_client::fault::Fault;
+use ottla_client::error::Error;
 use ottla_client::record::Record;
 use ottla_protocol::error::ErrorCode;
 use ottla_registry::codec::Decoder;
@@ -151,7 +151,7 @@ impl Scan {
         let wanted = match self.selection.partition {
             None => 0..count as i32,
             Some(one) if (0..count as i32).contains(&one) => one..one + 1,
-            Some(other) => return Err(Fault::no_partition(topic, other, count).into()),
+            Some(other) => return Err(Error::no_partition(topic, other, count).into()),
         };
         let partitions: BTreeSet<At> = wanted.map(|index| (topic.clone(), index)).collect();
         let leaders = cluster.leaders(&BTreeSet::from([topic.clone()]))?;
@@ -176,7 +176,7 @@ impl Scan {
         let spans = spans(&partitions, &leaders, &next, &stop);
         if let Some((_, index)) = partitions.iter().find(|at| !spans.contains_key(*at)) {
             let doing = format!("reading \"{topic}\" partition {index}");
-            let fault = Fault::broker(
+            let fault = Error::broker(
                 &doing,
                 ErrorCode::LEADER_NOT_AVAILABLE.0,
                 Some("it has no leader"),

@@ -7,7 +7,7 @@ pub(crate) mod stored;
 mod way_back;
 
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
 pub use create::create;
 pub use promote::promote;
@@ -53,8 +53,10 @@ fn not_promoted(here: &mut Cluster, name: &str) -> Outcome<Link> {
     let link = stored::existing(here, name)?;
     if link.state.has_ended() {
         let what = format!("link \"{name}\" is {}", link.state.name());
-        return Err(Fault::new("E2016", Exit::Conflict, what)
-            .hint("to follow the source again, delete the link and create it anew"));
+        return Err(
+            Error::new(Reason::LinkNotFollowing, ErrorKind::Conflict, what)
+                .hint("to follow the source again, delete the link and create it anew"),
+        );
     }
     Ok(link)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use ottla_client::fault::{Fault, Outcome};
+use ottla_client::error::{Error, Outcome};
 use ottla_protocol::link::{CLIENT_PREFIX, FROM};
 use ottla_protocol::types::TopicId;
 use regex::Regex;
@@ -137,7 +137,7 @@ impl Link {
     pub fn matcher(&self) -> Outcome<impl Fn(&str) -> bool> {
         if let Err(error) = self.compiled() {
             let what = format!("\"{}\" is not a regular expression", self.topics);
-            return Err(Fault::usage(what)
+            return Err(Error::invalid_input(what)
                 .why(error.to_string())
                 .hint("'.*' is all topics"));
         }

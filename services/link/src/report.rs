@@ -1,7 +1,7 @@
 //! How far a link has come: what each broker keeps in memory, and tells when it is asked.
 
 use ottla_client::cluster::offsets::At;
-use ottla_client::fault::Fault;
+use ottla_client::error::Error;
 use serde::{Deserialize, Serialize};
 
 /// The other cluster chooses some of the words, and a line has to fit into one of Kafka's strings.
@@ -130,7 +130,7 @@ impl Progress {
     }
 }
 
-pub(crate) fn sentence(fault: &Fault) -> String {
+pub(crate) fn sentence(fault: &Error) -> String {
     let why = fault
         .why
         .iter()

@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use ottla_client::cluster::offsets::At;
 use ottla_client::cluster::{ClientOptions, Cluster};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::values::epoch_ms;
 use parking_lot::{Condvar, Mutex};
 
@@ -185,9 +185,9 @@ impl Run {
         self.writers.fetch_add(1, Ordering::SeqCst);
         let outcome = match self.link().map(|link| link.state) {
             Some(State::Following) => change(),
-            _ => Err(Fault::new(
-                "E2016",
-                Exit::Conflict,
+            _ => Err(Error::new(
+                Reason::LinkNotFollowing,
+                ErrorKind::Conflict,
                 "the link does not follow any more",
             )),
         };
@@ -277,9 +277,15 @@ impl Run {
         // A refusal says more than silence, and the same cause is not logged again.
         let most_telling = others.into_iter().min_by_key(|answer| {
             let fault = answer.as_ref().err()?;
-            Some((fault.exit == Exit::Unreachable, fault.what.clone()))
+            Some((fault.is_unavailable(), fault.what.clone()))
         });
-        most_telling.unwrap_or_else(|| Err(Fault::new("E2019", Exit::Failed, "no thread is left")))
+        most_telling.unwrap_or_else(|| {
+            Err(Error::new(
+                Reason::LinkSourceUnreachable,
+                ErrorKind::Other,
+                "no thread is left",
+            ))
+        })
     }
 }
 

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::LATEST;
 use ottla_client::consumer::reader::{Reader, Reading, Span};
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
+use ottla_client::retry::Backoff;
 use ottla_protocol::error::ErrorCode;
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
@@ -20,8 +21,6 @@ use crate::index::Index;
 use crate::records::Record;
 use crate::topic::told;
 use crate::{Options, TOPIC};
-
-pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The index of all records before `end`. While somebody holds it, new records go into a copy.
 #[derive(Clone, Default)]
@@ -77,12 +76,16 @@ impl Follower {
         let spawned = std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || {
+                let mut backoff = Backoff::endless();
                 while this.follows((this.options.topic_id)()) {
                     if let Err(fault) =
                         (this.options.connect)().and_then(|cluster| work(&this, cluster))
                     {
-                        this.state.lock().trouble = Some(told(&fault));
-                        std::thread::sleep(4 * RETRY_BACKOFF);
+                        let earlier = this.state.lock().trouble.replace(told(&fault));
+                        if earlier.is_none() {
+                            backoff = Backoff::endless();
+                        }
+                        backoff.wait();
                     }
                 }
                 this.retire();
@@ -183,6 +186,7 @@ impl Follower {
             BTreeSet::from([TOPIC.to_owned()]),
             BTreeSet::from([(TOPIC.to_owned(), 0)]),
         );
+        let mut backoff = Backoff::endless();
         loop {
             let mut state = self.state.lock();
             self.changed.wait_while(&mut state, |state| {
@@ -201,9 +205,10 @@ impl Follower {
                 .next();
             let Some(end) = end else {
                 self.state.lock().trouble = Some("it has no leader".to_owned());
-                std::thread::sleep(RETRY_BACKOFF);
+                backoff.wait();
                 continue;
             };
+            backoff = Backoff::endless();
             let mut state = self.state.lock();
             (state.answered, state.told_end) = (state.sent, end);
             state.loaded_at.get_or_insert(end);

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
+use ottla_client::retry::Backoff;
 use ottla_protocol::schema_id::SchemaId;
 use ottla_schema::Schema;
 use parking_lot::Mutex;
@@ -18,11 +19,14 @@ use crate::TOPIC;
 use crate::bodies::Level;
 use crate::commands::{Command, Decision};
 use crate::error::{Code, Error, Result};
-use crate::follower::{Follower, RETRY_BACKOFF, Snapshot};
+use crate::follower::{Follower, Snapshot};
 use crate::parsed::Cache;
 use crate::records::Encoded;
 use crate::topic::{self, Failure};
 use crate::view::View;
+
+/// A write is not tried again when less than this is left of its time.
+const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 
 /// So long a schema that is registered again waits for the leader, which may know of its deletion.
 const LOOKUP_PATIENCE: Duration = Duration::from_secs(1);
@@ -143,6 +147,8 @@ impl Registry {
             .try_lock_until(deadline)
             .ok_or_else(|| late("other writes came first"))?;
         let mut last_log = None;
+        let left = deadline.saturating_duration_since(Instant::now());
+        let mut backoff = Backoff::within(left.saturating_sub(ATTEMPT_MIN));
         loop {
             let snapshot = self.caught_up(deadline)?;
             // Decided again, a deletion that got through would be refused, or take another version.
@@ -170,11 +176,11 @@ impl Registry {
                     why
                 }
             };
-            if Instant::now() + 2 * RETRY_BACKOFF >= deadline {
+            if backoff.is_expired() {
                 return Err(late(&why));
             }
             if last_log.replace(log) == Some(log) {
-                std::thread::sleep(RETRY_BACKOFF / 5);
+                backoff.wait();
             }
         }
     }

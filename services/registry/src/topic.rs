@@ -2,7 +2,7 @@
 //! A topic that exists is never altered.
 
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::Fault;
+use ottla_client::error::Error as ClientError;
 use ottla_client::topics;
 use ottla_protocol::error::ErrorCode;
 
@@ -22,15 +22,15 @@ pub(crate) enum Failure {
     Unknown(String),
 }
 
-pub(crate) fn told(fault: &Fault) -> String {
+pub(crate) fn told(fault: &ClientError) -> String {
     match &fault.why {
         Some(why) => format!("{}: {why}", fault.what),
         None => fault.what.clone(),
     }
 }
 
-impl From<Fault> for Failure {
-    fn from(fault: Fault) -> Failure {
+impl From<ClientError> for Failure {
+    fn from(fault: ClientError) -> Failure {
         match fault.code {
             Some(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE) => {
                 let message =

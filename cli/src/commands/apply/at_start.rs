@@ -8,11 +8,11 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use ottla_client::cluster::{Access, ClientOptions, Cluster};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::Config;
 
 use super::file::{self, Topic};
 use super::{compare, remove};
+use crate::fault::{Exit, Fault, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -70,7 +70,7 @@ impl TopicsFile {
         );
         let mut cluster = match connected {
             Ok(cluster) => cluster,
-            Err(fault) => return given_up(&fault),
+            Err(fault) => return given_up(&fault.into()),
         };
         if self.voters <= 1 {
             self.attempt(&mut cluster, true);

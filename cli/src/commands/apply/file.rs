@@ -6,11 +6,11 @@ use std::path::Path;
 use std::str::FromStr;
 
 use ottla_client::configuration::Changed;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::values::config_value;
 use serde::Deserialize;
 use serde_norway::{Mapping, Value};
 
+use crate::fault::{Exit, Fault, Outcome};
 use crate::files::read_text;
 
 /// What is not named is left as it is. Numbers are above 0.

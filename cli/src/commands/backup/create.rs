@@ -4,7 +4,6 @@ use clap::Args;
 use ottla_archive::backup::{self, Created, Progress, is_archived};
 use ottla_archive::catalog::Catalog;
 use ottla_client::cluster::name_of;
-use ottla_client::fault::Outcome;
 use ottla_client::values::size_bytes;
 use ottla_state::time_text;
 use serde_json::json;
@@ -13,6 +12,7 @@ use super::{Location, chosen, size_text};
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::commands::produce::counted;
+use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, put, say};
 use crate::progress::Meter;
 

@@ -1,15 +1,16 @@
 //! `ottla backup list`.
 
 use clap::Args;
-use ottla_archive::catalog::{Catalog, Cause, DAMAGED, Part};
+use ottla_archive::catalog::{Catalog, Cause, Part};
 use ottla_archive::format::Manifest;
-use ottla_client::fault::Outcome;
+use ottla_client::error::Reason;
 use ottla_state::time_text;
 use serde_json::json;
 
 use super::{Location, chosen};
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
+use crate::fault::Outcome;
 use crate::output::{Table, say};
 
 #[derive(Debug, Args)]
@@ -35,12 +36,16 @@ pub(super) fn run(args: &ListArgs, client: &ClientArgs) -> Outcome {
         return topics(&catalog, &args.topics).map(|table| table.print(client.output));
     }
     let mut all = catalog.times(0..=i64::MAX)?;
-    let times: Vec<i64> = all.by_ref().rev().take(args.last).collect::<Outcome<_>>()?;
+    let times: Vec<i64> = all
+        .by_ref()
+        .rev()
+        .take(args.last)
+        .collect::<Result<_, _>>()?;
     let mut table = Table::new(&["time", "topics", "partitions", "groups", "lacks"]);
     let mut damaged = Vec::new();
     for time_ms in times.iter().rev() {
         match catalog.manifest(*time_ms) {
-            Err(fault) if fault.id == DAMAGED => damaged.push(fault),
+            Err(fault) if fault.reason == Reason::ArchiveDamaged => damaged.push(fault),
             manifest => table.row(cells(&manifest?)),
         }
     }

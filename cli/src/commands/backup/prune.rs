@@ -6,7 +6,6 @@ use clap::Args;
 use ottla_archive::catalog::Catalog;
 use ottla_archive::prune::prune;
 use ottla_client::cut;
-use ottla_client::fault::{Fault, Outcome};
 use ottla_client::values::epoch_ms;
 use ottla_state::{At, time_text};
 use serde_json::json;
@@ -14,6 +13,7 @@ use serde_json::json;
 use super::{Location, size_text};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
+use crate::fault::{Fault, Outcome};
 use crate::output::{OutputFormat, Table, put};
 
 #[derive(Debug, Args)]

@@ -10,7 +10,6 @@ use ottla_archive::restore::plan::{Plan, Stage};
 use ottla_archive::restore::source::Log;
 use ottla_archive::restore::{self, Event, Matcher, Wish};
 use ottla_client::cut;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::values::{epoch_ms, key_value};
 use ottla_state::{At, time_text};
 use serde_json::json;
@@ -19,6 +18,7 @@ use super::{Location, size_text};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::commands::{first_of, whole_names};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 use crate::progress::{Meter, clear_progress};
 
@@ -98,7 +98,7 @@ impl RestoreArgs {
                 .rename
                 .iter()
                 .map(|pair| key_value(pair))
-                .collect::<Outcome<_>>()?,
+                .collect::<Result<_, _>>()?,
             suffix: self.suffix.clone().unwrap_or_default(),
             group_suffix: self.group_suffix.clone().unwrap_or_default(),
             no_groups: self.no_groups,

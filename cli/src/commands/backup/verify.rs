@@ -1,14 +1,15 @@
 //! `ottla backup verify`.
 
 use clap::Args;
-use ottla_archive::catalog::{Catalog, Cause, DAMAGED};
+use ottla_archive::catalog::{Catalog, Cause};
 use ottla_archive::verify::{Finding, verify};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, Reason};
 use serde_json::json;
 
 use super::{Location, chosen, size_text};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 use crate::progress::Meter;
 
@@ -39,7 +40,7 @@ pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
     if !report.findings.is_empty() || client.output != OutputFormat::Table {
         table(&report.findings).print(client.output);
     }
-    if let Some(Fault { what, why, .. }) = report.unnoted {
+    if let Some(Error { what, why, .. }) = report.unnoted {
         let why = why.unwrap_or_default();
         say(&format!(
             "the next backup will not know of this result: {what}: {why}"
@@ -58,7 +59,10 @@ pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
             catalog.url(),
             counted(flaws as u64, "place")
         );
-        return Err(Fault::new(DAMAGED, Exit::Unhealthy, what).why(format!("all was read: {read}")));
+        return Err(
+            Fault::new(Reason::ArchiveDamaged.id(), Exit::Unhealthy, what)
+                .why(format!("all was read: {read}")),
+        );
     }
     say(&format!("{} is sound: {read}", catalog.url()));
     Ok(())

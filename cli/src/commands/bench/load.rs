@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
-use ottla_client::fault::Outcome;
 use ottla_client::record::Record;
 use ottla_client::values::{config_value, duration};
 use rand::distr::Alphanumeric;
@@ -20,6 +19,7 @@ use crate::arguments::ClientArgs;
 use crate::commands::produce::sender::{Sender, SenderOptions};
 use crate::commands::produce::tally::Tally;
 use crate::commands::produce::{Acks, Codec};
+use crate::fault::Outcome;
 
 const SIZE_BYTES_MAX: usize = 64 << 20;
 /// Values are cut from so much text, more than a batch holds: a codec finds no value twice.

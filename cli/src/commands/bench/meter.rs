@@ -7,9 +7,9 @@ use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use ottla_client::fault::Outcome;
 use serde_json::json;
 
+use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, say};
 
 /// Between two looks at whether something has ended.

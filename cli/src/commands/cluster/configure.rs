@@ -3,10 +3,10 @@
 
 use clap::Args;
 use ottla_client::configuration::Resource;
-use ottla_client::fault::Outcome;
 
 use crate::arguments::ClientArgs;
 use crate::commands::configure::{self, Changes};
+use crate::fault::Outcome;
 
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {

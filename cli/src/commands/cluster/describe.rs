@@ -5,12 +5,12 @@
 
 use clap::Args;
 use ottla_client::cluster::{Cluster, said};
-use ottla_client::fault::{Fault, Outcome};
 use ottla_client::health::quorum;
 use ottla_protocol::messages as api;
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
+use crate::fault::{Fault, Outcome};
 use crate::output::{OutputFormat, Table, put};
 
 const DESCRIBE_CLUSTER: i16 = 60;

@@ -4,12 +4,12 @@
 //! Standard output has the problems that decide the verdict. Remarks go to standard error.
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::health::{self, Findings};
 use ottla_protocol::health::Severity;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 /// As many partitions are named of each kind of trouble.

@@ -4,7 +4,6 @@
 
 use clap::Args;
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Fault, Outcome};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
@@ -13,6 +12,7 @@ use serde_json::{Value, json};
 use super::strays;
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
+use crate::fault::{Fault, Outcome};
 use crate::output::Table;
 
 #[derive(Debug, Args)]

@@ -2,12 +2,12 @@
 //! and that the broker keeps because its metadata does not prove them obsolete.
 
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::health::strays;
 use ottla_protocol::health::StrayFolder;
 use serde_json::json;
 
 use crate::commands::first_of;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, confirmed, put, say};
 
 /// The strays of each broker that has some.
@@ -27,7 +27,7 @@ fn find(cluster: &mut Cluster, brokers: &[i32], must_list: bool) -> (Found, Vec<
                 failures.push(Fault::new("E1103", Exit::Failed, what).why(why));
             }
             Ok(_) => {}
-            Err(fault) => failures.push(fault),
+            Err(fault) => failures.push(fault.into()),
         }
     }
     (found, failures)
@@ -108,7 +108,7 @@ pub(super) fn remove(
                 "broker {broker} removed {} folder(s)",
                 folders.len()
             )),
-            Err(fault) => failures.push(fault),
+            Err(fault) => failures.push(fault.into()),
         }
     }
     first_of(failures, brokers.len())

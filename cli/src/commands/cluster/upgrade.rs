@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use ottla_client::cluster::{Cluster, accepted, str_bytes};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::health::{fenced, quorum};
 use ottla_controller::version::{ClusterVersions, Level, NodeVersion, OTTLA_VERSION, Version};
 use ottla_protocol::messages as api;
@@ -18,6 +17,7 @@ use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, put, say};
 
 #[derive(Debug, Args)]
@@ -66,7 +66,11 @@ fn finalize(cluster: &mut Cluster, level: Level) -> Outcome {
         .with_timeout_ms(cluster.timeout_ms())
         .with_feature_updates(vec![update]);
     let response = cluster.on_controller(|_| request)?;
-    accepted("finalising", response.error_code, response.error_message)
+    Ok(accepted(
+        "finalising",
+        response.error_code,
+        response.error_message,
+    )?)
 }
 
 /// What one broker knows; `None` if it does not report versions.

@@ -3,21 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use ottla_client::cluster::offsets::{At, Leaders};
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::consumer::member::Member;
 use ottla_client::consumer::place::Place;
 use ottla_client::consumer::reader::{Reader, Reading, spans};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::Error;
 use ottla_client::record::Record;
+use ottla_client::retry::Backoff;
 use ottla_registry::codec::Decoder;
 
 use super::filter::Filter;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
-
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(crate) struct Feed {
     pub(crate) topics: Vec<String>,
@@ -114,7 +113,7 @@ impl Feed {
                     .into_iter();
                 Ok(ends.map(|(at, end)| (at, end.min(offset))).collect())
             }
-            Some(until) => until.offsets(cluster, leaders, partitions),
+            Some(until) => Ok(until.offsets(cluster, leaders, partitions)?),
         }
     }
 }
@@ -132,7 +131,8 @@ impl OpenFeed {
         };
         let settled = member.settle(&mut self.reader.cluster);
         member.leave(&mut self.reader.cluster);
-        read.and(settled)
+        read?;
+        Ok(settled?)
     }
 
     fn read(&mut self, stopped: &AtomicBool, take: &mut dyn FnMut(Step) -> Outcome) -> Outcome {
@@ -186,25 +186,23 @@ fn choose(feed: &Feed, reader: &mut Reader) -> Outcome<Outcome> {
         let name = name_of(&topic).to_owned();
         let known: BTreeSet<i32> = topic.partitions.iter().map(|p| p.partition_index).collect();
         if let Some(missing) = feed.partitions.iter().find(|index| !known.contains(index)) {
-            return Err(Fault::no_partition(&name, *missing, known.len()));
+            return Err(Error::no_partition(&name, *missing, known.len()).into());
         }
         let wanted = |index: &i32| feed.partitions.is_empty() || feed.partitions.contains(index);
         let wanted = known.into_iter().filter(wanted);
         partitions.extend(wanted.map(|index| (name.clone(), index)));
     }
     let topics = feed.topics.iter().cloned().collect();
-    let timeout = cluster.timeout();
-    let give_up_at = Instant::now() + timeout;
+    let mut backoff = Backoff::within(cluster.timeout());
     let (spans, leaders) = loop {
         let leaders = cluster.leaders(&topics)?;
         let next = feed.start.offsets(cluster, &leaders, &partitions)?;
         let stop = feed.stop_offsets(cluster, &leaders, &partitions)?;
         let spans = spans(&partitions, &leaders, &next, &stop);
         // A broker that has just started may not lead all of its partitions yet.
-        if spans.len() == partitions.len() || Instant::now() >= give_up_at {
+        if spans.len() == partitions.len() || !backoff.wait() {
             break (spans, leaders);
         }
-        std::thread::sleep(RETRY_BACKOFF);
     };
     partitions.retain(|at| !spans.contains_key(at));
     for (topic, index) in &partitions {

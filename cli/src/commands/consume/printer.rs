@@ -3,11 +3,11 @@
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 
 use ottla_client::csv;
-use ottla_client::fault::Outcome;
 use ottla_client::record::{Record, put_json};
 use ottla_client::row::put_headers;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use crate::fault::Outcome;
 use crate::output::{OutputFormat, lost, say};
 use crate::record_format::RecordFormat;
 

@@ -8,12 +8,12 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::load::read_properties;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
 use super::{DevArgs, name_registry};
 use crate::commands::server::Stop;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 use crate::tips::program;
 

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::configuration::{Resource, describe};
-use ottla_client::fault::Outcome;
+
+use crate::fault::Outcome;
 
 pub(super) fn open_listeners(cluster: &mut Cluster, broker: i32) -> Outcome<Vec<String>> {
     cluster.metadata(Some(&[]), false)?;

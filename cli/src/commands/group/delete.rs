@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use clap::Args;
 use ottla_client::cluster::offsets::At;
 use ottla_client::cluster::{Cluster, str_bytes, topic_name};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::group::view::GroupView;
 use ottla_protocol::messages as api;
 use serde_json::json;
@@ -13,6 +12,7 @@ use serde_json::json;
 use super::{refused, resolve};
 use crate::arguments::ClientArgs;
 use crate::commands::{first_of, scope};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{Table, confirmed};
 
 const NON_EMPTY_GROUP: i16 = 68;
@@ -79,7 +79,7 @@ fn may_be_deleted(cluster: &mut Cluster, group: &str) -> Outcome {
     let view = GroupView::of(cluster, group)?;
     match view.members.is_empty() {
         true => Ok(()),
-        false => Err(refused(cluster, group, "deletion", NON_EMPTY_GROUP)),
+        false => Err(refused(cluster, group, "deletion", NON_EMPTY_GROUP).into()),
     }
 }
 
@@ -101,7 +101,7 @@ pub(crate) fn delete_one(cluster: &mut Cluster, group: &str) -> Outcome {
     )?;
     match error(&response) {
         0 => Ok(()),
-        code => Err(refused(cluster, group, "deletion", code)),
+        code => Err(refused(cluster, group, "deletion", code).into()),
     }
 }
 
@@ -197,12 +197,7 @@ pub(crate) fn ask_to_delete(
         |response: &api::OffsetDeleteResponse| response.error_code,
     )?;
     if response.error_code != 0 {
-        return Err(refused(
-            cluster,
-            group,
-            "deleting offsets",
-            response.error_code,
-        ));
+        return Err(refused(cluster, group, "deleting offsets", response.error_code).into());
     }
     let mut codes = BTreeMap::new();
     for topic in &response.topics {

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::Outcome;
 use ottla_client::group::lag::{self, LagRow};
 use ottla_client::group::view::{GroupView, MemberView};
 use ottla_client::values::duration;
@@ -16,6 +15,7 @@ use super::rebalance::{self, LastRebalance};
 use super::{past, resolve};
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
+use crate::fault::Outcome;
 use crate::output::{CLEAR_SCREEN, OutputFormat, Table, put};
 
 #[derive(Debug, Args)]

@@ -1,11 +1,11 @@
 //! `ottla group list`.
 
 use clap::Args;
-use ottla_client::fault::Outcome;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::commands::spelled;
+use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, say};
 
 /// As the brokers write them; they compare letter by letter.

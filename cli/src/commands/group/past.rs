@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use ottla_client::cluster::offsets::At as Place;
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::cut;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::state::Remote;
 use ottla_client::values::show_time;
 use ottla_coordinator::OFFSETS_TOPIC;
@@ -17,6 +16,7 @@ use ottla_state::{StateError, time_text};
 use serde_json::json;
 
 use crate::commands::first_of;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 type Committed = BTreeMap<Place, OffsetValue>;

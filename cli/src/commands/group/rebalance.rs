@@ -5,12 +5,12 @@
 use std::time::Duration;
 
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::group::view::GroupView;
 use ottla_client::values::show_time;
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, Site, path_segment};
 
 /// HTTP is an extra that is not waited for, unless `--http` asks for it.

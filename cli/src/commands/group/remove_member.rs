@@ -3,13 +3,13 @@
 
 use clap::{ArgGroup, Args};
 use ottla_client::cluster::str_bytes;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::group::view::{GroupView, MemberView};
 use ottla_protocol::messages as api;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::Table;
 
 const UNKNOWN_MEMBER_ID: i16 = 25;

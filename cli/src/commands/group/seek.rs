@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use clap::{ArgGroup, Args};
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::Reason;
 use ottla_client::group::plan::{Move, Target, from_csv};
 use ottla_client::group::seek::{commit, parse_to, plan};
 use ottla_client::group::view::GroupView;
@@ -17,6 +17,7 @@ use serde_json::json;
 use super::{announce_if_new, past, refused};
 use crate::arguments::ClientArgs;
 use crate::commands::scope;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::files::read_text;
 use crate::output::{OutputFormat, Table, say, say_instant};
 
@@ -90,10 +91,10 @@ pub(crate) fn planned(
     let names_partitions = !scope.is_empty() || matches!(target, Target::Each(_));
     match GroupView::of(cluster, group) {
         Ok(view) if view.members.is_empty() => {}
-        Ok(_) => return Err(refused(cluster, group, "moving offsets", NON_EMPTY_GROUP)),
+        Ok(_) => return Err(refused(cluster, group, "moving offsets", NON_EMPTY_GROUP).into()),
         // A group that does not exist is empty: its first offsets may be set from outside.
-        Err(fault) if fault.id == "E1209" && names_partitions => {}
-        Err(fault) => return Err(fault),
+        Err(fault) if fault.reason == Reason::UnknownGroup && names_partitions => {}
+        Err(fault) => return Err(fault.into()),
     }
     let current = cluster.committed(group)?;
     let partitions = match (target, scope.is_empty()) {
@@ -112,7 +113,7 @@ pub(crate) fn planned(
             .why("no offset is committed, and no topic was named")
             .hint("name topics with --topic"));
     }
-    plan(cluster, target, &partitions, &current)
+    Ok(plan(cluster, target, &partitions, &current)?)
 }
 
 fn target(args: &SeekArgs, client: &ClientArgs) -> Outcome<Target> {
@@ -125,7 +126,7 @@ fn target(args: &SeekArgs, client: &ClientArgs) -> Outcome<Target> {
         return Ok(Target::TimeMs(epoch_ms(then)));
     }
     if let Some(path) = &args.from_file {
-        return from_csv(&read_text(path)?, &args.group).map(Target::Each);
+        return Ok(Target::Each(from_csv(&read_text(path)?, &args.group)?));
     }
     if let Some(at) = &args.to_state {
         return past::offsets(&mut client.connect()?, &args.group, at).map(Target::Each);

@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Read};
 use std::sync::mpsc::{Receiver, sync_channel};
 
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::text::{Encoding, Unreadable};
 
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 
 /// A line longer than this is refused: it could not be produced with default limits anyway.

@@ -1,38 +1,28 @@
-//! Batches records per partition and sends them, one request at a time, with retries.
-//!
-//! Retries resend the same batch with the same sequence number, so an idempotent producer never
-//! writes twice. What the cluster refuses of a batch is narrowed down to the records at fault; the
-//! others arrive, in their order.
+//! Collects the numbered lines of a command's input per partition, hands them to the producer, and
+//! reports each line that does not arrive.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
-use bytes::Bytes;
+use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
-use ottla_client::cluster::transactions::Transactions;
-use ottla_client::cluster::{Cluster, name_of, said, topic_name};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, Reason};
 use ottla_client::producer::{
-    ABOUT_RECORDS, BATCH_SIZE_BYTES, PRODUCE_VERSION_MAX, built, sequence_after,
+    BATCH_SIZE_BYTES, DeliveryListener, Fate, Producer, ProducerConfig, can_resend,
 };
 use ottla_client::record::{OVERHEAD_BYTES, Record};
 use ottla_client::values::epoch_ms;
-use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages as api;
-use ottla_protocol::types::ProducerId;
 use ottla_state::placement::partition_of_key;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::tally::Tally;
 use super::{Acks, Codec};
+use crate::fault::Outcome;
 use crate::output::say;
 
 const BATCH_HEADER_BYTES: usize = 61;
-/// At most what a request holds beside its one batch.
-const REQUEST_OVERHEAD_BYTES: usize = 1024;
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const INIT_PRODUCER_ID: i16 = 22;
 /// A transaction that is open for longer is aborted; the longest that brokers allow by default.
 pub(in crate::commands) const TRANSACTION_MS: i32 = 900_000;
@@ -67,22 +57,6 @@ impl SenderOptions {
     }
 }
 
-/// The largest batch that arrives.
-struct Limit {
-    size_bytes: usize,
-    /// Whose it is, and by which key.
-    owner: &'static str,
-    key: &'static str,
-}
-
-impl Limit {
-    const NONE: Limit = Limit {
-        size_bytes: usize::MAX,
-        owner: "",
-        key: "",
-    };
-}
-
 /// What went to one partition.
 #[derive(Debug, Default, Clone, Copy)]
 pub(in crate::commands) struct Written {
@@ -91,38 +65,20 @@ pub(in crate::commands) struct Written {
     pub(in crate::commands) last_offset: Option<i64>,
 }
 
-/// A record with the number of its line.
-type Numbered = (u64, Record);
-
 #[derive(Default)]
 struct Pending {
-    records: Vec<Numbered>,
+    records: Vec<Record>,
+    /// The line number of each record.
+    lines: Vec<u64>,
     size_bytes: usize,
 }
 
-/// What a cluster says to a batch.
-enum Answer {
-    /// The base offset; `None` with acks=0.
-    Written(Option<i64>),
-    Refused(Refused),
-    /// The partition was away for longer than we wait.
-    Away(String),
-}
-
-struct Refused {
-    why: String,
-    /// The records at fault by their place in the batch, where the broker tells them.
-    named: BTreeMap<usize, String>,
-}
-
 pub(in crate::commands) struct Sender {
-    cluster: Cluster,
-    options: SenderOptions,
-    leaders: BTreeMap<i32, i32>,
+    producer: Producer,
+    topic: String,
     partition_count: i32,
-    producer: Option<(ProducerId, i16)>,
-    transactions: Option<Transactions>,
-    next_sequence: BTreeMap<i32, i32>,
+    /// A partition's records are sent when they take this many bytes.
+    batch_size_bytes: usize,
     pending: BTreeMap<i32, Pending>,
     /// Where records without a key go until their batch is sent.
     sticky_partition: i32,
@@ -131,7 +87,6 @@ pub(in crate::commands) struct Sender {
     written: BTreeMap<i32, Written>,
     /// Keys, values and headers that were sent.
     payload_bytes: u64,
-    limit: Limit,
     pub(in crate::commands) tally: Tally,
 }
 
@@ -141,45 +96,51 @@ impl Sender {
         options: SenderOptions,
         tally: Tally,
     ) -> Outcome<Self> {
-        let mut sender = Self {
-            cluster,
-            options,
-            leaders: BTreeMap::new(),
-            partition_count: 0,
-            producer: None,
-            transactions: None,
-            next_sequence: BTreeMap::new(),
+        let topic = options.topic;
+        let mut producer = Producer::new(cluster);
+        producer.config = ProducerConfig {
+            compression: options.codec.into(),
+            acks: match options.acks {
+                Acks::None => 0,
+                Acks::Leader => 1,
+                Acks::All => -1,
+            },
+            creates_topics: options.create_missing,
+            delivery_timeout: producer.cluster.timeout() * 3,
+            request_timeout_ms: producer.cluster.timeout_ms(),
+            expires_metadata: false,
+            // The command ends at the first batch whose result is unknown.
+            renews_id: false,
+            always_splits: true,
+        };
+        let partition_count = find_topic(&mut producer, &topic)?;
+        let limit_bytes = producer.limit_batches_to(&topic).unwrap_or(usize::MAX);
+        if let Some(id) = &options.transactional_id {
+            let started = producer.init_transactions(id, TRANSACTION_MS);
+            started.map_err(|error| producer.cluster.lacking(error, "WRITE", id))?;
+        } else if options.acks == Acks::All && producer.cluster.serves(INIT_PRODUCER_ID) {
+            // A user who may write to no topic gets no producer id.
+            producer.init_id().map_err(|mut error| {
+                if error.code == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) {
+                    error.code = Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+                }
+                producer.cluster.lacking(error, "WRITE", &topic)
+            })?;
+        }
+        Ok(Self {
+            producer,
+            topic,
+            partition_count,
+            batch_size_bytes: limit_bytes
+                .saturating_sub(BATCH_HEADER_BYTES)
+                .min(BATCH_SIZE_BYTES),
             pending: BTreeMap::new(),
-            sticky_partition: 0,
+            sticky_partition: StdRng::from_os_rng().random_range(0..partition_count),
             away: BTreeSet::new(),
             written: BTreeMap::new(),
             payload_bytes: 0,
-            limit: Limit::NONE,
             tally,
-        };
-        sender.find_topic()?;
-        sender.limit = sender.find_limit();
-        sender.sticky_partition = StdRng::from_os_rng().random_range(0..sender.partition_count);
-        if let Some(id) = &sender.options.transactional_id {
-            let started = Transactions::start(&mut sender.cluster, id, TRANSACTION_MS);
-            let started = started.map_err(|fault| sender.cluster.lacking(fault, "WRITE", id))?;
-            sender.producer = Some((started.producer_id, started.epoch));
-            sender.transactions = Some(started);
-        } else if sender.options.acks == Acks::All && sender.cluster.serves(INIT_PRODUCER_ID) {
-            // Who may write to no topic gets no producer id.
-            let producer = sender.cluster.new_producer_id().map_err(|fault| {
-                let topic = &sender.options.topic;
-                let fault = match fault.code {
-                    Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-                        fault.code(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
-                    }
-                    _ => fault,
-                };
-                sender.cluster.lacking(fault, "WRITE", topic)
-            });
-            sender.producer = Some(producer?);
-        }
-        Ok(sender)
+        })
     }
 
     /// Commits or aborts what was sent since the last time, with the offsets of a group.
@@ -188,17 +149,14 @@ impl Sender {
         commit: bool,
         offsets: Option<(&str, &BTreeMap<At, i64>)>,
     ) -> Outcome {
-        let Some(transactions) = &mut self.transactions else {
-            return Ok(());
-        };
         if let Some((group, offsets)) = offsets {
-            transactions.commit_offsets(&mut self.cluster, group, offsets)?;
+            self.producer.send_offsets_to_transaction(group, offsets)?;
         }
-        transactions.end(&mut self.cluster, commit)
+        Ok(self.producer.end_transaction(commit)?)
     }
 
     pub(in crate::commands) fn topic(&self) -> &str {
-        &self.options.topic
+        &self.topic
     }
 
     pub(in crate::commands) fn written(&self) -> impl Iterator<Item = (i32, Written)> + '_ {
@@ -213,7 +171,7 @@ impl Sender {
 
     /// Retention would delete a record with an older timestamp at once.
     pub(in crate::commands) fn oldest_kept_ms(&mut self) -> Option<i64> {
-        let mut config = |key| self.cluster.topic_config(&self.options.topic, key);
+        let mut config = |key| self.producer.cluster.topic_config(&self.topic, key);
         let retention_ms: i64 = config("retention.ms")?.parse().ok()?;
         let applies = retention_ms >= 0
             && config("cleanup.policy")?.contains("delete")
@@ -233,8 +191,8 @@ impl Sender {
 
     /// The first line that waits, when sending failed.
     pub(in crate::commands) fn first_unconfirmed(&self) -> Option<u64> {
-        let waiting = self.pending.values().flat_map(|pending| &pending.records);
-        waiting.map(|(line, _)| *line).min()
+        let waiting = self.pending.values().flat_map(|pending| &pending.lines);
+        waiting.min().copied()
     }
 
     /// Whether the topic has this partition.
@@ -242,7 +200,7 @@ impl Sender {
         if partition < self.partition_count {
             return Ok(());
         }
-        let (topic, count) = (&self.options.topic, self.partition_count);
+        let (topic, count) = (&self.topic, self.partition_count);
         Err(format!(
             "topic \"{topic}\" has no partition {partition}: it has {count}, numbered from 0"
         ))
@@ -259,16 +217,14 @@ impl Sender {
             self.tally.refuse(number, &why);
             return Ok(());
         }
-        let room = self.limit.size_bytes.saturating_sub(BATCH_HEADER_BYTES);
-        let room = room.min(BATCH_SIZE_BYTES);
+        let room = self.batch_size_bytes;
         let size_bytes = record.size_bytes();
         let waiting = self.pending.get(&partition);
         if waiting.is_some_and(|waiting| waiting.size_bytes + size_bytes > room) {
             self.send(partition)?;
         }
         let pending = self.pending.entry(partition).or_default();
-        pending.size_bytes += size_bytes;
-        pending.records.push((number, record));
+        pending.push(number, record);
         if pending.size_bytes >= room {
             self.send(partition)?;
         }
@@ -287,24 +243,61 @@ impl Sender {
             return Ok(());
         };
         let payload_bytes = pending.size_bytes - OVERHEAD_BYTES * pending.records.len();
-        // Runs of records that are still to be sent, the first one last.
-        let mut runs = vec![pending.records];
-        let mut elsewhere = Vec::new();
-        while let Some(run) = runs.pop() {
-            match self.send_run(partition, &run) {
-                Ok(Answer::Written(base_offset)) => self.count(partition, run.len(), base_offset),
-                Ok(Answer::Refused(refused)) => runs.extend(self.narrow(run, refused)),
-                Ok(Answer::Away(why)) => elsewhere.extend(self.leave(run, &why)),
-                Err(fault) => {
-                    runs.push(run);
-                    let records = runs.into_iter().rev().flatten().collect();
-                    let waiting = Pending {
-                        records,
-                        size_bytes: pending.size_bytes,
-                    };
-                    self.pending.insert(partition, waiting);
-                    return Err(fault);
+        let mut attempts = Attempts {
+            tally: &mut self.tally,
+            lines: &pending.lines,
+            was_away: self.away.contains(&partition),
+            rejected: BTreeSet::new(),
+            may_be_written: false,
+            is_announced: false,
+            last_error: None,
+        };
+        let sent = self.producer.send_to(
+            &self.topic,
+            Some(partition),
+            &pending.records,
+            &mut attempts,
+        );
+        let Attempts {
+            rejected,
+            may_be_written,
+            last_error,
+            ..
+        } = attempts;
+        let fates = match sent {
+            Ok(fates) => fates,
+            Err(error) => {
+                self.pending.insert(partition, pending);
+                return Err(error.into());
+            }
+        };
+        let mut unsent = Pending::default();
+        for (index, (record, fate)) in pending.records.into_iter().zip(fates).enumerate() {
+            match fate {
+                Fate::Stored { offset, .. } => self.count(partition, offset),
+                _ if rejected.contains(&index) => {}
+                _ => unsent.push(pending.lines[index], record),
+            }
+        }
+        let mut movable = Vec::new();
+        match last_error.filter(|_| !unsent.records.is_empty()) {
+            None => {
+                self.away.remove(&partition);
+            }
+            Some(error) if may_be_written => {
+                self.pending.insert(partition, unsent);
+                if error.code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) {
+                    return Err(self
+                        .producer
+                        .cluster
+                        .lacking(error, "WRITE", &self.topic)
+                        .into());
                 }
+                return Err(error.into());
+            }
+            Some(error) => {
+                self.away.insert(partition);
+                movable = self.leave(unsent, &error.why.unwrap_or(error.what));
             }
         }
         if partition == self.sticky_partition {
@@ -315,336 +308,104 @@ impl Sender {
         }
         self.payload_bytes += payload_bytes as u64;
         self.tally.progress(self.produced(), self.payload_bytes);
-        let mut elsewhere = elsewhere.into_iter();
-        elsewhere.try_for_each(|(number, record)| self.add(number, record))
+        movable
+            .into_iter()
+            .try_for_each(|(number, record)| self.add(number, record))
     }
 
-    /// What of a run for a partition that is away may go to any other one. The rest does not
-    /// arrive.
-    fn leave(&mut self, run: Vec<Numbered>, why: &str) -> Vec<Numbered> {
+    /// Returns those records of an unavailable partition that may go to any other one, and reports
+    /// the rest as not produced.
+    fn leave(&mut self, unsent: Pending, why: &str) -> Vec<(u64, Record)> {
         let is_any_left = (0..self.partition_count).any(|one| !self.away.contains(&one));
-        let is_free = |(_, record): &Numbered| record.key.is_none() && record.partition < 0;
-        let (free, bound): (Vec<_>, Vec<_>) =
-            run.into_iter().partition(|one| is_any_left && is_free(one));
-        for (number, _) in bound {
-            self.tally.refuse(number, why);
-        }
-        free
-    }
-
-    fn send_run(&mut self, partition: i32, run: &[Numbered]) -> Outcome<Answer> {
-        if let Some(transactions) = &mut self.transactions {
-            let at = (self.options.topic.clone(), partition);
-            transactions.add(&mut self.cluster, &at)?;
-        }
-        let batch = self.build(partition, run)?;
-        let (size, limit) = (batch.len(), self.limit.size_bytes);
-        if size > limit {
-            let (owner, key) = (self.limit.owner, self.limit.key);
-            return Ok(Answer::Refused(Refused {
-                why: format!("it takes {size} bytes, and the {owner} {limit} at most ({key})"),
-                named: BTreeMap::new(),
-            }));
-        }
-        self.deliver(partition, &batch)
-    }
-
-    /// What is left to be sent of a refused run, the first part last: without the records at fault
-    /// where they are known, otherwise in halves, until one record is left.
-    fn narrow(&mut self, run: Vec<Numbered>, refused: Refused) -> Vec<Vec<Numbered>> {
-        if let [(number, _)] = run[..] {
-            let why = refused.named.into_values().next().unwrap_or(refused.why);
-            self.tally.refuse(number, &why);
-            return Vec::new();
-        }
-        let mut left = run;
-        if refused.named.keys().any(|index| *index < left.len()) {
-            let mut good = Vec::new();
-            for (index, (number, record)) in left.into_iter().enumerate() {
-                match refused.named.get(&index) {
-                    Some(why) => self.tally.refuse(number, why),
-                    None => good.push((number, record)),
-                }
+        let mut movable = Vec::new();
+        for (number, record) in unsent.lines.into_iter().zip(unsent.records) {
+            if is_any_left && record.key.is_none() && record.partition < 0 {
+                movable.push((number, record));
+            } else {
+                self.tally.refuse(number, why);
             }
-            return Vec::from_iter((!good.is_empty()).then_some(good));
         }
-        let second = left.split_off(left.len() / 2);
-        vec![second, left]
+        movable
     }
 
-    fn count(&mut self, partition: i32, count: usize, base_offset: Option<i64>) {
-        let count = i64::try_from(count).unwrap_or(i64::MAX);
+    fn count(&mut self, partition: i32, offset: i64) {
         let written = self.written.entry(partition).or_default();
-        if let (Some(last), Some(base)) = (written.last_offset, base_offset)
-            && base <= last
-        {
-            self.tally.lost(partition, base, last);
+        if let Some(last) = written.last_offset.filter(|last| offset <= *last) {
+            self.tally.lost(partition, offset, last);
         }
-        written.records += count.unsigned_abs();
-        written.last_offset = base_offset.map(|base| base + count - 1);
-        let sequence = self.next_sequence.entry(partition).or_default();
-        *sequence = sequence_after(*sequence, count as usize);
-    }
-
-    fn build(&self, partition: i32, records: &[Numbered]) -> Outcome<Bytes> {
-        let mut builder = BatchBuilder::new().compression(self.options.codec.into());
-        if let Some((producer_id, epoch)) = self.producer {
-            let sequence = self.next_sequence.get(&partition).copied().unwrap_or(0);
-            builder = builder
-                .producer(producer_id, epoch, sequence)
-                .transactional(self.transactions.is_some());
-        }
-        let now_ms = epoch_ms(SystemTime::now());
-        for (_, record) in records {
-            record.append_to(&mut builder, now_ms);
-        }
-        built(&builder)
-    }
-
-    /// As far as the cluster tells. A request that is too large for a broker gets no answer at all.
-    fn find_limit(&mut self) -> Limit {
-        let (topic, leader) = (&self.options.topic, self.leaders.values().next());
-        let (of_topic, of_broker) = ("max.message.bytes", "socket.request.max.bytes");
-        let topics = self.cluster.topic_config(topic, of_topic);
-        let brokers = leader.map(|leader| self.cluster.broker_config(*leader, of_broker));
-        let brokers = brokers.and_then(|told| told.ok().flatten());
-        let limit = |value: Option<String>, overhead: usize, owner, key| {
-            let size_bytes: usize = value?.parse().ok()?;
-            let size_bytes = size_bytes.saturating_sub(overhead);
-            Some(Limit {
-                size_bytes,
-                owner,
-                key,
-            })
-        };
-        let limits = [
-            limit(topics, 0, "topic", of_topic),
-            limit(brokers, REQUEST_OVERHEAD_BYTES, "broker", of_broker),
-        ];
-        let limits = limits.into_iter().flatten();
-        limits
-            .min_by_key(|limit| limit.size_bytes)
-            .unwrap_or(Limit::NONE)
-    }
-
-    /// Sends one batch until it is answered for good or hopeless.
-    fn deliver(&mut self, partition: i32, batch: &Bytes) -> Outcome<Answer> {
-        let patience = self.cluster.timeout() * 3;
-        let give_up_at = Instant::now() + patience;
-        let (mut is_told, mut may_be_written) = (false, false);
-        loop {
-            let failed = match self.attempt(partition, batch) {
-                Ok(answer) => {
-                    self.away.remove(&partition);
-                    return Ok(answer);
-                }
-                Err(failed) => failed,
-            };
-            // Who got no answer once does not know whether the batch is there.
-            may_be_written |= !failed.is_away;
-            let is_away = failed.is_away && !may_be_written;
-            let is_known = is_away && self.away.contains(&partition);
-            if !failed.retriable || is_known || Instant::now() >= give_up_at {
-                if !is_away {
-                    return Err(failed.fault);
-                }
-                self.away.insert(partition);
-                let Fault { what, why, .. } = failed.fault;
-                return Ok(Answer::Away(why.unwrap_or(what)));
-            }
-            if failed.fault.exit == Exit::Unreachable && !is_told {
-                self.tally.clear();
-                say(&format!("{}; trying again", failed.fault.what));
-                is_told = true;
-            }
-            std::thread::sleep(RETRY_BACKOFF);
-            // A broker that restarts is unreachable for a moment: keep the old leaders then.
-            let _tried_again_soon = self.find_leaders();
-        }
-    }
-
-    fn attempt(&mut self, partition: i32, batch: &Bytes) -> Result<Answer, Attempt> {
-        let leader = *self.leaders.get(&partition).ok_or_else(|| Attempt {
-            retriable: true,
-            is_away: true,
-            fault: Fault::new(
-                "E1301",
-                Exit::Unreachable,
-                format!(
-                    "partition {partition} of \"{}\" has no leader",
-                    self.options.topic
-                ),
-            ),
-        })?;
-        let request = self.request(partition, batch);
-        if self.options.acks == Acks::None {
-            let connection = self.cluster.connection(leader).map_err(Attempt::lost)?;
-            let sent = connection
-                .version_of::<api::ProduceRequest>(PRODUCE_VERSION_MAX)
-                .and_then(|version| connection.tell(version, &request));
-            let sent = sent.map_err(Attempt::lost);
-            return sent.map(|()| Answer::Written(None));
-        }
-        let response = self
-            .cluster
-            .on_broker(leader, PRODUCE_VERSION_MAX, |_version| request)
-            .map_err(Attempt::lost)?;
-        let answered = response
-            .responses
-            .iter()
-            .flat_map(|topic| &topic.partition_responses)
-            .next();
-        let Some(answered) = answered else {
-            return Err(Attempt::lost(Fault::broker(
-                "producing",
-                -1,
-                Some("empty reply"),
-            )));
-        };
-        if answered.error_code == 0 {
-            return Ok(Answer::Written(Some(answered.base_offset)));
-        }
-        if ABOUT_RECORDS.contains(&ErrorCode(answered.error_code)) {
-            return Ok(Answer::Refused(refused(answered)));
-        }
-        Err(self.failed(partition, answered))
-    }
-
-    fn failed(
-        &self,
-        partition: i32,
-        answered: &api::produce_response::PartitionProduceResponse,
-    ) -> Attempt {
-        let (topic, error) = (&self.options.topic, ErrorCode(answered.error_code));
-        let doing = format!("producing to \"{topic}\" partition {partition}");
-        let fault = Fault::broker(&doing, error.0, said(answered.error_message.as_ref()));
-        Attempt {
-            retriable: error.retriable(),
-            is_away: AWAY.contains(&error),
-            fault: match error {
-                ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
-                    self.cluster.lacking(fault, "WRITE", topic)
-                }
-                _ => fault,
-            },
-        }
-    }
-
-    fn request(&self, partition: i32, batch: &Bytes) -> api::ProduceRequest {
-        let mut data = api::produce_request::PartitionProduceData::default();
-        data.index = partition;
-        data.records = Some(batch.clone());
-        let mut topic = api::produce_request::TopicProduceData::default();
-        topic.name = topic_name(&self.options.topic);
-        topic.partition_data = vec![data];
-        let mut request = api::ProduceRequest::default();
-        request.acks = match self.options.acks {
-            Acks::None => 0,
-            Acks::Leader => 1,
-            Acks::All => -1,
-        };
-        request.transactional_id = self.transactions.as_ref().map(Transactions::wire_id);
-        request.timeout_ms = self.cluster.timeout_ms();
-        request.topic_data = vec![topic];
-        request
-    }
-
-    /// Waits until the topic exists (it may be created by asking) and every partition has a leader;
-    /// some of them will do if that takes too long.
-    fn find_leaders(&mut self) -> Outcome {
-        let names = [self.options.topic.clone()];
-        let patience = self.cluster.timeout();
-        let give_up_at = Instant::now() + patience;
-        loop {
-            let response = self
-                .cluster
-                .metadata(Some(&names), self.options.create_missing)?;
-            let Some(topic) = response.topics.iter().find(|t| name_of(t) == names[0]) else {
-                return Err(self.missing_topic());
-            };
-            let led = topic.partitions.iter();
-            let led = led.filter(|partition| partition.leader_id.0 >= 0);
-            let led = led.map(|partition| (partition.partition_index, partition.leader_id.0));
-            let led: BTreeMap<i32, i32> = led.collect();
-            let is_enough = led.len() == topic.partitions.len() || Instant::now() >= give_up_at;
-            if topic.error_code == 0 && is_enough && !led.is_empty() {
-                self.leaders = led;
-                self.partition_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-                return Ok(());
-            }
-            let code = topic.error_code;
-            let waiting = match code {
-                0 | 5 => true,
-                3 => self.options.create_missing && self.cluster.makes_missing_topics(),
-                _ => false,
-            };
-            if !waiting || Instant::now() >= give_up_at {
-                return Err(match code {
-                    3 => self.missing_topic(),
-                    0 => Fault::broker(&format!("topic \"{}\"", names[0]), 5, None),
-                    code => Fault::broker(&format!("topic \"{}\"", names[0]), code, None),
-                });
-            }
-            std::thread::sleep(RETRY_BACKOFF);
-        }
-    }
-
-    /// A topic that is created on the way is announced: its name may be a typing mistake.
-    fn find_topic(&mut self) -> Outcome {
-        let name = self.options.topic.clone();
-        let existing = self.cluster.existing_topics(std::slice::from_ref(&name));
-        let missing = existing.err().filter(|fault| fault.id == "E1204");
-        // Its name was answered, so the user may describe it.
-        let operation = if missing.is_some() { "CREATE" } else { "WRITE" };
-        let found = self.find_leaders();
-        found.map_err(|fault| self.cluster.lacking(fault, operation, &name))?;
-        if let Some(Fault { hint, .. }) = missing {
-            let meant = hint.filter(|hint| hint.starts_with("did you mean"));
-            let meant = meant.map_or_else(String::new, |hint| format!("; {hint}"));
-            say(&format!("topic \"{name}\" is new{meant}"));
-        }
-        Ok(())
-    }
-
-    fn missing_topic(&mut self) -> Fault {
-        let name = &self.options.topic;
-        let fault = self.cluster.unknown_topic(name);
-        match &fault.hint {
-            Some(hint) if hint.starts_with("did you mean") => fault,
-            _ => fault.hint(format!("`ottla topic create {name}` makes it")),
-        }
+        written.records += 1;
+        written.last_offset = (offset >= 0).then_some(offset);
     }
 }
 
-struct Attempt {
-    retriable: bool,
-    /// Only this partition failed, and nothing was written.
-    is_away: bool,
-    fault: Fault,
-}
-
-impl Attempt {
-    /// The connection broke: whether the batch was written is unknown, so it is sent again.
-    fn lost(fault: Fault) -> Self {
-        Self {
-            retriable: fault.exit == Exit::Unreachable,
-            is_away: false,
-            fault,
-        }
+impl Pending {
+    fn push(&mut self, line: u64, record: Record) {
+        self.size_bytes += record.size_bytes();
+        self.lines.push(line);
+        self.records.push(record);
     }
 }
 
-fn refused(answered: &api::produce_response::PartitionProduceResponse) -> Refused {
-    let error = ErrorCode(answered.error_code);
-    let why = said(answered.error_message.as_ref()).map_or_else(
-        || format!("the broker answered {}", error.name()),
-        |message| format!("{message} ({})", error.name()),
-    );
-    let named = answered.record_errors.iter().filter_map(|named| {
-        let index = usize::try_from(named.batch_index).ok()?;
-        let message = said(named.batch_index_error_message.as_ref());
-        Some((index, message.map_or_else(|| why.clone(), str::to_owned)))
-    });
-    let named = named.collect();
-    Refused { why, named }
+/// Follows the attempts to send the pending records of one partition.
+struct Attempts<'a> {
+    tally: &'a mut Tally,
+    lines: &'a [u64],
+    /// An earlier send has waited for this partition in vain.
+    was_away: bool,
+    rejected: BTreeSet<usize>,
+    /// An attempt failed for another reason than that the partition is unavailable.
+    may_be_written: bool,
+    is_announced: bool,
+    last_error: Option<Error>,
+}
+
+impl DeliveryListener for Attempts<'_> {
+    fn on_rejected(&mut self, index: usize, why: &str) {
+        self.rejected.insert(index);
+        self.tally.refuse(self.lines[index], why);
+    }
+
+    fn on_failure(&mut self, error: &Error) -> bool {
+        let is_away =
+            error.reason == Reason::NoLeader || error.code.is_some_and(|code| AWAY.contains(&code));
+        self.may_be_written |= !is_away;
+        self.last_error = Some(error.clone());
+        let retries = can_resend(error) && (self.may_be_written || !self.was_away);
+        if retries && error.is_unavailable() && !self.is_announced {
+            self.tally.clear();
+            say(&format!("{}; trying again", error.what));
+            self.is_announced = true;
+        }
+        retries
+    }
+}
+
+/// Returns the topic's number of partitions. A topic that is created on the way is announced,
+/// because its name may be a typing mistake.
+fn find_topic(producer: &mut Producer, name: &str) -> Outcome<i32> {
+    let is_missing = |error: &Error| error.reason == Reason::UnknownTopicOrPartition;
+    let suggestion = |error: &Error| {
+        error
+            .hint
+            .clone()
+            .filter(|hint| hint.starts_with("did you mean"))
+    };
+    let missing = producer
+        .cluster
+        .existing_topics(&[name.to_owned()])
+        .err()
+        .filter(is_missing);
+    // Its name was answered, so the user may describe it.
+    let operation = if missing.is_some() { "CREATE" } else { "WRITE" };
+    let partition_count = producer.wait_for_leaders(name).map_err(|error| {
+        if is_missing(&error) && suggestion(&error).is_none() {
+            return error.hint(format!("`ottla topic create {name}` makes it"));
+        }
+        producer.cluster.lacking(error, operation, name)
+    })?;
+    if let Some(error) = missing {
+        let meant = suggestion(&error).map_or_else(String::new, |hint| format!("; {hint}"));
+        say(&format!("topic \"{name}\" is new{meant}"));
+    }
+    Ok(partition_count)
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
 use ottla_client::csv::{self, Row};
-use ottla_client::fault::{Fault, Outcome};
 use ottla_client::record::{Record, from_json, put_json};
 use ottla_client::values::show_time;
 use serde_json::value::RawValue;
 
 use super::input::{LINE_SIZE_BYTES_MAX, Line};
+use crate::fault::{Fault, Outcome};
 
 /// What `consume` and `state` write of a record.
 const FIELDS: [&str; 8] = [

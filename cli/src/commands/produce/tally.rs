@@ -4,10 +4,10 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use ottla_client::fault::{Exit, Fault, Outcome};
 use serde_json::json;
 
 use super::counted;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, say, say_as_it_is};
 
 /// Between two looks at how far it has come.

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_client::fault::{Fault, Outcome};
 use ottla_registry::bodies::{Config, Level, Registered, Verdict, Version};
 use ottla_schema::Schema;
 use serde_json::{Value, json};
@@ -11,6 +10,7 @@ use serde_json::{Value, json};
 use super::file::FileArgs;
 use super::show::{level, put_document};
 use crate::commands::may_delete;
+use crate::fault::{Fault, Outcome};
 use crate::output::{OutputFormat, Table, put, say};
 use crate::registry::named::Subject;
 use crate::registry::{Registry, if_there, incompatible};

@@ -4,7 +4,6 @@
 use std::path::Path;
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_registry::bodies::Registered;
 use ottla_schema::Schema;
 use serde_json::json;
@@ -12,6 +11,7 @@ use serde_json::json;
 use super::file::FileArgs;
 use super::lines::{difference, laid_out};
 use super::show::put_document;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, put};
 use crate::registry::named::{Named, Subject};
 use crate::registry::{ABSENT, Registry};

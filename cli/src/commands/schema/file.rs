@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use clap::Args;
-use ottla_client::fault::{Fault, Outcome};
 use ottla_registry::bodies::{Content, Reference};
 use ottla_schema::Format;
 use serde_json::Value;
 
+use crate::fault::{Fault, Outcome};
 use crate::files::read_text;
 use crate::registry::Registry;
 use crate::registry::named::Subject;

@@ -1,10 +1,10 @@
 //! `ottla schema list` and `get`.
 
-use ottla_client::fault::{Fault, Outcome};
 use ottla_registry::bodies::{Config, Level};
 use serde_json::{Value, json};
 
 use super::lines::laid_out;
+use crate::fault::{Fault, Outcome};
 use crate::output::{OutputFormat, Table, put, say};
 use crate::registry::named::{Named, Subject};
 use crate::registry::{FORBIDDEN, Registry, if_there};

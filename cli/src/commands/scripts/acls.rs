@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args, ValueEnum};
 use ottla_client::acls;
-use ottla_client::fault::{Fault, Outcome};
 use ottla_security::Principal;
 use ottla_security::acl::{Acl, CLUSTER, Operation, PatternType, Permission, ResourceType};
 use ottla_security::filter::{AclFilter, Patterns};
 
 use super::{Connect, commas};
+use crate::fault::{Fault, Outcome};
 use crate::output::{confirmed, put};
 
 #[derive(Debug, Args)]
@@ -335,7 +335,7 @@ fn remove(args: &AclsArgs) -> Outcome {
             return Err(Fault::usage("nothing was removed").hint("--force removes without asking"));
         }
     }
-    acls::delete(cluster, &found)
+    Ok(acls::delete(cluster, &found)?)
 }
 
 fn list(args: &AclsArgs) -> Outcome {

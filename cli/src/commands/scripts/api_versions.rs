@@ -1,12 +1,12 @@
 //! `kafka-broker-api-versions`. "usable" is what this program could ask with; requests that the
 //! broker does not serve, or that have no name here, get no line.
 
-use ottla_client::fault::Outcome;
 use ottla_protocol::api::facts;
 use ottla_protocol::messages::ApiVersionsRequest;
 use ottla_protocol::messages::api_versions_response::ApiVersion;
 
 use super::{Connect, open};
+use crate::fault::Outcome;
 use crate::output::put;
 
 pub(super) fn run(connect: &Connect) -> Outcome {

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args};
 use ottla_client::cluster::Cluster;
 use ottla_client::configuration::{Changed, Resource, change};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::values::key_value;
 
 use super::{Connect, not_served, topics_like};
 use crate::arguments::properties;
 use crate::commands::configure::entries;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::put;
 
 /// By their numbers in the protocol.

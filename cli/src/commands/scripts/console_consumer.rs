@@ -8,16 +8,15 @@ use std::time::{Duration, Instant, SystemTime};
 use clap::{ArgGroup, Args, ValueEnum};
 use ottla_client::cluster::Cluster;
 use ottla_client::consumer::place::Place;
-use ottla_client::fault::Outcome;
 use ottla_client::record::Record;
+use ottla_client::retry::Backoff;
 use ottla_protocol::error::ErrorCode;
 
-use super::{
-    Connect, PATIENCE_MS, RETRY_BACKOFF, line_properties, not_served, open, topics_like, value,
-};
+use super::{Connect, PATIENCE_MS, line_properties, not_served, open, topics_like, value};
 use crate::arguments::Properties;
 use crate::commands::consume::Isolation;
 use crate::commands::consume::feed::{Feed, Step};
+use crate::fault::Outcome;
 use crate::interrupt::stop_signal;
 use crate::output::{not_written, put_bytes, say};
 
@@ -95,8 +94,8 @@ pub(super) fn run(args: &ConsumerArgs) -> Outcome {
     if feed.topics.is_empty() {
         say("there is no such topic yet; waiting for it");
     }
-    while feed.topics.is_empty() && last_at.elapsed() < patience {
-        std::thread::sleep(RETRY_BACKOFF);
+    let mut backoff = Backoff::within(patience.saturating_sub(last_at.elapsed()));
+    while feed.topics.is_empty() && backoff.wait() {
         feed.topics = topics(args, &mut cluster)?;
         // All of its records have come since this began.
         if feed.start == Place::End {

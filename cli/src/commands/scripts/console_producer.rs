@@ -2,7 +2,6 @@
 
 use clap::{Args, ValueEnum};
 use memchr::memmem;
-use ottla_client::fault::{Fault, Outcome};
 use ottla_client::record::Record;
 
 use super::{Connect, PATIENCE_MS, line_properties, not_served, open, value};
@@ -10,6 +9,7 @@ use crate::arguments::Properties;
 use crate::commands::produce::sender::{Sender, SenderOptions};
 use crate::commands::produce::tally::Tally;
 use crate::commands::produce::{Acks, Codec, from_input};
+use crate::fault::{Fault, Outcome};
 use crate::output::OutputFormat;
 
 const READER: [(&str, &str); 8] = [

@@ -5,7 +5,6 @@ mod tables;
 
 use clap::{ArgGroup, Args};
 use ottla_client::cluster::{Cluster, ListedGroup};
-use ottla_client::fault::Outcome;
 use ottla_client::group::view::GroupView;
 use ottla_client::group::{lag, refused};
 use ottla_protocol::error::ErrorCode;
@@ -14,6 +13,7 @@ use super::{Connect, PATIENCE_MS, not_served, open};
 use crate::commands::group::delete::{ask_to_delete, delete_one};
 use crate::commands::group::list::STATES;
 use crate::commands::{first_of, scope, spelled};
+use crate::fault::Outcome;
 use crate::output::{put, say};
 use tables::Columns;
 
@@ -192,6 +192,6 @@ fn delete_offsets(cluster: &mut Cluster, group: &str, topics: &[String]) -> Outc
         });
     put(&format!("\n{}", table.text()));
     refusal.map_or(Ok(()), |code| {
-        Err(refused(cluster, group, "deleting offsets", code))
+        Err(refused(cluster, group, "deleting offsets", code).into())
     })
 }

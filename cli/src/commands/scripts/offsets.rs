@@ -6,10 +6,10 @@ use std::ops::Range;
 use clap::Args;
 use ottla_client::cluster::name_of;
 use ottla_client::cluster::offsets::{EARLIEST, LATEST};
-use ottla_client::fault::{Exit, Fault, Outcome};
 
 use super::{Connect, not_served};
 use crate::commands::{first_of, whole_names};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::put;
 
 const MAX_TIMESTAMP: i64 = -3;

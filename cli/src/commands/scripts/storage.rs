@@ -7,7 +7,6 @@ mod scram;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::load::Sources;
 use ottla_controller::MetadataRecord;
 use ottla_controller::raft::write_bootstrap;
@@ -18,6 +17,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::commands::server::refused;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{put, say};
 
 #[derive(Debug, Args)]

@@ -4,13 +4,14 @@ mod describe;
 
 use clap::{ArgGroup, Args, value_parser};
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::ErrorKind;
 use ottla_client::topics::{self, add_partitions, delete_all, new_topic};
 use ottla_client::values::key_value;
 
 use super::{Connect, topics_like};
 use crate::commands::first_of;
 use crate::commands::topic::change::spare_internal;
+use crate::fault::Outcome;
 use crate::output::put;
 
 #[derive(Debug, Args)]
@@ -83,7 +84,7 @@ fn act(args: &TopicsArgs, cluster: &mut Cluster) -> Outcome {
         return Ok(());
     }
     if found.is_empty() && args.topic.is_some() && !args.if_exists {
-        return Err(cluster.unknown_topic(pattern));
+        return Err(cluster.unknown_topic(pattern).into());
     }
     if args.describe {
         return found
@@ -94,7 +95,7 @@ fn act(args: &TopicsArgs, cluster: &mut Cluster) -> Outcome {
     match args.partitions {
         Some(total) => names
             .iter()
-            .try_for_each(|name| add_partitions(cluster, name, total, false)),
+            .try_for_each(|name| Ok(add_partitions(cluster, name, total, false)?)),
         None if names.is_empty() => Ok(()),
         None => {
             let results = delete_all(cluster, &names)?.into_iter();
@@ -111,7 +112,7 @@ fn create(args: &TopicsArgs, name: &str, cluster: &mut Cluster) -> Outcome {
         .config
         .iter()
         .map(|pair| key_value(pair))
-        .collect::<Outcome<_>>()?;
+        .collect::<Result<_, _>>()?;
     let topic = new_topic(
         name,
         args.partitions.unwrap_or(-1),
@@ -119,12 +120,11 @@ fn create(args: &TopicsArgs, name: &str, cluster: &mut Cluster) -> Outcome {
         &configs,
     );
     match topics::create(cluster, topic, false) {
-        Err(Fault {
-            exit: Exit::Conflict,
-            ..
-        }) if args.if_not_exists => Ok(()),
-        outcome => outcome.map(|()| {
+        Err(error) if error.kind == ErrorKind::Conflict && args.if_not_exists => {}
+        Err(error) => return Err(error.into()),
+        Ok(()) => {
             put(&format!("Created topic {name}.\n"));
-        }),
+        }
     }
+    Ok(())
 }

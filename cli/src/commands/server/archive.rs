@@ -11,9 +11,11 @@ use ottla_archive::store::Store;
 use ottla_broker::broker::Broker;
 use ottla_broker::start::{Running, access};
 use ottla_client::cluster::{ClientOptions, Cluster};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Reason};
 use ottla_config::Config;
 use ottla_protocol::types::{BrokerId, Offset};
+
+use crate::fault::{Exit, Fault, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -27,7 +29,7 @@ pub(super) fn store(config: &Config) -> Outcome<Option<Store>> {
         Fault::new("E1401", Exit::Usage, "the configuration is refused")
             .why("ottla.archive.options: must be NAME=VALUE, with commas between")
     })?;
-    Store::open(url, &options).map(Some)
+    Ok(Some(Store::open(url, &options)?))
 }
 
 pub(super) fn keep(store: Option<Store>, running: &Running) -> Outcome<Option<Keeper>> {
@@ -49,8 +51,14 @@ struct Inside {
 }
 
 impl Host for Inside {
-    fn connect(&self) -> Outcome<Cluster> {
-        let stopped = || Fault::new("E1101", Exit::Unreachable, "the broker has stopped");
+    fn connect(&self) -> Result<Cluster, Error> {
+        let stopped = || {
+            Error::new(
+                Reason::ConnectFailed,
+                ErrorKind::Unavailable,
+                "the broker has stopped",
+            )
+        };
         let broker = self.broker.upgrade().ok_or_else(stopped)?;
         let options = ClientOptions {
             bootstrap: vec![self.address.to_string()],

@@ -9,7 +9,7 @@ use ottla_broker::broker::Broker;
 use ottla_broker::links::{self, LinkSample, Runner};
 use ottla_broker::start::{self, Running};
 use ottla_client::cluster::{ClientOptions, Cluster};
-use ottla_client::fault::Outcome;
+use ottla_client::error::Error;
 use ottla_client::mirror::MIRROR_OF;
 use ottla_config::Config;
 use ottla_config::alter::check_new_topic;
@@ -116,7 +116,7 @@ impl Node for Host {
         check_new_topic([(key, Some(value))], &self.config).is_ok_and(|set| set.contains_key(key))
     }
 
-    fn connect(&self) -> Outcome<Cluster> {
+    fn connect(&self) -> Result<Cluster, Error> {
         let broker = self.broker.upgrade();
         let options = ClientOptions {
             bootstrap: vec![self.address.to_string()],
@@ -130,7 +130,7 @@ impl Node for Host {
         Cluster::connect_inside(self.id, options)
     }
 
-    fn way_to_source(&self, link: &Link) -> Outcome<ClientOptions> {
+    fn way_to_source(&self, link: &Link) -> Result<ClientOptions, Error> {
         way_to_source(link, TIMEOUT)
     }
 }

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use ottla_client::cut;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_state::cluster::{self, Resource, Untold, When};
 use ottla_state::{At, StateError, time_text};
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]

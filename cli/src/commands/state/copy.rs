@@ -9,7 +9,7 @@ use clap::Args;
 use ottla_client::cluster::Cluster;
 use ottla_client::configuration::{Resource, SOURCE_TOPIC, describe};
 use ottla_client::consumer::reader::{Reader, Reading, Span};
-use ottla_client::fault::{Exit, Outcome};
+use ottla_client::error::ErrorKind;
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::producer::Producer;
 use ottla_client::record::Record;
@@ -24,6 +24,7 @@ use super::writer::{WriteArgs, Writer};
 use super::{PrefixArgs, StateArgs};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
+use crate::fault::Outcome;
 
 /// Records keep their timestamps, however old: the copy must take them, and not let them expire.
 const KEEPING: [(&str, &str); 5] = [
@@ -73,7 +74,7 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
     });
     // Half a state would pass for a whole one.
     let state = copied.inspect_err(|_| {
-        let delete = |cluster| delete_all(cluster, slice::from_ref(into));
+        let delete = |cluster| Ok(delete_all(cluster, slice::from_ref(into))?);
         match session.cluster(client).and_then(delete).as_deref() {
             Ok([(_, Ok(()))]) => tell(&format!("the unfinished topic \"{into}\" is deleted again")),
             _ => tell(&format!(
@@ -115,9 +116,9 @@ fn create_like(cluster: &mut Cluster, source: &Moment, args: &CopyArgs) -> Outco
     let replicas = partitions.map(|one| one.replica_nodes.len() as i16).min();
     let (count, configs) = (source.cut().0.len() as i32, Vec::from_iter(configs));
     let topic = new_topic(&args.into, count, replicas.unwrap_or(-1), &configs);
-    create(cluster, topic, false).map_err(|fault| match fault.exit {
-        Exit::Conflict => fault.hint("a copy makes its topic: name a new one"),
-        _ => fault,
+    create(cluster, topic, false).map_err(|fault| match fault.kind {
+        ErrorKind::Conflict => fault.hint("a copy makes its topic: name a new one").into(),
+        _ => fault.into(),
     })
 }
 

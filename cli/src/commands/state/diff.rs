@@ -2,7 +2,6 @@
 
 use clap::Args;
 use ottla_client::cut;
-use ottla_client::fault::Outcome;
 use ottla_client::record::decoded::Decoded;
 use ottla_client::row;
 use ottla_registry::codec::Decoder;
@@ -13,6 +12,7 @@ use super::printer::Printer;
 use super::session::{Session, shown, tell, tell_left_out};
 use super::{ArchiveArgs, PrefixArgs};
 use crate::arguments::ClientArgs;
+use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table};
 use crate::registry::decoding::DecodeArgs;
 

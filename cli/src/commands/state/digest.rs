@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::row;
 use ottla_state::Digest;
 use ottla_state::topic::Moment;
@@ -13,6 +12,7 @@ use super::file::StateFile;
 use super::session::{Session, clear_progress, shown, tell};
 use super::{ArchiveArgs, AtArgs};
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::Table;
 
 #[derive(Debug, Args)]

@@ -6,7 +6,6 @@ use std::hash::{Hash as _, Hasher as _};
 use std::io::BufReader;
 use std::path::Path;
 
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::record::from_json;
 use ottla_client::row::{Headers, Row};
 use ottla_state::Digest;
@@ -16,6 +15,7 @@ use twox_hash::{XxHash3_64, XxHash3_128};
 
 use super::cells::quoted;
 use crate::commands::produce::input::{Line, Lines};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::files;
 
 #[derive(Deserialize)]

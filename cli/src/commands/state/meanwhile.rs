@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use ottla_client::consumer::reader::{Reader, Reading, Span};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::record::Record;
 use ottla_state::topic::{Place, State, window};
 use ottla_state::{At, Cut};
@@ -12,6 +11,7 @@ use super::cells::brief;
 use super::session::{Session, tell};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
+use crate::fault::{Exit, Fault, Outcome};
 
 /// What was appended to one key since the revert read the topic.
 #[derive(Default)]

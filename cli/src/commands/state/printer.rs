@@ -3,7 +3,6 @@
 use std::io::{self, IsTerminal as _, Write as _};
 
 use ottla_client::csv;
-use ottla_client::fault::Outcome;
 use ottla_client::record::decoded::{Decoded, Shown};
 use ottla_client::record::put_json;
 use ottla_client::row::{self, Changed, Headers, Row, put_headers};
@@ -14,6 +13,7 @@ use serde::Serialize;
 use super::cells::{Columns, brief};
 use super::fields::{self, Field};
 use super::session::clear_progress;
+use crate::fault::Outcome;
 use crate::output::{OutputFormat, lost};
 
 const PIECE_BYTES: usize = 256 << 10;

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use ottla_client::cluster::transactions::Transactions;
 use ottla_client::cut;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::producer::Producer;
 use ottla_client::record::Record;
 use ottla_client::row;
@@ -22,6 +21,7 @@ use super::{ArchiveArgs, PrefixArgs, diff};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::commands::produce::sender::TRANSACTION_MS;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::registry::decoding::DecodeArgs;
 
 #[derive(Debug, Args)]
@@ -59,7 +59,13 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
     let wanted = session.state(&then, &prefix)?;
     // One id for the topic: a revert that was killed, or still runs, is aborted by the next.
     let id = format!("ottla-state-revert-{topic}");
-    let begin = || Producer::transactional(client.connect()?, &id, TRANSACTION_MS);
+    let begin = || -> Outcome<_> {
+        Ok(Producer::transactional(
+            client.connect()?,
+            &id,
+            TRANSACTION_MS,
+        )?)
+    };
     let producer = args.yes.then(begin).transpose()?;
     let now = session.live_moment(topic, &At::Latest, client)?;
     check_partitions(&then, &now)?;

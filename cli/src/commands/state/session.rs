@@ -9,7 +9,6 @@ use ottla_archive::catalog::Catalog;
 use ottla_archive::past::Archived;
 use ottla_client::cluster::Cluster;
 use ottla_client::cut;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::state::Remote;
 use ottla_protocol::record::RecordRef;
 use ottla_state::topic::{Moment, Page, Pages, State, Window, window};
@@ -19,6 +18,7 @@ use super::{ArchiveArgs, StateArgs};
 use crate::arguments::ClientArgs;
 use crate::commands::backup::open_store;
 use crate::commands::produce::counted;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::interrupt::stop_signal;
 use crate::output::say;
 use crate::progress::Meter;
@@ -44,9 +44,9 @@ impl Session {
     }
 
     pub(super) fn reading(from: &ArchiveArgs, client: &ClientArgs) -> Outcome<Session> {
-        let open = |url| {
+        let open = |url| -> Outcome<_> {
             let store = open_store(Some(url), &from.archive_option, client)?;
-            Archived::open(Catalog::open(store)?)
+            Ok(Archived::open(Catalog::open(store)?)?)
         };
         let archive = from.archive.as_deref().map(open).transpose()?;
         Ok(Session {

@@ -6,13 +6,13 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use ottla_client::fault::{Fault, Outcome};
 use ottla_client::row::{Headers, Row, put_headers};
 use ottla_client::values::show_time;
 use ottla_state::topic::Moment;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Statement};
 
+use crate::fault::{Fault, Outcome};
 use crate::files::not_made;
 
 /// What `--to` takes.

@@ -1,7 +1,6 @@
 //! `ottla state window`, `snapshot` and `verify`: what the brokers keep of a topic's states.
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_state::question::Via;
 use ottla_state::time_text;
 use ottla_state::topic::{self, Check, Verdict};
@@ -12,6 +11,7 @@ use super::session::{Session, clear_progress, needs_logs, shown, tell};
 use super::{ArchiveArgs, StateArgs};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::Table;
 
 #[derive(Debug, Args)]

@@ -1,6 +1,5 @@
 //! `ottla state view`: the name under which any Kafka client reads a state. Nothing is created.
 
-use ottla_client::fault::Outcome;
 use ottla_protocol::topic_name::MAX_NAME_LEN;
 use ottla_state::topic::Moment;
 use ottla_state::{At, view_name};
@@ -9,6 +8,7 @@ use serde_json::json;
 use super::StateArgs;
 use super::session::Session;
 use crate::arguments::ClientArgs;
+use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, put, say};
 
 pub(super) fn run(args: &StateArgs, client: &ClientArgs) -> Outcome {

@@ -1,7 +1,7 @@
 //! Records on their way to a topic, a few megabytes at a time. One that does not arrive is the end.
 
 use clap::Args;
-use ottla_client::fault::{Fault, Outcome};
+use ottla_client::error::Error;
 use ottla_client::producer::{Fate, Producer};
 use ottla_client::record::Record;
 use ottla_protocol::error::ErrorCode;
@@ -9,6 +9,7 @@ use ottla_state::topic::Place;
 
 use super::cells::quoted;
 use crate::commands::produce::Codec;
+use crate::fault::{Fault, Outcome};
 
 const PORTION_BYTES: usize = 4 << 20;
 
@@ -30,7 +31,7 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(super) fn new(mut producer: Producer, topic: &'a str, args: &WriteArgs) -> Self {
-        producer.compression = args.compression.into();
+        producer.config.compression = args.compression.into();
         Writer {
             producer,
             topic,
@@ -64,8 +65,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-fn about(record: &Record, fault: &Fault) -> Fault {
-    let mut fault = fault.clone();
+fn about(record: &Record, error: &Error) -> Fault {
+    let mut fault = Fault::from(error.clone());
     if let Some(key) = &record.key {
         fault.what = format!("key {}: {}", quoted(key), fault.what);
     }

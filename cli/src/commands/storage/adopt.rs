@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_config::{group_key, topic_key};
 use ottla_controller::kafka::{Adopted, KafkaMetadata};
 use ottla_controller::raft::metadata_files;
@@ -25,6 +24,7 @@ use ottla_storage::log::repair::{OnDamage, RepairOptions, repair};
 use serde_json::json;
 
 use super::directory::{Directory, Progress, disk_fault};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]

@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_controller::raft::examine;
 use ottla_storage::disk::Disk;
 use ottla_storage::layout::{self, LayoutError, Owner};
@@ -13,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::directory::{Directory, Progress, disk_fault, is_meant};
 use super::journal;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]

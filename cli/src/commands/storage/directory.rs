@@ -4,13 +4,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::types::TopicPartition;
 use ottla_storage::disk::{Budget, DirectoryLock, Disk, LockError, RealDisk};
 use ottla_storage::layout;
 use ottla_storage::log::inspect;
 
 use crate::commands::scope::{self, Scope};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 
 /// Told after so many bytes, so that a large directory is not silent for long.

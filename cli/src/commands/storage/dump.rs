@@ -6,7 +6,6 @@ mod journal;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_controller::kafka;
 use ottla_controller::record::{ConfigResource, MetadataRecord, SecurityRecord, decode_batch};
 use ottla_protocol::batch::{BatchHeader, TimestampType};
@@ -18,6 +17,7 @@ use ottla_storage::log::inspect::dump::{self, Item};
 use serde_json::{Value, json};
 
 use super::directory::{disk_fault, open};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, put};
 use crate::record_format::json_text;
 

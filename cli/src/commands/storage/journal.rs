@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_storage::disk::{Disk, write_file_atomically};
 use ottla_storage::journal::{self, Replayed};
 use ottla_storage::layout::SUSPECT_MARKER;
 use ottla_storage::log::inspect::{Finding, Severity, Subject};
 
 use super::directory::{Directory, disk_fault};
+use crate::fault::{Exit, Fault, Outcome};
 
 /// From now on the directory shows its files as the next start will find them after its replay.
 pub(super) fn preview(directory: &mut Directory) -> Outcome<Replayed> {

@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_storage::checkpoint::CheckpointError;
 use ottla_storage::disk::Disk;
 use ottla_storage::journal::SALVAGED_SUFFIX;
@@ -17,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::directory::{Directory, Progress, disk_fault};
 use super::journal;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]

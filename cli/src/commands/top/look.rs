@@ -6,13 +6,13 @@ use std::time::Instant;
 
 use ottla_client::cluster::offsets::{At, LATEST, Leaders};
 use ottla_client::cluster::{Cluster, name_of};
-use ottla_client::fault::Outcome;
 use ottla_client::group::lag;
 use ottla_client::group::view::GroupView;
 use ottla_client::health::troubles;
 use ottla_protocol::messages::MetadataResponse;
 
 use crate::commands::cluster::log_dirs;
+use crate::fault::Outcome;
 
 /// Where each partition ended, and when.
 pub(super) struct Ends(BTreeMap<At, (i64, Instant)>);

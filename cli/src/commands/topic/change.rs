@@ -1,13 +1,13 @@
 //! `ottla topic delete` and `ottla topic alter`.
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_client::topics::{add_partitions, delete_all};
 use serde_json::json;
 
 use super::matching;
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{Table, confirmed, say};
 
 #[derive(Debug, Args)]

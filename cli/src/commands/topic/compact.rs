@@ -2,10 +2,10 @@
 //! request, so this one goes over HTTP.
 
 use clap::Args;
-use ottla_client::fault::{Exit, Fault, Outcome};
 use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, Site, path_segment};
 use crate::output::Table;
 

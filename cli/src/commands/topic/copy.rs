@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use clap::Args;
 use ottla_client::consumer::place::Place;
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::ErrorKind;
 use ottla_client::record::Record;
 use ottla_client::topics::{create, new_topic};
 use serde_json::json;
@@ -18,6 +18,7 @@ use crate::commands::consume::filter::Filter;
 use crate::commands::produce::sender::{Sender, SenderOptions};
 use crate::commands::produce::tally::Tally;
 use crate::commands::produce::{Codec, counted, partly};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::interrupt::stop_signal;
 use crate::output::{OutputFormat, Table, say, say_place};
 
@@ -127,13 +128,13 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
 }
 
 fn place(text: &str) -> Outcome<Place> {
-    Place::parse(text, SystemTime::now()).inspect(|place| say_place(text, *place))
+    Ok(Place::parse(text, SystemTime::now()).inspect(|place| say_place(text, *place))?)
 }
 
 fn sender(args: &CopyArgs, partitions: i32, client: &ClientArgs) -> Outcome<Sender> {
     let (mut cluster, target) = (client.connect()?, &args.target);
     let found = cluster.existing_topics(std::slice::from_ref(target));
-    if found.is_err_and(|fault| fault.exit == Exit::NotFound) {
+    if found.is_err_and(|fault| fault.kind == ErrorKind::NotFound) {
         create(&mut cluster, new_topic(target, partitions, -1, &[]), false)?;
         say(&format!(
             "topic \"{target}\" was created, with the default configuration"

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use ottla_client::cluster::said;
-use ottla_client::fault::{Fault, Outcome};
 use ottla_client::topics::{create_all, new_topic};
 use ottla_client::values::{config_value, key_value};
 use ottla_protocol::messages as api;
@@ -10,6 +9,7 @@ use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
+use crate::fault::{Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;

@@ -1,12 +1,12 @@
 //! `ottla topic list` and `ottla topic describe`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use ottla_client::cluster::offsets::{At, EARLIEST, LATEST};
 use ottla_client::cluster::{Cluster, name_of, topic_name};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::retry::Backoff;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
@@ -15,11 +15,11 @@ use serde_json::{Value, json};
 
 use super::resolve;
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
 /// For a moment after a broker has died, the metadata still names it as a leader.
 const FAILOVER_MAX: Duration = Duration::from_secs(3);
-const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
@@ -90,12 +90,10 @@ pub(crate) fn describe(args: &DescribeArgs, client: &ClientArgs) -> Outcome {
     if names.is_empty() {
         return Err(Fault::new("E1204", Exit::NotFound, "no topic matches"));
     }
-    let give_up_at = Instant::now() + FAILOVER_MAX;
+    let mut backoff = Backoff::within(FAILOVER_MAX);
     loop {
         match partitions(&mut cluster, &names) {
-            Err(fault) if fault.exit == Exit::Unreachable && Instant::now() < give_up_at => {
-                std::thread::sleep(RETRY_BACKOFF);
-            }
+            Err(fault) if fault.exit == Exit::Unreachable && backoff.wait() => {}
             outcome => return outcome.map(|table| table.print(client.output)),
         }
     }

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use clap::Args;
 use ottla_client::cluster::offsets::EARLIEST;
 use ottla_client::cluster::{Cluster, name_of, topic_name};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::fetch_response::PartitionData;
@@ -16,6 +15,7 @@ use serde_json::json;
 use twox_hash::XxHash3_128;
 
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::Table;
 
 /// The last version that names topics.

@@ -2,7 +2,6 @@
 //! cluster's Metadata, and an ordinary reassignment carries that out, so it works with Kafka too.
 
 use ottla_client::cluster::{Cluster, said, topic_name};
-use ottla_client::fault::{Exit, Fault, Outcome};
 use ottla_controller::decide::FactorChange;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::alter_partition_reassignments_request::{
@@ -12,6 +11,7 @@ use ottla_protocol::types::BrokerId;
 use serde_json::json;
 
 use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{Table, say};
 
 pub(super) fn change(topic: &str, count: usize, dry_run: bool, client: &ClientArgs) -> Outcome {

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use clap::Args;
 use ottla_client::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
 use ottla_client::cluster::{Cluster, name_of, topic_name};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::Error;
 use ottla_client::values::time_ms_or;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
@@ -14,6 +14,7 @@ use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::commands::{first_of, scope};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{Table, confirmed, say, say_instant};
 
 const POLICY_VIOLATION: i16 = 44;
@@ -240,13 +241,13 @@ fn request(
 }
 
 fn not_deleted(cluster: &Cluster, (topic, partition): &At, code: i16) -> Fault {
-    let fault = Fault::broker(
+let fault = Error::broker(
         &format!("trimming {topic} partition {partition}"),
         code,
         None,
     );
-    match code {
-        POLICY_VIOLATION => fault.hint(
+let explained = match code {
+POLICY_VIOLATION => fault.hint(
             "only topics whose cleanup.policy has \"delete\" can be trimmed; \
              `ottla topic config` changes it",
         ),
@@ -254,7 +255,8 @@ fn not_deleted(cluster: &Cluster, (topic, partition): &At, code: i16) -> Fault {
             "`ottla topic describe {topic}` shows where its partitions end"
         )),
         _ => cluster.lacking(fault, "DELETE", topic),
-    }
+};
+explained.into()
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Exit, Fault, Outcome};
-use ottla_client::mirror::{Limits, Stretch, may_pass};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::mirror::{Limits, Stretch};
 use ottla_protocol::types::TopicId;
 
 use super::lane::Lane;
@@ -27,8 +27,6 @@ const PIECE_BYTES: usize = 4 << 20;
 const FETCH_BYTES: u64 = 8 << 20;
 const FETCH_PARTITIONS_MAX: usize = 500;
 const PAUSE: Duration = Duration::from_millis(50);
-/// The id of the fault that a log ends before the offset that was asked for.
-const ENDS_BEFORE: &str = "E2003";
 
 pub struct Copier {
     catalog: Catalog,
@@ -103,7 +101,7 @@ impl Copier {
             {
                 return Ok(plan);
             }
-            let promised = promised.as_ref().map_err(Fault::clone)?.get(&task.of());
+            let promised = promised.as_ref().map_err(Error::clone)?.get(&task.of());
             Plan::listed(catalog, task, promised.copied().unwrap_or_default())
         })
     }
@@ -133,7 +131,7 @@ impl<'scope> Run<'_, 'scope, '_> {
             }
             let is_patient = moved_at.elapsed() < self.cluster.timeout();
             let has_moved = match self.fetch(&chosen, is_patient) {
-                Err(fault) if is_patient && may_pass(&fault) => false,
+                Err(fault) if is_patient && fault.is_retriable() => false,
                 other => other?,
             };
             for at in chosen {
@@ -245,10 +243,10 @@ impl<'scope> Run<'_, 'scope, '_> {
                 task,
                 &format!("its leader gives nothing at offset {}", it.from),
             ),
-            Err(fault) if is_leader && fault.id == ENDS_BEFORE => {
+            Err(fault) if is_leader && fault.reason == Reason::SourceEndsEarlier => {
                 return Err(diverged(task, "it ends before the archive does"));
             }
-            Err(fault) if is_leader && !may_pass(&fault) => return Err(fault),
+            Err(fault) if is_leader && !fault.is_retriable() => return Err(fault),
             Err(fault) => fault,
         };
         lane.turn_to_leader();
@@ -306,7 +304,11 @@ impl<'scope> Run<'_, 'scope, '_> {
             self.progress.total = self.progress.total.max(left);
             self.progress.done = self.progress.total - left;
             if !(self.watcher)(&self.progress) {
-                return Err(Fault::new("E2048", Exit::Failed, "the copy was stopped"));
+                return Err(Error::new(
+                    Reason::BackupIncomplete,
+                    ErrorKind::Other,
+                    "the copy was stopped",
+                ));
             }
             match until.checked_duration_since(Instant::now()) {
                 Some(rest) => std::thread::sleep(rest.min(PAUSE)),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use ottla_client::cluster::{Cluster, name_of};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::Limits;
 use ottla_client::state::Remote;
 use ottla_client::values::epoch_ms;
@@ -25,7 +25,7 @@ pub struct Goal {
     pub manifest: Manifest,
     pub tasks: Vec<Task>,
     /// Why topics were left out.
-    pub(super) faults: Vec<Fault>,
+    pub(super) faults: Vec<Error>,
     /// Generation and end in the archive, as last seen.
     pub(super) stored: BTreeMap<(TopicId, i32), (u32, i64)>,
 }
@@ -68,7 +68,11 @@ impl Goal {
         goal.manifest.settings = Settings::of(cluster, &names, whole)?;
         let horizon = Horizon::now(&mut Remote::new(cluster), &|topic| ids.contains(&topic.id));
         let horizon = horizon.map_err(|error| match error {
-            StateError::NotServed => Fault::new("E2049", Exit::Failed, "this cluster is not Ottla"),
+            StateError::NotServed => Error::new(
+                Reason::BackupUnsupported,
+                ErrorKind::Other,
+                "this cluster is not Ottla",
+            ),
             other => other.into(),
         })?;
         goal.manifest.time_ms = horizon
@@ -140,7 +144,7 @@ impl Goal {
         self.tasks.retain(|task| task.topic_id != topic_id);
     }
 
-    pub(super) fn fail(&mut self, topic_id: TopicId, fault: Fault) {
+    pub(super) fn fail(&mut self, topic_id: TopicId, fault: Error) {
         self.leave_out(topic_id, &fault.what);
         self.faults.push(fault);
     }

@@ -4,7 +4,7 @@
 //! last archived batch is read again and compared.
 
 use bytes::Bytes;
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
 use ottla_client::mirror::Stretch;
 use ottla_protocol::batch::BatchHeader;
 use ottla_storage::log::{Edge, Heritage};

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use ottla_client::fault::Outcome;
+use ottla_client::error::{Outcome, Reason};
 use ottla_protocol::batch::BatchHeader;
 
 use super::Task;
-use crate::catalog::{Catalog, Cause, DAMAGED, Hole, Object, Part, arrange};
+use crate::catalog::{Catalog, Cause, Hole, Object, Part, arrange};
 use crate::format::{Kind, Marks, Name, Piece, batches};
 
 /// The last of what is archived, to which more must fit.
@@ -104,7 +104,9 @@ impl Plan {
             let mut plan = Plan::of(&parts, promised, task.end, |object| {
                 let mut seam = Seam::default();
                 match catalog.head(object) {
-                    Err(fault) if fault.id == DAMAGED => damaged.push(object.clone()),
+                    Err(fault) if fault.reason == Reason::ArchiveDamaged => {
+                        damaged.push(object.clone())
+                    }
                     head => {
                         let (pieces, last) = head?;
                         pieces.iter().for_each(|piece| seam.pass(piece));

@@ -3,10 +3,10 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_state::time_text;
 
-use super::{Catalog, DAMAGED, NO_ARCHIVE};
+use super::Catalog;
 use crate::format::{Manifest, SIZE_BYTES_MAX};
 
 fn day(time_ms: i64) -> String {
@@ -54,8 +54,10 @@ impl Catalog {
         let read = self.decoded(&path(time_ms), SIZE_BYTES_MAX, |bytes| {
             Manifest::decode(bytes, &self.cluster_id, time_ms)
         });
-        read.map_err(|fault| match fault.id {
-            DAMAGED => fault.hint("remove that file: the other backups do not need it"),
+        read.map_err(|fault| match fault.reason {
+            Reason::ArchiveDamaged => {
+                fault.hint("remove that file: the other backups do not need it")
+            }
             _ => fault,
         })
     }
@@ -90,9 +92,9 @@ impl Catalog {
         self.store.delete(&path(time_ms))
     }
 
-    pub(crate) fn no_backup(&self) -> Fault {
+    pub(crate) fn no_backup(&self) -> Error {
         let what = format!("{} has no finished backup", self.url());
-        Fault::new(NO_ARCHIVE, Exit::NotFound, what)
+        Error::new(Reason::NoArchive, ErrorKind::NotFound, what)
             .hint("`ottla backup create` goes on where it stopped")
     }
 
@@ -100,7 +102,7 @@ impl Catalog {
     pub(crate) fn last_sound(&self, by_ms: i64) -> Outcome<Manifest> {
         for time_ms in self.times(0..=by_ms)?.rev() {
             match self.manifest(time_ms?) {
-                Err(fault) if fault.id == DAMAGED => {}
+                Err(fault) if fault.reason == Reason::ArchiveDamaged => {}
                 other => return self.without_pruned(other?),
             }
         }
@@ -111,7 +113,7 @@ impl Catalog {
     pub fn publish(&self, mut manifest: Manifest) -> Outcome {
         if !self.pruned()?.keeps(manifest.time_ms) {
             let what = "the archive was pruned beyond the time of this backup while it was made";
-            return Err(Fault::new("E2048", Exit::Failed, what));
+            return Err(Error::new(Reason::BackupIncomplete, ErrorKind::Other, what));
         }
         manifest.carry(&self.last_sound(manifest.time_ms)?);
         self.put_manifest(&manifest)?;
@@ -128,7 +130,12 @@ impl Catalog {
 
     fn put_manifest(&self, manifest: &Manifest) -> Outcome {
         let bytes = manifest.encode(&self.cluster_id).map_err(|error| {
-            Fault::new("E2041", Exit::Failed, "cannot write a manifest").why(error.to_string())
+            Error::new(
+                Reason::StoreFailed,
+                ErrorKind::Other,
+                "cannot write a manifest",
+            )
+            .why(error.to_string())
         })?;
         self.store.put(&path(manifest.time_ms), vec![bytes.into()])
     }

@@ -1,6 +1,6 @@
 //! Listing and reading the objects of a partition.
 
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::TopicId;
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, DAMAGED};
+use super::Catalog;
 use crate::format::SIZE_BYTES_MAX;
 
 const PATH: &str = "pruned.json";
@@ -31,8 +31,12 @@ impl Catalog {
             return Ok(Pruned::default());
         };
         serde_json::from_slice(&bytes).map_err(|_| {
-            Fault::new(DAMAGED, Exit::Unhealthy, format!("{PATH} is garbled"))
-                .hint("remove that file, and run `ottla backup prune` again")
+            Error::new(
+                Reason::ArchiveDamaged,
+                ErrorKind::Corrupt,
+                format!("{PATH} is garbled"),
+            )
+            .hint("remove that file, and run `ottla backup prune` again")
         })
     }
 

@@ -7,7 +7,7 @@
 use std::time::SystemTime;
 
 use ottla_client::configuration::{self, Resource};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::values::epoch_ms;
 use serde::{Deserialize, Serialize};
 
@@ -72,13 +72,17 @@ fn find_mark(store: &Store, id: &str) -> Outcome {
         return Ok(());
     }
     let what = format!("{} is not the archive that this cluster began", store.url());
-    Err(Fault::new("E2060", Exit::Conflict, what)
-        .why(format!(
-            "{} is not there: a mount is gone, the brokers do not share the directory, or \
+    Err(
+        Error::new(Reason::ArchiveMarkerMissing, ErrorKind::Conflict, what)
+            .why(format!(
+                "{} is not there: a mount is gone, the brokers do not share the directory, or \
              ottla.archive.url was changed",
-            mark(id)
-        ))
-        .hint("bring it back, or begin here with `ottla cluster config --reset ottla.archive.id`"))
+                mark(id)
+            ))
+            .hint(
+                "bring it back, or begin here with `ottla cluster config --reset ottla.archive.id`",
+            ),
+    )
 }
 
 /// The time in which the cluster has no mark.
@@ -99,8 +103,10 @@ impl Beginning {
             return Ok(());
         }
         let what = format!("broker {} has not begun the archive", view.scribe);
-        Err(Fault::new("E2061", Exit::Unreachable, what)
-            .hint("every broker needs ottla.archive.url; if that one has it, its log says why"))
+        Err(
+            Error::new(Reason::ArchiveNotStarted, ErrorKind::Unavailable, what)
+                .hint("every broker needs ottla.archive.url; if that one has it, its log says why"),
+        )
     }
 
     fn leave_mark(&mut self, shared: &Shared, view: &View) -> Outcome {

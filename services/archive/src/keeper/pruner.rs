@@ -3,13 +3,12 @@
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use ottla_client::fault::Outcome;
+use ottla_client::error::{Outcome, Reason};
 use ottla_client::values::epoch_ms;
 
 use super::place::Place;
 use super::trouble::Trouble;
 use super::{BEAT_MAX, Shared, View};
-use crate::catalog::NO_ARCHIVE;
 use crate::prune::prune;
 
 /// A prune lists every partition, so it runs this often within the time that is kept.
@@ -37,7 +36,7 @@ fn step(shared: &Shared, view: &View, keep: Duration) -> Outcome<Option<()>> {
     let place = Place::open(&shared.store, &view.cluster_id, id)?;
     let from_ms = SystemTime::now().checked_sub(keep).map_or(0, epoch_ms);
     let report = match prune(&place.catalog, from_ms, false) {
-        Err(fault) if fault.id == NO_ARCHIVE => return Ok(None),
+        Err(fault) if fault.reason == Reason::NoArchive => return Ok(None),
         report => report?,
     };
     if report.objects > 0 {

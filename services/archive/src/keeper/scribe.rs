@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
 use super::place::{Bulletin, Place};
 use super::{Host, View};
@@ -144,5 +144,5 @@ fn verdict(lacks: &[String]) -> Outcome {
     }
     let what = format!("the backup lacks {} of the topics", lacks.len());
     let first = &lacks[..lacks.len().min(NAMED_IN_LOG)];
-    Err(Fault::new("E2063", Exit::Partial, what).why(first.join("; ")))
+    Err(Error::new(Reason::TopicsNotArchived, ErrorKind::Incomplete, what).why(first.join("; ")))
 }

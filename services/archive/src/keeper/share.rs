@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
 use super::place::Place;
 use super::trouble::Trouble;
@@ -90,7 +90,7 @@ impl Share {
     }
 
     /// Answers what kept a single partition from being copied.
-    fn copy(&mut self, shared: &Shared, tasks: &[Task]) -> Outcome<Option<Fault>> {
+    fn copy(&mut self, shared: &Shared, tasks: &[Task]) -> Outcome<Option<Error>> {
         let (mut cluster, mut counted) = (shared.host.connect()?, 0);
         let mut count = |size_bytes: u64| {
             shared.host.count_copied(size_bytes.saturating_sub(counted));
@@ -122,12 +122,16 @@ impl Share {
     }
 }
 
-fn not_copied(partition: &str, cause: Fault) -> Fault {
+fn not_copied(partition: &str, cause: Error) -> Error {
     let why = [Some(cause.what), cause.why].into_iter().flatten();
-    Fault {
+    Error {
         hint: cause.hint,
         why: Some(why.collect::<Vec<_>>().join(": ")),
-        ..Fault::new("E2062", Exit::Partial, format!("{partition} is not copied"))
+        ..Error::new(
+            Reason::PartitionNotArchived,
+            ErrorKind::Incomplete,
+            format!("{partition} is not copied"),
+        )
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome};
 
 use super::Shared;
 
@@ -36,19 +36,19 @@ impl Trouble {
         Some(done)
     }
 
-    fn failed(&mut self, shared: &Shared, fault: &Fault) {
+    fn failed(&mut self, shared: &Shared, fault: &Error) {
         if !shared.goes_on() {
             return;
         }
         shared.host.count_failure();
         self.said.retain(|(_, at)| at.elapsed() < SAY_EVERY);
-        if self.said.iter().all(|(id, _)| *id != fault.id) {
-            self.said.push((fault.id, Instant::now()));
+        if self.said.iter().all(|(id, _)| *id != fault.reason.id()) {
+            self.said.push((fault.reason.id(), Instant::now()));
             self.owes_good_news = true;
             let (why, hint) = (fault.why.as_deref(), fault.hint.as_deref());
-            let is_denied = fault.exit == Exit::Auth && fault.code.is_some();
+            let is_denied = fault.kind == ErrorKind::AccessDenied && fault.code.is_some();
             let hint = is_denied.then_some(RIGHTS_HINT).or(hint);
-            let (archive, id) = (shared.store.url(), fault.id);
+            let (archive, id) = (shared.store.url(), fault.reason.id());
             tracing::warn!(archive, id, why, hint, "{}: {}", self.duty, fault.what);
         }
     }

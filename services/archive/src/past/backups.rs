@@ -1,6 +1,6 @@
 //! One topic through the manifests: which backup reaches a cut, and where its logs began then.
 
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
 use ottla_protocol::types::Offset;
 use ottla_storage::log::Edge;
 

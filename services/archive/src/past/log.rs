@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_client::fault::Fault;
+use ottla_client::error::{Error, Reason};
 use ottla_protocol::record::RecordLimits;
 use ottla_protocol::types::TopicId;
 use ottla_state::partition::{Desk, Expiry, Limits, Replica, Snapshots, Source};
@@ -16,7 +16,7 @@ use ottla_storage::disk::{Disk, MemoryDisk};
 
 use super::shelf::Shelf;
 use super::{Watch, failed};
-use crate::catalog::{DAMAGED, Part};
+use crate::catalog::Part;
 use crate::format::{Marks, Piece, Topic, batches};
 
 pub(super) struct Log<'a> {
@@ -31,7 +31,7 @@ pub(super) struct Log<'a> {
     /// A read went around something that the archive once had.
     pub(super) met_damage: Cell<bool>,
     /// What a refusal has no room for.
-    fault: Cell<Option<Fault>>,
+    fault: Cell<Option<Error>>,
 }
 
 /// Of a cut that was found exact.
@@ -109,7 +109,7 @@ impl<'a> Log<'a> {
         }
     }
 
-    pub(super) fn refusal(&self, fault: Fault) -> Refusal {
+    pub(super) fn refusal(&self, fault: Error) -> Refusal {
         let refusal = self.damaged(fault.what.clone());
         self.fault.set(Some(fault));
         refusal
@@ -131,7 +131,7 @@ impl<'a> Log<'a> {
     fn pieces(&self, part: &Part) -> Result<Arc<Vec<Piece>>, Refusal> {
         match part {
             Part::Object(object) => match self.shelf.pieces(object) {
-                Err(fault) if fault.id == DAMAGED && self.goes_around => {}
+                Err(fault) if fault.reason == Reason::ArchiveDamaged && self.goes_around => {}
                 read => return read.map_err(|fault| self.refusal(fault)),
             },
             Part::Hole(hole) if !self.goes_around => return Err(self.damaged(hole.to_string())),

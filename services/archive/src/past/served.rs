@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use ottla_client::fault::{Fault, Outcome};
+use ottla_client::error::{Error, Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use ottla_state::archive::{Archive, Lack};
 use ottla_state::partition::Limits;
@@ -14,7 +14,7 @@ use ottla_state::{At, Refusal, StateError};
 use super::cut::Cutter;
 use super::shelf::Shelf;
 use super::{Archived, Watch, failed, log};
-use crate::catalog::{Catalog, NO_ARCHIVE};
+use crate::catalog::Catalog;
 use crate::store::Store;
 
 pub struct Served {
@@ -48,7 +48,7 @@ impl Served {
         watch: Watch<'_>,
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let archived = match self.shelf().and_then(Archived::on) {
-            Err(fault) if fault.id == NO_ARCHIVE => return Ok(Err(Refusal::NoShortcut)),
+            Err(fault) if fault.reason == Reason::NoArchive => return Ok(Err(Refusal::NoShortcut)),
             archived => archived.map_err(failed)?,
         };
         let Some(topic) = archived.topics.iter().find(|topic| topic.id == id) else {
@@ -86,7 +86,10 @@ impl Archive for Served {
                 .and_then(|one| log::state(&one, question, limits, watch)),
         };
         answer.unwrap_or_else(|error| {
-            let Fault { id, what, why, .. } = error.into();
+            let Error {
+                reason, what, why, ..
+            } = error.into();
+            let id = reason.id();
             if watch(0) {
                 tracing::warn!(
                     topic,

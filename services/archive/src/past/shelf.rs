@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_client::fault::Outcome;
+use ottla_client::error::{Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use ottla_storage::log::{Edge, Span};
 use parking_lot::Mutex;
 
-use crate::catalog::{Catalog, DAMAGED, Object, Part, arrange};
+use crate::catalog::{Catalog, Object, Part, arrange};
 use crate::format::{Marks, Piece};
 
 const OBJECTS_BYTES: usize = 96 << 20;
@@ -98,7 +98,7 @@ impl Shelf {
             Ok((size_of_val(&summary.compacted[..]), summary))
         });
         match read {
-            Err(fault) if fault.id == DAMAGED => Ok(None),
+            Err(fault) if fault.reason == Reason::ArchiveDamaged => Ok(None),
             read => read.map(Some),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_state::time_text;
@@ -79,9 +79,9 @@ fn check(wanted: &[&Topic], time_ms: i64, what: &str, matches: impl Fn(&str) -> 
         return Ok(());
     }
     if meant.is_empty() {
-        return Err(Fault::new(
-            "E2065",
-            Exit::NotFound,
+        return Err(Error::new(
+            Reason::NothingToRestore,
+            ErrorKind::NotFound,
             format!("the archive has no {what} to restore"),
         )
         .hint("`ottla backup list` shows what it has"));
@@ -91,7 +91,9 @@ fn check(wanted: &[&Topic], time_ms: i64, what: &str, matches: impl Fn(&str) -> 
         format!("it has \"{}\" from {from} to {to}", topic.name)
     });
     let what = format!("the archive has no {what} as of {}", time_text(time_ms));
-    Err(Fault::new("E2066", Exit::NotFound, what)
-        .why(Vec::from_iter(times).join("\n"))
-        .hint("give --at one of these times"))
+    Err(
+        Error::new(Reason::NoBackupAtTime, ErrorKind::NotFound, what)
+            .why(Vec::from_iter(times).join("\n"))
+            .hint("give --at one of these times"),
+    )
 }

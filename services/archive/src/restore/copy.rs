@@ -3,13 +3,13 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::{At, Leaders};
-use ottla_client::fault::{Exit, Fault, Outcome};
-use ottla_client::mirror::{Stretch, may_pass};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::mirror::Stretch;
+use ottla_client::retry::Backoff;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::{RecordLimits, Records};
@@ -20,12 +20,11 @@ use ottla_storage::log::{Edge, Marker};
 use super::Event;
 use super::plan::lacking;
 use super::source::Log;
-use crate::catalog::{Catalog, Cause, DAMAGED, Hole, Part};
+use crate::catalog::{Catalog, Cause, Hole, Part};
 use crate::format::{Piece, batches};
 use crate::parallel::joined;
 
 const OBJECTS_AHEAD: usize = 2;
-const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 pub(super) struct Job<'a> {
     pub catalog: &'a Catalog,
@@ -49,16 +48,18 @@ struct Reached {
 impl Job<'_> {
     /// Gives up when the cluster has taken nothing for its timeout.
     pub(super) fn run(&self, cluster: &mut Cluster) -> Outcome {
-        let (mut reached, mut stuck) = (Reached::default(), (-1, Instant::now()));
+        let mut reached = Reached::default();
+        let mut stuck_at = -1;
+        let mut backoff = Backoff::within(cluster.timeout());
         while let Err(fault) = self.attempt(cluster, &mut reached) {
-            if reached.end > stuck.0 {
-                stuck = (reached.end, Instant::now());
+            if reached.end > stuck_at {
+                stuck_at = reached.end;
+                backoff = Backoff::within(cluster.timeout());
             }
-            if !may_pass(&fault) || stuck.1.elapsed() >= cluster.timeout() {
+            if !fault.is_retriable() || !backoff.wait() {
                 self.is_in_vain.store(true, Ordering::Relaxed);
                 return Err(fault);
             }
-            std::thread::sleep(RETRY_BACKOFF);
         }
         Ok(())
     }
@@ -74,7 +75,10 @@ impl Job<'_> {
         }
         if reached.end > offsets.end {
             let what = format!("\"{topic}\" partition {partition} has records beyond the cut");
-            return Err(Fault::new("E2067", Exit::Conflict, what).hint("delete it, and begin anew"));
+            return Err(
+                Error::new(Reason::RestoreTopicExists, ErrorKind::Conflict, what)
+                    .hint("delete it, and begin anew"),
+            );
         }
         if offsets.start > 0 && reached.end <= offsets.start {
             self.write(cluster, &leaders, Stretch::lost(0, offsets.start), reached)?;
@@ -194,7 +198,7 @@ impl Job<'_> {
         };
         object.offsets = offsets.clone();
         match self.catalog.read(&object) {
-            Err(fault) if fault.id == DAMAGED => {
+            Err(fault) if fault.reason == Reason::ArchiveDamaged => {
                 let hole = Hole {
                     offsets,
                     cause: Cause::Damaged,
@@ -262,8 +266,8 @@ fn without_records_from(bytes: Bytes, end: i64) -> Outcome<Bytes> {
         .into())
 }
 
-fn not_built(why: impl ToString) -> Fault {
-    Fault::new("E1102", Exit::Failed, why.to_string())
+fn not_built(why: impl ToString) -> Error {
+    Error::new(Reason::EncodeFailed, ErrorKind::Other, why.to_string())
 }
 
 /// With an empty batch in the place of each one from `from` on that is of no transaction.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::cluster::offsets::At;
-use ottla_client::fault::{Exit, Fault};
+use ottla_client::error::{Error, ErrorKind, Reason};
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::users::User;
 use ottla_state::time_text;
@@ -28,7 +28,7 @@ pub struct Plan {
     /// What is restored around.
     pub missing: Vec<String>,
     /// With any of them nothing is done.
-    pub obstacles: Vec<Fault>,
+    pub obstacles: Vec<Error>,
 }
 
 #[derive(Debug)]
@@ -88,10 +88,14 @@ impl Plan {
     }
 
     fn stage(&mut self, name: &str, mark: Mark, target: &Target) -> Stage {
-        let exists = Fault::new("E2067", Exit::Conflict, format!("topic \"{name}\" exists"));
+        let exists = Error::new(
+            Reason::RestoreTopicExists,
+            ErrorKind::Conflict,
+            format!("topic \"{name}\" exists"),
+        );
         let obstacle = match target.marks.get(name) {
             _ if self.topics.iter().any(|other| other.name == name) => {
-                Fault::usage(format!("two topics would be called \"{name}\""))
+                Error::invalid_input(format!("two topics would be called \"{name}\""))
             }
             _ if !target.topics.contains(name) => return Stage::New,
             Some(its) if *its == mark && target.filled.contains(name) => return Stage::Filled,
@@ -208,8 +212,9 @@ impl Plan {
             } else if keeps_a_name {
                 // They would begin to read the topic without their positions.
                 let hint = "stop them, or add --group-suffix or --no-groups";
-                self.obstacles
-                    .push(Fault::new("E2068", Exit::Conflict, active).hint(hint));
+                self.obstacles.push(
+                    Error::new(Reason::RestoreGroupActive, ErrorKind::Conflict, active).hint(hint),
+                );
             } else {
                 self.notes.push(format!(
                     "{active} and gets no positions; see --group-suffix"
@@ -251,7 +256,7 @@ impl Plan {
         {
             let what = "this user cannot see what a restore of the whole cluster would overwrite";
             self.obstacles
-                .push(Fault::new("E1206", Exit::Auth, what).why(lack));
+                .push(Error::new(Reason::NotAuthorized, ErrorKind::AccessDenied, what).why(lack));
         }
         self.add_users(then.users, target);
         then.quotas.retain(|quota| {
@@ -331,7 +336,8 @@ fn configs(topic: &SourceTopic, target: &Target) -> Configs {
     configs
 }
 
-pub(super) fn lacking(topic: &str, partition: i32, flaw: &str) -> Fault {
+pub(super) fn lacking(topic: &str, partition: i32, flaw: &str) -> Error {
     let what = format!("\"{topic}\" partition {partition}: {flaw}");
-    Fault::new("E2069", Exit::Unhealthy, what).hint("--allow-missing restores the rest")
+    Error::new(Reason::RestoreRecordsMissing, ErrorKind::Corrupt, what)
+        .hint("--allow-missing restores the rest")
 }

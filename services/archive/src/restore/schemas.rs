@@ -1,11 +1,11 @@
 //! Records name their schemas by ids, which mean something else in another cluster.
 
-use ottla_client::fault::Outcome;
+use ottla_client::error::{Outcome, Reason};
 use ottla_protocol::record::{Record, RecordLimits, Records};
 use ottla_protocol::schema_id::{Part, SCHEMAS_TOPIC, SchemaId};
 
 use super::plan::TopicPlan;
-use crate::catalog::{Catalog, DAMAGED};
+use crate::catalog::Catalog;
 use crate::format::batches;
 use crate::parallel::in_parallel;
 
@@ -45,7 +45,7 @@ fn names_schemas(catalog: &Catalog, topic: &TopicPlan) -> Outcome<bool> {
         .min_by_key(|object| object.size_bytes)
         .map(|object| catalog.read(object));
     let pieces = match read {
-        Some(Err(fault)) if fault.id != DAMAGED => return Err(fault),
+        Some(Err(fault)) if fault.reason != Reason::ArchiveDamaged => return Err(fault),
         read => read.and_then(Result::ok).unwrap_or_default(),
     };
     let all = pieces.iter().flat_map(|piece| batches(&piece.batches));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_coordinator::records::{Decoded, GroupRecord};
 use ottla_protocol::types::TopicId;
@@ -14,7 +14,7 @@ use ottla_state::{At, Offsets, StateError, time_text};
 
 use super::Wish;
 use super::choice::{Choice, is_wanted};
-use crate::catalog::{Catalog, Cause, DAMAGED, Object, Part};
+use crate::catalog::{Catalog, Cause, Object, Part};
 use crate::format::{Manifest, Topic, batches};
 use crate::parallel::on_threads;
 use crate::past::{Archived, TopicCut};
@@ -35,7 +35,7 @@ pub struct Source {
     pub notes: Vec<String>,
     /// What the backup was not told of them.
     pub missing: Vec<String>,
-    pub obstacles: Vec<Fault>,
+    pub obstacles: Vec<Error>,
 }
 
 #[derive(Debug, Default)]
@@ -104,7 +104,7 @@ impl Log {
 
     fn first_timestamp_ms(&self, catalog: &Catalog) -> Outcome<Option<i64>> {
         let pieces = match self.objects().next().map(|first| catalog.read(first)) {
-            Some(Err(fault)) if fault.id != DAMAGED => return Err(fault),
+            Some(Err(fault)) if fault.reason != Reason::ArchiveDamaged => return Err(fault),
             read => read.and_then(Result::ok).unwrap_or_default(),
         };
         let first = pieces
@@ -209,7 +209,8 @@ impl Backups<'_> {
                 "no backup near that time has the settings of \"{}\"",
                 topic.name
             );
-            Fault::new("E2066", Exit::NotFound, what).hint("choose the time of one of its backups")
+            Error::new(Reason::NoBackupAtTime, ErrorKind::NotFound, what)
+                .hint("choose the time of one of its backups")
         })
     }
 }
@@ -240,7 +241,7 @@ impl Source {
         }
         for topic in &choice.topics {
             match source.read_topic(&archived, &backups, topic, wish) {
-                Err(fault) if fault.exit == Exit::Unreachable => return Err(fault),
+                Err(fault) if fault.is_unavailable() => return Err(fault),
                 read => source.obstacles.extend(read.err()),
             }
         }
@@ -260,7 +261,7 @@ impl Source {
             let mut known = choice.topics.iter().chain(&choice.ended);
             if is_wanted(name, wish) && !known.any(|topic| topic.name == name) {
                 let what = format!("the cluster had \"{name}\", and the archive lacks it");
-                let fault = Fault::new("E2066", Exit::NotFound, what).why(lack);
+                let fault = Error::new(Reason::NoBackupAtTime, ErrorKind::NotFound, what).why(lack);
                 self.obstacles
                     .push(fault.hint("--exclude it to restore the rest"));
             }
@@ -282,7 +283,7 @@ impl Source {
         let what = format!("{name} is archived only up to {until}");
         let hint = "give --at that time, or --exclude the topic and restore it by itself";
         self.obstacles
-            .push(Fault::new("E2066", Exit::NotFound, what).hint(hint));
+            .push(Error::new(Reason::NoBackupAtTime, ErrorKind::NotFound, what).hint(hint));
     }
 
     fn read_topic(
@@ -365,8 +366,8 @@ impl Source {
                 self.groups = groups;
                 return Ok(());
             }
-            Err(error) => match Fault::from(error) {
-                fault if fault.exit == Exit::Unreachable => return Err(fault),
+            Err(error) => match Error::from(error) {
+                fault if fault.is_unavailable() => return Err(fault),
                 fault => fault.what,
             },
         };

@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicBool;
 use ottla_client::cluster::committed::OUTSIDER;
 use ottla_client::cluster::{ClientOptions, Cluster, accepted, str_bytes};
 use ottla_client::configuration::{self, Resource};
-use ottla_client::fault::{Exit, Fault, Outcome};
-use ottla_client::mirror::{MIRROR_OF, may_pass};
+use ottla_client::error::{Error, ErrorKind, Outcome};
+use ottla_client::mirror::MIRROR_OF;
 use ottla_client::{acls, quotas, topics, users};
 use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use ottla_security::acl::{Acls, ResourceType};
@@ -86,7 +86,7 @@ pub(super) fn create(
     cluster: &mut Cluster,
     all: &[TopicPlan],
     dry_run: bool,
-) -> Outcome<Vec<Fault>> {
+) -> Outcome<Vec<Error>> {
     let new = all
         .iter()
         .filter(|topic| topic.stage == Stage::New)
@@ -189,7 +189,7 @@ fn apply(cluster: &mut Cluster, settings: &Settings, tell: &dyn Fn(Event)) -> Ou
         let changed = [(key.clone(), Some(value.clone()))].into();
         match configuration::change(&Resource::Cluster, &changed, false, cluster) {
             // It may name a listener or a file that these brokers do not have.
-            Err(fault) if fault.exit == Exit::Usage && !may_pass(&fault) => {
+            Err(fault) if fault.kind == ErrorKind::InvalidInput && !fault.is_retriable() => {
                 tell(Event::Missing(format!(
                     "{key}={value}: {}",
                     fault.why.unwrap_or(fault.what)

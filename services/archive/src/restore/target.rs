@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use ottla_client::cluster::{Cluster, name_of};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome};
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::{acls, topics, users};
 use ottla_protocol::error::ErrorCode;
@@ -65,8 +65,8 @@ pub struct Target {
 impl Target {
     pub(super) fn of(cluster: &mut Cluster, is_whole: bool) -> Outcome<Target> {
         // Records need the same right as users' keys: its lack shows before a topic is made.
-        let keys = users::export(cluster).map_err(|fault| match fault.exit {
-            Exit::Auth => Fault {
+        let keys = users::export(cluster).map_err(|fault| match fault.kind {
+            ErrorKind::AccessDenied => Error {
                 what: "this user cannot restore".to_owned(),
                 ..fault
             },

@@ -2,7 +2,6 @@
 //!
 //! Only the endpoint is reached, and without a key the service that gives out credentials.
 
-use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use futures_util::TryStreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::path::Path;
 use object_store::{ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, RetryConfig};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
 
@@ -189,7 +188,7 @@ impl Bucket {
         })
     }
 
-    fn explained(&self, error: &object_store::Error) -> Fault {
+    fn explained(&self, error: &object_store::Error) -> Error {
         // A store that refuses a signature quotes the request, with its token.
         let hide = |text: String, secret| text.replace(secret, "[hidden]");
         let text = self.options.secrets().fold(causes(error), hide);
@@ -211,18 +210,18 @@ impl Bucket {
         }
         // Listings report every status as the same kind of error.
         match text.contains("403 Forbidden") || text.contains("401 Unauthorized") {
-            true => Fault::new("E2042", Exit::Auth, "")
+            true => Error::new(Reason::StoreAccessDenied, ErrorKind::AccessDenied, "")
                 .why(format!("the credentials are refused; {why}")),
             false => failed(&why),
         }
     }
 }
 
-fn failed(why: &str) -> Fault {
-    Fault::new("E2041", Exit::Unreachable, "").why(why)
+fn failed(why: &str) -> Error {
+    Error::new(Reason::StoreFailed, ErrorKind::Unavailable, "").why(why)
 }
 
-fn causes(error: &(dyn Error + 'static)) -> String {
+fn causes(error: &(dyn std::error::Error + 'static)) -> String {
     let all = std::iter::successors(error.source(), |&cause| cause.source());
     all.map(ToString::to_string)
         .fold(error.to_string(), |text, cause| {
@@ -250,9 +249,9 @@ fn role(options: &Options) -> Outcome<Vec<(Key, String)>> {
         return Ok(Vec::new());
     }
     roles::of_environment().ok_or_else(|| {
-        Fault::new(
-            "E2042",
-            Exit::Auth,
+        Error::new(
+            Reason::StoreAccessDenied,
+            ErrorKind::AccessDenied,
             "there are no credentials for the archive",
         )
         .hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the container a role")

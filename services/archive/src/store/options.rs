@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
 
 use super::unusable;
 

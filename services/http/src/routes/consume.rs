@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use ottla_client::cluster::offsets::At;
 use ottla_client::consumer::place::Place;
 use ottla_client::consumer::reader::Portion;
-use ottla_client::fault::{Fault, Outcome};
+use ottla_client::error::{Error, Outcome};
 use ottla_client::record::Record;
 use ottla_protocol::error::ErrorCode;
 use schemars::JsonSchema;
@@ -302,7 +302,7 @@ pub(crate) async fn commit(
         .await?
         .ok_or_else(|| {
             let why = "the group still waits for its other members";
-            Fault::broker("committing", ErrorCode::REBALANCE_IN_PROGRESS.0, Some(why))
+            Error::broker("committing", ErrorCode::REBALANCE_IN_PROGRESS.0, Some(why))
         })?
 }
 

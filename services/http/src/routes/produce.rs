@@ -7,7 +7,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_broker::panics;
-use ottla_client::fault::Fault;
+use ottla_client::error::Error;
 use ottla_client::producer::{Fate, Producer};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -160,8 +160,8 @@ fn receipt(topic: &str, fates: &[Fate]) -> Answer<Receipt> {
 fn placed(fate: &Fate) -> Placed {
     let error = match *fate {
         Fate::Stored { partition, offset } => return Placed::Stored { partition, offset },
-        Fate::Refused(ref fault) => Fault::clone(fault).into(),
-        Fate::Unknown(ref fault) => Problem::from(Fault::clone(fault)).told_as(
+        Fate::Refused(ref fault) => Error::clone(fault).into(),
+        Fate::Unknown(ref fault) => Problem::from(Error::clone(fault)).told_as(
             StatusCode::GATEWAY_TIMEOUT,
             "it may be stored: look into the topic before sending it anew",
         ),

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use ottla_client::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
 use ottla_client::cluster::{Cluster, name_of};
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
 use ottla_client::topics::{accepted, create_all, delete_all, new_topic};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use ottla_broker::broker::Broker;
 use ottla_broker::schemas::Catalog;
-use ottla_client::fault::{Exit, Fault};
+use ottla_client::error::{Error, ErrorKind, Reason};
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::Level;
 use ottla_registry::{Options, Registry, TOPIC};
@@ -17,7 +17,7 @@ const CLIENT_ID: &str = "ottla-schema-registry";
 pub(super) fn registry_of(node: &Weak<Node>) -> Registry {
     let [for_client, for_id, for_factor] = [node; 3].map(Weak::clone);
     let broker = |node: &Weak<Node>| node.upgrade()?.broker().ok();
-    let away = |why: &str| Fault::new("E1604", Exit::Unreachable, why);
+    let away = |why: &str| Error::new(Reason::BrokerNotReady, ErrorKind::Unavailable, why);
     Registry::new(Options {
         connect: Box::new(move || {
             let node = for_client

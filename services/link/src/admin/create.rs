@@ -2,7 +2,7 @@
 //! the source.
 
 use ottla_client::cluster::Cluster;
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
 use super::status::{Status, fresh_round, status};
 use super::stored;
@@ -20,14 +20,14 @@ pub fn create(
     let name = &link.name.clone();
     if stored::names(here)?.contains(name) {
         let what = format!("link \"{name}\" exists already");
-        return Err(Fault::new("E2012", Exit::Conflict, what));
+        return Err(Error::new(Reason::LinkExists, ErrorKind::Conflict, what));
     }
     let ours = Layout::from(here.metadata(None, false)?);
     let theirs = Layout::from(source.metadata(None, false)?);
     if ours.cluster_id == theirs.cluster_id {
         let what = format!("{} is this cluster", link.from);
         let why = format!("both have the cluster id {}", ours.cluster_id);
-        return Err(Fault::new("E2013", Exit::Usage, what).why(why));
+        return Err(Error::new(Reason::LinkToSelf, ErrorKind::InvalidInput, what).why(why));
     }
     link.source_cluster_id.clone_from(&theirs.cluster_id);
     stored::replace(here, name, &link.first_keys(), true)?;
@@ -41,7 +41,10 @@ pub fn create(
     let objections = Vec::from_iter(existing.iter().flat_map(|one| one.objections.clone()));
     if !objections.is_empty() && !set_aside {
         let what = "topics of this cluster have the names of the source's, and other records";
-        return Err(Fault::new("E2015", Exit::Conflict, what).why(objections.join("\n")));
+        return Err(
+            Error::new(Reason::LinkTopicDiverged, ErrorKind::Conflict, what)
+                .why(objections.join("\n")),
+        );
     }
     leave_behind(sides.here, &link)?;
     stored::replace(sides.here, name, &link.first_keys(), false)?;
@@ -88,7 +91,7 @@ fn examine(sides: &mut Sides<'_>, link: &Link, set_aside: bool) -> Outcome<Vec<E
             }
         };
         let what = format!("the name of topic \"{name}\" is taken");
-        return Err(Fault::new("E2014", Exit::Conflict, what).why(why));
+        return Err(Error::new(Reason::LinkTopicInUse, ErrorKind::Conflict, what).why(why));
     }
     Ok(existing)
 }
@@ -115,7 +118,9 @@ fn begin(sides: &mut Sides<'_>, link: &Link, existing: &[Existing]) -> Outcome {
             "the brokers cannot reach {}, though this command can",
             link.from
         );
-        return Err(Fault::new("E2019", Exit::Unreachable, what).why(cause));
+        return Err(
+            Error::new(Reason::LinkSourceUnreachable, ErrorKind::Unavailable, what).why(cause),
+        );
     }
     for topic in existing {
         let id = sides.theirs.topics[&topic.name].id;

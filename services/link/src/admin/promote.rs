@@ -8,7 +8,7 @@ use std::time::Instant;
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::Leaders;
 use ottla_client::configuration::{self, Resource};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::MIRROR_OF;
 
 use super::status::{LOOK_EVERY, fresh_round, halt, status};
@@ -27,7 +27,7 @@ pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking
     let copies = releasable(here, name)?;
     let link = match stored::existing(here, name) {
         // A deleted link has left them. Nothing is known of their source.
-        Err(fault) if fault.exit == Exit::NotFound && at_once && !copies.is_empty() => {
+        Err(fault) if fault.kind == ErrorKind::NotFound && at_once && !copies.is_empty() => {
             release(here, name)?;
             return Ok((
                 copies.into_keys().map(Progress::unknown).collect(),
@@ -129,10 +129,10 @@ fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
     }
 }
 
-fn behind(name: &str, why: &str) -> Fault {
+fn behind(name: &str, why: &str) -> Error {
     let what = format!("link \"{name}\" cannot catch up, and is not promoted");
     let hint = format!("`ottla link promote {name} --now` takes the topics as they are");
-    Fault::new("E2017", Exit::Conflict, what)
+    Error::new(Reason::LinkLagging, ErrorKind::Conflict, what)
         .why(why)
         .hint(hint)
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::LATEST;
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
 use super::stored;
 use crate::definition::{Link, ROUND, State};
@@ -130,7 +130,11 @@ fn wait(here: &mut Cluster, name: &str, until: impl Fn(&Status) -> bool) -> Outc
         }
         if Instant::now() >= give_up_at {
             let what = format!("the brokers do not report on link \"{name}\" in time");
-            return Err(Fault::new("E2018", Exit::Unreachable, what));
+            return Err(Error::new(
+                Reason::LinkTimedOut,
+                ErrorKind::Unavailable,
+                what,
+            ));
         }
         std::thread::sleep(LOOK_EVERY);
     }

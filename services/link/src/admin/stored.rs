@@ -2,7 +2,7 @@
 
 use ottla_client::cluster::{Cluster, accepted, str_bytes};
 use ottla_client::configuration::{self, Resource};
-use ottla_client::fault::{Exit, Fault, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::MIRROR_OF;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::link::{REPORT, RESOURCE_TYPE};
@@ -40,10 +40,12 @@ pub(super) fn read(
     let (mut keys, mut lines) = (Keys::new(), Vec::new());
     for result in response.results {
         if result.error_code == ErrorCode::INVALID_REQUEST.0 {
-            return Err(
-                Fault::new("E2010", Exit::Failed, "this cluster cannot have links")
-                    .why("it is an older Ottla, or another kind of broker"),
-            );
+            return Err(Error::new(
+                Reason::LinksUnsupported,
+                ErrorKind::Other,
+                "this cluster cannot have links",
+            )
+            .why("it is an older Ottla, or another kind of broker"));
         }
         accepted("asking for links", result.error_code, result.error_message)?;
         for row in result.configs {
@@ -67,7 +69,7 @@ pub(super) fn existing(here: &mut Cluster, name: &str) -> Outcome<Link> {
     let (keys, _) = read(here, None, name)?;
     if keys.is_empty() || name.is_empty() {
         let what = format!("link \"{name}\" does not exist");
-        return Err(Fault::new("E2011", Exit::NotFound, what));
+        return Err(Error::new(Reason::UnknownLink, ErrorKind::NotFound, what));
     }
     Ok(Link::from_keys(name, &keys))
 }
@@ -157,9 +159,9 @@ pub(super) fn set_mark(here: &mut Cluster, topic: &str, mark: String) -> Outcome
 pub(super) fn copies(here: &mut Cluster, link: &str) -> Outcome<Keys> {
     let (_, lines) = read(here, None, link)?;
     if lines.is_empty() && !link.is_empty() {
-        return Err(Fault::new(
-            "E2018",
-            Exit::Unreachable,
+        return Err(Error::new(
+            Reason::LinkTimedOut,
+            ErrorKind::Unavailable,
             "the broker is still starting",
         ));
     }

@@ -3,21 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::Instant;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::{At, Leaders};
-use ottla_client::fault::{Exit, Fault, Outcome};
-use ottla_client::mirror::{Limits, MIRROR_OF, Stretch, may_pass};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::mirror::{Limits, MIRROR_OF, Stretch};
+use ottla_client::retry::Backoff;
 use ottla_client::topics;
 
-use super::status::LOOK_EVERY;
 use super::stored::set_mark;
 use crate::compare::{Batch, batches, parting};
 use crate::definition::unproven_mark;
 use crate::layout::{Layout, Topic};
-
-const NO_MIRROR: &str = "E2005";
 
 pub(super) struct Sides<'a> {
     pub(super) here: &'a mut Cluster,
@@ -52,8 +49,11 @@ impl Sides<'_> {
             let (start, end) = (ours.log_start_offset, ours.high_watermark);
             if is_writable && ours.last_stable_offset < end {
                 let what = format!("{name}-{index} has an open transaction");
-                return Err(Fault::new("E2014", Exit::Conflict, what)
-                    .hint("stop its producer and let it time out; see `ottla transaction list`"));
+                return Err(
+                    Error::new(Reason::LinkTopicInUse, ErrorKind::Conflict, what).hint(
+                        "stop its producer and let it time out; see `ottla transaction list`",
+                    ),
+                );
             }
             let objection = match index < count(&self.theirs) {
                 true => self.objection(&at, start..end)?,
@@ -155,16 +155,14 @@ fn ask<T>(
     at: &At,
     request: impl Fn(&mut Cluster, &Leaders) -> BTreeMap<At, Outcome<T>>,
 ) -> Outcome<T> {
-    let give_up_at = Instant::now() + cluster.timeout();
+    let mut backoff = Backoff::within(cluster.timeout());
     loop {
         let leaders = cluster.leaders(&[at.0.clone()].into())?;
         let answer = request(cluster, &leaders).remove(at);
         match answer.unwrap_or_else(|| Err(cluster.unknown_topic(&at.0))) {
             Err(fault)
-                if (may_pass(&fault) || fault.id == NO_MIRROR) && Instant::now() < give_up_at =>
-            {
-                std::thread::sleep(LOOK_EVERY);
-            }
+                if (fault.is_retriable() || fault.reason == Reason::MirrorWriteRefused)
+                    && backoff.wait() => {}
             answer => return answer,
         }
     }
@@ -182,7 +180,11 @@ fn fetch_some(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<Stretch> {
     let stretch = fetch(cluster, at, from)?;
     if stretch.is_empty() {
         let what = format!("{}-{} gives no records at offset {from} now", at.0, at.1);
-        return Err(Fault::new("E2018", Exit::Unreachable, what));
+        return Err(Error::new(
+            Reason::LinkTimedOut,
+            ErrorKind::Unavailable,
+            what,
+        ));
     }
     Ok(stretch)
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::{At, Leaders};
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
 use ottla_client::mirror::{Limits, Stretch};
 use ottla_protocol::types::TopicId;
 use parking_lot::Mutex;

@@ -10,7 +10,7 @@ use ottla_client::cluster::committed::OUTSIDER;
 use ottla_client::cluster::offsets::{At, Leaders};
 use ottla_client::cluster::{Cluster, accepted};
 use ottla_client::configuration::{self, Resource, SOURCE_TOPIC};
-use ottla_client::fault::{Exit, Outcome};
+use ottla_client::error::Outcome;
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::topics;
 use ottla_protocol::error::ErrorCode;
@@ -62,7 +62,7 @@ pub(super) fn run(run: &Run) {
         let here = kept_here.take().map_or_else(|| run.node.connect(), Ok);
         match (run.look(link, kept_source.take()), here) {
             (Err(fault), _) => {
-                round.is_source_gone = fault.exit == Exit::Unreachable;
+                round.is_source_gone = fault.is_unavailable();
                 round.trouble = Some(sentence(&fault));
             }
             (Ok((_, layout)), _) if let Some(cause) = layout.stranger(link) => {

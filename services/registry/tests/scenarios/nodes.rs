@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ottla_broker::start::{Running, Starting, Storage};
 use ottla_client::cluster::{ClientOptions, Cluster};
-use ottla_client::fault::Outcome;
+use ottla_client::error::Outcome;
 use ottla_client::producer::Producer;
 use ottla_client::{record::Record, topics};
 use ottla_config::load::Sources;

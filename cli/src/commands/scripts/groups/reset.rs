@@ -6,7 +6,6 @@ use std::time::{Duration, SystemTime};
 use clap::{ArgGroup, Args};
 use ottla_client::cluster::Cluster;
 use ottla_client::csv;
-use ottla_client::fault::{Fault, Outcome};
 use ottla_client::group::plan::{Target, from_csv};
 use ottla_client::group::seek::commit;
 use ottla_client::values::epoch_ms;
@@ -16,6 +15,7 @@ use super::GroupsArgs;
 use super::tables::Columns;
 use crate::commands::group::seek::planned;
 use crate::commands::{first_of, scope};
+use crate::fault::{Fault, Outcome};
 use crate::files::read_text;
 use crate::output::{put, put_bytes, say};
 
@@ -81,7 +81,7 @@ pub(super) fn run(all: &GroupsArgs, cluster: &mut Cluster, groups: &[String]) ->
         );
         Ok(())
     };
-    let failures = groups
+    let failures: Vec<Fault> = groups
         .iter()
         .filter_map(|group| reset(group).err())
         .collect();
@@ -109,7 +109,7 @@ pub(super) fn run(all: &GroupsArgs, cluster: &mut Cluster, groups: &[String]) ->
 
 fn target(args: &ResetArgs, group: &str) -> Outcome<Target> {
     if let Some(path) = &args.from_file {
-        return from_csv(&read_text(path)?, group).map(Target::Each);
+        return Ok(Target::Each(from_csv(&read_text(path)?, group)?));
     }
     let ago = |time| SystemTime::now().checked_sub(time).map_or(0, epoch_ms);
     let named = [

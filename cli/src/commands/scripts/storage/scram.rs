@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use ottla_client::fault::{Fault, Outcome};
 use ottla_controller::record::{MetadataRecord, SecurityRecord};
 use ottla_security::Secret;
 use ottla_security::credential::{ITERATIONS, ScramCredential, ScramMechanism};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+
+use crate::fault::{Fault, Outcome};
 
 const KEYS: [&str; 5] = ["name", "password", "iterations", "salt", "saltedpassword"];
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use clap::Args;
 use ottla_client::cluster::{Cluster, topic_name};
 use ottla_client::configuration::{Resource, SOURCE_DEFAULT};
-use ottla_client::fault::Outcome;
 use ottla_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use ottla_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
 use ottla_protocol::messages::metadata_response::MetadataResponsePartition;
@@ -14,6 +13,7 @@ use ottla_protocol::types::TopicId;
 
 use crate::commands::configure::{Entry, entries};
 use crate::commands::scripts::commas;
+use crate::fault::Outcome;
 use crate::output::put;
 
 #[derive(Debug, Args)]

@@ -3,7 +3,6 @@
 use std::io;
 use std::path::Path;
 
-use ottla_client::fault::Outcome;
 use ottla_protocol::batch::{BatchHeader, RecordBatchView};
 use ottla_storage::disk::Disk;
 use ottla_storage::journal::{self, ALL_SEGMENTS, FILES, Record, SALVAGED_SUFFIX};
@@ -12,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::super::directory::disk_fault;
 use super::{DumpArgs, Printer};
+use crate::fault::Outcome;
 use crate::output::say;
 
 const ENTRY: &[&str] = &[

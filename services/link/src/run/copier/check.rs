@@ -7,7 +7,7 @@
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
-use ottla_client::fault::{Fault, Outcome};
+use ottla_client::error::{Error, Outcome, Reason};
 use ottla_client::mirror::Stretch;
 
 use super::{Copier, ONE_BATCH, Place, all_on, now_ms};
@@ -19,12 +19,11 @@ use crate::report::{Health, Progress, sentence};
 
 /// A link that has not heard from the source for so long has had a break.
 const BREAK_MS: i64 = 10_000;
-const SOURCE_ENDS_EARLIER: &str = "E2003";
 
 pub(super) struct Objection(pub(super) Health, pub(super) String);
 
-impl From<Fault> for Objection {
-    fn from(fault: Fault) -> Objection {
+impl From<Error> for Objection {
+    fn from(fault: Error) -> Objection {
         Objection(Health::Retrying, sentence(&fault))
     }
 }
@@ -63,7 +62,7 @@ impl Copier<'_> {
                 return Ok(stretch);
             }
             Ok(_) => "has other records",
-            Err(fault) if fault.id == SOURCE_ENDS_EARLIER => "ends",
+            Err(fault) if fault.reason == Reason::SourceEndsEarlier => "ends",
             Err(fault) => return Err(fault.into()),
         };
         let index = at.1;

@@ -1,0 +1,102 @@
+//! The exact causes of errors, each with the stable id under which `ottla error` explains it.
+//!
+//! The ids are listed here and not in the command line, because HTTP responses and the broker's
+//! log show them too. Code matches on the names, never on the ids.
+
+macro_rules! reasons {
+    ($($name:ident = $id:literal,)*) => {
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Reason {
+            $($name,)*
+        }
+
+        impl Reason {
+            pub fn id(self) -> &'static str {
+                match self {
+                    $(Self::$name => $id,)*
+                }
+            }
+        }
+    };
+}
+
+reasons! {
+    // Requests and connections.
+    InvalidArgument = "E1001",
+    InvalidSecurityConfig = "E1003",
+    ConnectFailed = "E1101",
+    EncodeFailed = "E1102",
+    UnsupportedApi = "E1103",
+    MalformedResponse = "E1104",
+    ConnectionLost = "E1105",
+    UnknownBroker = "E1106",
+    BrokerNotReady = "E1604",
+    TlsFailed = "E1801",
+    LoginFailed = "E1810",
+    // Topics and groups.
+    BrokerError = "E1200",
+    UnknownTopicOrPartition = "E1204",
+    TopicExists = "E1205",
+    NotAuthorized = "E1206",
+    TimedOut = "E1207",
+    InvalidReplicationFactor = "E1208",
+    UnknownGroup = "E1209",
+    GroupNotEmpty = "E1210",
+    GroupSubscribed = "E1211",
+    GroupProtocolMismatch = "E1212",
+    NoCommittedOffset = "E1213",
+    InvalidSetting = "E1214",
+    // Records and transactions.
+    NoLeader = "E1301",
+    CorruptBatch = "E1305",
+    BatchBuildFailed = "E1306",
+    ProducerFenced = "E1308",
+    // The state of a topic.
+    CutOutsideWindow = "E1701",
+    CutOutOfRange = "E1702",
+    StateUnavailable = "E1703",
+    StateUnsupported = "E1704",
+    StateRebuildFailed = "E1705",
+    InvalidCut = "E1720",
+    // Mirrors.
+    SourceBatchCorrupt = "E2001",
+    SourceFormatTooOld = "E2002",
+    SourceEndsEarlier = "E2003",
+    MirrorEndMismatch = "E2004",
+    MirrorWriteRefused = "E2005",
+    // Links.
+    LinksUnsupported = "E2010",
+    UnknownLink = "E2011",
+    LinkExists = "E2012",
+    LinkToSelf = "E2013",
+    LinkTopicInUse = "E2014",
+    LinkTopicDiverged = "E2015",
+    LinkNotFollowing = "E2016",
+    LinkLagging = "E2017",
+    LinkTimedOut = "E2018",
+    LinkSourceUnreachable = "E2019",
+    // Archives and backups.
+    InvalidArchiveUrl = "E2040",
+    StoreFailed = "E2041",
+    StoreAccessDenied = "E2042",
+    NoArchive = "E2043",
+    ForeignArchive = "E2044",
+    ArchiveTooNew = "E2045",
+    ArchiveDamaged = "E2046",
+    LogTruncatedBelowArchive = "E2047",
+    BackupIncomplete = "E2048",
+    BackupUnsupported = "E2049",
+    NothingToBackUp = "E2050",
+    ArchiveMarkerMissing = "E2060",
+    ArchiveNotStarted = "E2061",
+    PartitionNotArchived = "E2062",
+    TopicsNotArchived = "E2063",
+    // Restores, and reads from an archive.
+    NothingToRestore = "E2065",
+    NoBackupAtTime = "E2066",
+    RestoreTopicExists = "E2067",
+    RestoreGroupActive = "E2068",
+    RestoreRecordsMissing = "E2069",
+    StateNotArchived = "E2090",
+    UnknownArchivedTopic = "E2091",
+}

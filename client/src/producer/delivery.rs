@@ -1,0 +1,202 @@
+//! The bookkeeping of one send: which batches are still to go, and what became of each record.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_state::placement::partition_of_key;
+
+use super::verdict::Rejection;
+use crate::error::Error;
+use crate::record::Record;
+use crate::values::epoch_ms;
+
+/// Half of what a topic takes by default.
+pub const BATCH_SIZE_BYTES: usize = 512 * 1024;
+/// Of the retriable errors, those that a broker returns before it appends anything.
+const BEFORE_APPEND: [ErrorCode; 3] = [
+    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode::LEADER_NOT_AVAILABLE,
+    ErrorCode::NOT_ENOUGH_REPLICAS,
+];
+
+/// What became of a record.
+#[derive(Debug, Clone)]
+pub enum Fate {
+    /// With `acks=0` the record was only sent, and the offset is -1.
+    Stored { partition: i32, offset: i64 },
+    /// The record is not in the log.
+    Refused(Arc<Error>),
+    /// The record was sent, but no response said in time whether it is in the log.
+    Unknown(Arc<Error>),
+}
+
+/// Follows a send while it runs.
+pub trait DeliveryListener {
+    /// The record at `index` is not acceptable. The others are still sent.
+    fn on_rejected(&mut self, _index: usize, _why: &str) {}
+
+    /// An attempt to send a batch has failed. Returning false gives its partition up.
+    fn on_failure(&mut self, _error: &Error) -> bool {
+        true
+    }
+}
+
+impl DeliveryListener for () {}
+
+/// Whether a batch that failed with `error` is worth sending again.
+pub fn can_resend(error: &Error) -> bool {
+    error
+        .code
+        .map_or_else(|| error.is_unavailable(), ErrorCode::retriable)
+}
+
+/// The batches that are still to go to one partition, each as the indexes of its records.
+#[derive(Default)]
+pub(super) struct Queue {
+    pub(super) batches: VecDeque<Vec<usize>>,
+    last_size_bytes: usize,
+    pub(super) first_may_be_stored: bool,
+}
+
+pub(super) struct Delivery<'a> {
+    pub(super) topic: &'a str,
+    pub(super) records: &'a [Record],
+    pub(super) now_ms: i64,
+    pub(super) queues: BTreeMap<i32, Queue>,
+    pub(super) listener: &'a mut dyn DeliveryListener,
+    fates: Vec<Option<Fate>>,
+}
+
+impl<'a> Delivery<'a> {
+    /// Puts the records into batches: all for `target`, or each for the partition that it names or
+    /// that its key belongs to.
+    pub(super) fn plan(
+        topic: &'a str,
+        target: Option<i32>,
+        records: &'a [Record],
+        leaders: &[i32],
+        listener: &'a mut dyn DeliveryListener,
+    ) -> Self {
+        let now_ms = epoch_ms(SystemTime::now());
+        let count = leaders.len() as i32;
+        // Records without a key stay together and in order, in a partition that the clock draws.
+        let drawn = partition_of_key(&now_ms.to_be_bytes(), count);
+        let mut from_drawn = (drawn..count).chain(0..drawn);
+        let any = from_drawn
+            .find(|one| leaders[*one as usize] >= 0)
+            .unwrap_or(drawn);
+        let mut fates = vec![None; records.len()];
+        let mut queues: BTreeMap<i32, Queue> = BTreeMap::new();
+        for (index, record) in records.iter().enumerate() {
+            let partition = match (target.unwrap_or(record.partition), &record.key) {
+                (named @ 0.., _) => named,
+                (_, Some(key)) => partition_of_key(key, count),
+                (_, None) => any,
+            };
+            if partition >= count {
+                let error = Error::no_partition(topic, partition, leaders.len());
+                listener.on_rejected(index, &error.what);
+                fates[index] = Some(Fate::Refused(Arc::new(error)));
+                continue;
+            }
+            let queue = queues.entry(partition).or_default();
+            queue.last_size_bytes += record.size_bytes();
+            match queue.batches.back_mut() {
+                Some(last) if queue.last_size_bytes <= BATCH_SIZE_BYTES => last.push(index),
+                _ => {
+                    queue.batches.push_back(vec![index]);
+                    queue.last_size_bytes = record.size_bytes();
+                }
+            }
+        }
+        Delivery {
+            topic,
+            records,
+            now_ms,
+            queues,
+            listener,
+            fates,
+        }
+    }
+
+    /// The first batch of `partition` is in the log. Returns its number of records.
+    pub(super) fn stored(&mut self, partition: i32, base_offset: i64) -> usize {
+        let batch = self.take_first(partition);
+        self.queue(partition).first_may_be_stored = false;
+        for (offset, index) in (base_offset..).zip(&batch) {
+            let offset = if base_offset < 0 { -1 } else { offset };
+            self.fates[*index] = Some(Fate::Stored { partition, offset });
+        }
+        batch.len()
+    }
+
+    /// Drops the records of the first batch that the broker named. If it named none, the batch is
+    /// halved, until a bad record stands alone.
+    pub(super) fn split(&mut self, partition: i32, rejection: &Rejection) {
+        let mut batch = self.take_first(partition);
+        let is_alone = batch.len() == 1;
+        if !is_alone && rejection.records.range(..batch.len()).next().is_none() {
+            let batches = &mut self.queue(partition).batches;
+            batches.push_front(batch.split_off(batch.len() / 2));
+            batches.push_front(batch);
+            return;
+        }
+        let mut good = Vec::new();
+        for (position, index) in batch.into_iter().enumerate() {
+            if is_alone || rejection.records.contains_key(&position) {
+                let why = rejection.message_of(position).unwrap_or(&rejection.why);
+                self.listener.on_rejected(index, why);
+                self.fates[index] = Some(Fate::Refused(Arc::new(rejection.error_of(position))));
+            } else {
+                good.push(index);
+            }
+        }
+        if !good.is_empty() {
+            self.queue(partition).batches.push_front(good);
+        }
+    }
+
+    /// Notes a failed attempt of the first batch. Without `may_retry`, or if a retry cannot help,
+    /// all that is left of the partition fails, and the result is false.
+    pub(super) fn failed(&mut self, partition: i32, error: Error, may_retry: bool) -> bool {
+        let is_before_append = error.code.is_some_and(|code| BEFORE_APPEND.contains(&code));
+        self.queue(partition).first_may_be_stored |= can_resend(&error) && !is_before_append;
+        if may_retry && can_resend(&error) {
+            return true;
+        }
+        let queue = std::mem::take(self.queue(partition));
+        let error = Arc::new(error);
+        for (number, batch) in queue.batches.into_iter().enumerate() {
+            let is_unknown = number == 0 && queue.first_may_be_stored;
+            let fate = if is_unknown {
+                Fate::Unknown
+            } else {
+                Fate::Refused
+            };
+            for index in batch {
+                self.fates[index] = Some(fate(Arc::clone(&error)));
+            }
+        }
+        false
+    }
+
+    pub(super) fn into_fates(self) -> Vec<Fate> {
+        let known = |fate: Option<Fate>| fate.expect("a record leaves its queue with a fate");
+        self.fates.into_iter().map(known).collect()
+    }
+
+    fn queue(&mut self, partition: i32) -> &mut Queue {
+        self.queues
+            .get_mut(&partition)
+            .expect("the partition was planned")
+    }
+
+    fn take_first(&mut self, partition: i32) -> Vec<usize> {
+        self.queue(partition)
+            .batches
+            .pop_front()
+            .expect("a batch was sent")
+    }
+}

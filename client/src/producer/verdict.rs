@@ -1,0 +1,105 @@
+//! The result of one attempt to append one batch, read from a Produce response.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::ProduceResponse;
+
+use crate::cluster::said;
+use crate::error::Error;
+
+/// Errors that are caused by records and not by the partition. The other records may be written.
+const RECORD_ERRORS: [ErrorCode; 4] = [
+    ErrorCode::MESSAGE_TOO_LARGE,
+    ErrorCode::RECORD_LIST_TOO_LARGE,
+    ErrorCode::INVALID_TIMESTAMP,
+    ErrorCode::INVALID_RECORD,
+];
+
+pub(super) enum Verdict {
+    /// The base offset, which is -1 with `acks=0`.
+    Stored(i64),
+    Rejected(Rejection),
+    /// The partition has no leader, or the leader cannot be connected to.
+    NotSent(Error),
+    Failed(Error),
+}
+
+/// A batch was refused because of records in it.
+pub(super) struct Rejection {
+    error: Error,
+    /// The cause in one line, for a record that has no message of its own.
+    pub(super) why: String,
+    /// The records that the broker named, by their index in the batch, with its message for each.
+    pub(super) records: BTreeMap<usize, Option<String>>,
+}
+
+impl Rejection {
+    /// The error for the record at `index` of the batch.
+    pub(super) fn error_of(&self, index: usize) -> Error {
+        match self.message_of(index) {
+            Some(message) => self.error.clone().why(message),
+            None => self.error.clone(),
+        }
+    }
+
+    pub(super) fn first_error(&self) -> Error {
+        self.error_of(self.records.keys().next().copied().unwrap_or(0))
+    }
+
+    pub(super) fn message_of(&self, index: usize) -> Option<&str> {
+        self.records.get(&index)?.as_deref()
+    }
+}
+
+impl Verdict {
+    pub(super) fn of(response: &ProduceResponse, topic: &str, partition: i32) -> Self {
+        let mut answers = response
+            .responses
+            .iter()
+            .flat_map(|one| &one.partition_responses);
+        let Some(answer) = answers.find(|one| one.index == partition) else {
+            let why = Some("the answer leaves it out");
+            return Self::Failed(error(topic, partition, ErrorCode::NETWORK_EXCEPTION, why));
+        };
+        let code = ErrorCode(answer.error_code);
+        if code == ErrorCode::NONE {
+            return Self::Stored(answer.base_offset);
+        }
+        let message = said(answer.error_message.as_ref());
+        let records = answer.record_errors.iter().filter_map(|record| {
+            let message = said(record.batch_index_error_message.as_ref());
+            Some((
+                usize::try_from(record.batch_index).ok()?,
+                message.map(str::to_owned),
+            ))
+        });
+        let rejection = Rejection {
+            error: error(topic, partition, code, message),
+            why: message.map_or_else(
+                || format!("the broker answered {}", code.name()),
+                |message| format!("{message} ({})", code.name()),
+            ),
+            records: records.collect(),
+        };
+        if RECORD_ERRORS.contains(&code) {
+            Self::Rejected(rejection)
+        } else {
+            Self::Failed(rejection.first_error())
+        }
+    }
+
+    /// The producer refuses the batch itself, as a broker does not answer an oversized request.
+    pub(super) fn too_large(topic: &str, partition: i32, why: String) -> Self {
+        Self::Rejected(Rejection {
+            error: error(topic, partition, ErrorCode::MESSAGE_TOO_LARGE, Some(&why)),
+            why,
+            records: BTreeMap::new(),
+        })
+    }
+}
+
+fn error(topic: &str, partition: i32, code: ErrorCode, message: Option<&str>) -> Error {
+    let doing = format!("producing to \"{topic}\" partition {partition}");
+    Error::broker(&doing, code.0, message)
+}
