@@ -26,7 +26,7 @@ RUN groupadd --gid 1000 appuser \
         /etc/kafka/secrets /etc/confluent/docker /var/lib/kafka/data
 COPY --from=build /out/ottla /usr/local/bin/ottla
 # Also fails here, not at the first start, if this Debian lacks a library.
-RUN ottla links /opt/kafka/bin
+RUN ottla install-scripts /opt/kafka/bin
 ENV PATH=$PATH:/opt/kafka/bin
 COPY docker/run /etc/kafka/docker/run
 # Test modules for Confluent's image edit these before they run them.

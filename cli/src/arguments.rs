@@ -3,9 +3,6 @@
 //! Precedence: flag, then environment (`OTTLA_BOOTSTRAP`), then `-X`, then the `--command-config`
 //! file, then the profile, then `localhost:9092`. The flag `--profile` goes before the environment.
 
-pub(crate) mod access;
-
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -18,13 +15,12 @@ use ottla_client::error::Error;
 use ottla_client::values::{duration, key_value};
 use ottla_config::load::{Entry, Providers, read_properties};
 
+use crate::access::{self, Properties};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, Origin};
 use crate::output::{OutputFormat, OutputParser, say};
 use crate::profiles::Profile;
 use crate::{profiles, tips};
-
-pub(crate) type Properties = BTreeMap<String, String>;
 
 pub(crate) const BOOTSTRAP: &str = "bootstrap.servers";
 pub(crate) const CLIENT_ID: &str = "client.id";

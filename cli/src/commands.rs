@@ -14,8 +14,9 @@ pub(crate) mod dev;
 pub(crate) mod doctor;
 pub(crate) mod error;
 pub(crate) mod group;
+pub(crate) mod install_scripts;
 pub(crate) mod link;
-pub(crate) mod links;
+
 pub(crate) mod produce;
 pub(crate) mod profile;
 pub(crate) mod quota;

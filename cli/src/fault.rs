@@ -73,12 +73,6 @@ impl Fault {
         self
     }
 
-    #[must_use]
-    pub(crate) fn code(mut self, code: ErrorCode) -> Self {
-        self.code = Some(code);
-        self
-    }
-
     /// Only its exit code is left to give.
     #[must_use]
     pub(crate) fn told(mut self) -> Self {

@@ -16,7 +16,7 @@ use ureq::Agent;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{Connector as _, TcpConnector};
 
-use crate::arguments::{Properties, access};
+use crate::access::{self, Properties};
 use crate::fault::Outcome;
 pub(crate) use address::{Address, Origin};
 

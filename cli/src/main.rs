@@ -3,6 +3,7 @@
 //!
 //! Standard output carries data, standard error talk; exit codes are those of [`Fault`].
 
+mod access;
 mod arguments;
 mod commands;
 mod fault;
@@ -23,8 +24,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use arguments::ClientArgs;
 use commands::{
     acl, apply, backup, bench, cluster, completion, config, consume, debug, dev, doctor, error,
-    group, link, links, produce, profile, quota, schema, scripts, server, state, storage, top,
-    topic, transact, transaction, user,
+    group, install_scripts, link, produce, profile, quota, schema, scripts, server, state, storage,
+    top, topic, transact, transaction, user,
 };
 use output::{OutputFormat, all_written, say, say_as_it_is};
 use registry::decoding::all_decoded;
@@ -113,8 +114,9 @@ enum Command {
     /// Keep the addresses of clusters under names
     #[command(subcommand)]
     Profile(profile::ProfileCommand),
-    /// Make symbolic links that stand in for Kafka's scripts (between clusters: `ottla link`)
-    Links(links::LinksArgs),
+    /// Make symbolic links that stand in for Kafka's scripts
+    #[command(alias = "links")]
+    InstallScripts(install_scripts::InstallScriptsArgs),
     /// Print what a shell needs to complete `ottla`
     ///
     /// bash: source <(ottla completion bash). zsh: the same behind compinit. fish: ottla completion
@@ -162,7 +164,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Debug(command) => debug::run(&command, &cli.client),
         Command::Profile(command) => profile::run(&command, &cli.client),
         Command::Link(command) => link::run(&command, &cli.client),
-        Command::Links(args) => links::run(&args),
+        Command::InstallScripts(args) => install_scripts::run(&args),
     }
 }
 

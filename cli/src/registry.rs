@@ -17,7 +17,8 @@ use ottla_schema::{Referenced, Schema};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::arguments::{ClientArgs, Properties, client_options};
+use crate::access::Properties;
+use crate::arguments::{ClientArgs, client_options};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, Site, basic, bearer};
 use named::{Named, Subject};

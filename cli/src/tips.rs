@@ -5,17 +5,16 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_client::values::shell_word;
-
-use crate::commands::scripts;
 
 const COMMAND: &str = "`ottla ";
 /// Commands that ask no cluster.
 const LOCAL: [&str; 9] = [
     "error",
     "profile",
-    "links",
+    "install-scripts",
     "dev",
     "server",
     "config",
@@ -51,6 +50,13 @@ pub(crate) fn use_profile(name: &str) {
     PROFILE.get_or_init(|| format!("--profile {}", shell_word(name)));
 }
 
+static IS_STARTED_AS_SCRIPT: AtomicBool = AtomicBool::new(false);
+
+/// The program was started under the name of one of Kafka's scripts, which tips must not repeat.
+pub(crate) fn use_real_path() {
+    IS_STARTED_AS_SCRIPT.store(true, Ordering::Relaxed);
+}
+
 /// `text` with its commands as they can be typed here.
 pub(crate) fn runnable(text: &str) -> String {
     if !text.contains(COMMAND) {
@@ -67,7 +73,7 @@ pub(crate) fn runnable(text: &str) -> String {
 /// How this program can be started again.
 pub(crate) fn program() -> String {
     let mut started_as = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    if scripts::named(started_as.as_os_str()).is_some() {
+    if IS_STARTED_AS_SCRIPT.load(Ordering::Relaxed) {
         started_as = std::env::current_exe().unwrap_or_default();
     }
     let started_as = started_as.display().to_string();

@@ -260,8 +260,10 @@ fn flag_environment_project_and_user_choose_the_cluster_in_this_order() {
 #[test]
 fn stand_ins_refuse_by_name_and_replace_nothing() {
     let desk = Desk::new(&[]);
-    desk.run("ottla links bin && ottla links bin && mkdir real && touch real/kafka-storage.sh");
-    desk.ends(4, "ottla links real", "kafka-storage.sh");
+    desk.run(
+        "ottla install-scripts bin && ottla links bin && mkdir real && touch real/kafka-storage.sh",
+    );
+    desk.ends(4, "ottla install-scripts real", "kafka-storage.sh");
     assert_eq!(desk.run("ls real"), "kafka-storage.sh\n");
     for (call, cause) in [
         ("topics --list --topic-id x", "--topic-id is not served"),

@@ -12,7 +12,7 @@ use ottla_link::definition::Link;
 use ottla_link::report::{Health, Progress};
 use serde_json::json;
 
-use crate::arguments::access::{access, is_of_security};
+use crate::access::{access, is_of_security};
 use crate::arguments::{CLIENT_ID, ClientArgs, addresses, properties_of_another};
 use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, put, say};

@@ -27,9 +27,11 @@ use ottla_client::retry::Backoff;
 use ottla_client::values::key_value;
 
 use super::server;
-use crate::arguments::{BOOTSTRAP, Properties, client_options, properties};
+use crate::access::Properties;
+use crate::arguments::{BOOTSTRAP, client_options, properties};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
+use crate::tips;
 
 /// Kafka's defaults of `request.timeout.ms` and `default.api.timeout.ms`.
 const REQUEST_MS: u32 = 30_000;
@@ -93,7 +95,7 @@ pub(crate) fn names() -> Vec<String> {
 }
 
 /// The script that a path stands for.
-pub(crate) fn named(path: &OsStr) -> Option<String> {
+fn named(path: &OsStr) -> Option<String> {
     let name = Path::new(path)
         .file_name()?
         .to_str()?
@@ -124,6 +126,9 @@ pub(crate) fn added_to(mut tree: Command) -> Command {
 /// `None`: neither the program's name nor its first argument is that of a script.
 pub(crate) fn run(mut words: Vec<OsString>) -> Option<Outcome> {
     let (at, name) = (0..2).find_map(|at| Some((at, named(words.get(at)?)?)))?;
+    if at == 0 {
+        tips::use_real_path();
+    }
     words.splice(..=at, [name.into()]);
     let outcome = parse(&words).and_then(|script| match script {
         Script::Topics(args) => topics::run(&args),

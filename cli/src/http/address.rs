@@ -8,8 +8,7 @@ use ottla_security::Secret;
 use percent_encoding::percent_decode_str;
 use ureq::http::Uri;
 
-use crate::arguments::Properties;
-use crate::arguments::access::protocol;
+use crate::access::{Properties, protocol};
 use crate::fault::{Fault, Outcome};
 
 const HTTP_LISTENERS: &str = "ottla.http.listeners";

@@ -13,7 +13,7 @@ use ottla_client::retry::Backoff;
 use ottla_protocol::error::ErrorCode;
 
 use super::{Connect, PATIENCE_MS, line_properties, not_served, open, topics_like, value};
-use crate::arguments::Properties;
+use crate::access::Properties;
 use crate::commands::consume::Isolation;
 use crate::commands::consume::feed::{Feed, Step};
 use crate::fault::Outcome;

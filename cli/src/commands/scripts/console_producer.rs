@@ -5,7 +5,7 @@ use memchr::memmem;
 use ottla_client::record::Record;
 
 use super::{Connect, PATIENCE_MS, line_properties, not_served, open, value};
-use crate::arguments::Properties;
+use crate::access::Properties;
 use crate::commands::produce::sender::{Sender, SenderOptions};
 use crate::commands::produce::tally::Tally;
 use crate::commands::produce::{Acks, Codec, from_input};

@@ -241,13 +241,13 @@ fn request(
 }
 
 fn not_deleted(cluster: &Cluster, (topic, partition): &At, code: i16) -> Fault {
-let fault = Error::broker(
+    let fault = Error::broker(
         &format!("trimming {topic} partition {partition}"),
         code,
         None,
     );
-let explained = match code {
-POLICY_VIOLATION => fault.hint(
+    let explained = match code {
+        POLICY_VIOLATION => fault.hint(
             "only topics whose cleanup.policy has \"delete\" can be trimmed; \
              `ottla topic config` changes it",
         ),
@@ -255,8 +255,8 @@ POLICY_VIOLATION => fault.hint(
             "`ottla topic describe {topic}` shows where its partitions end"
         )),
         _ => cluster.lacking(fault, "DELETE", topic),
-};
-explained.into()
+    };
+    explained.into()
 }
 
 #[cfg(test)]

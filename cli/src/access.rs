@@ -1,5 +1,6 @@
 //! From the client properties of Java or librdkafka to TLS and a login.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_client::cluster::Access;
@@ -8,7 +9,7 @@ use ottla_config::SecurityProtocol;
 use ottla_security::sasl::Login;
 use ottla_security::tls::{KEYS, Settings};
 
-use super::Properties;
+pub(crate) type Properties = BTreeMap<String, String>;
 
 const PROTOCOL: &str = "security.protocol";
 

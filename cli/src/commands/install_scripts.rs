@@ -1,4 +1,5 @@
-//! `ottla links`: this program under the names of Kafka's scripts. Nothing is ever replaced.
+//! `ottla install-scripts`: symbolic links to this program, with the names of Kafka's scripts.
+//! An existing file is never replaced.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -11,12 +12,12 @@ use crate::files::not_made;
 use crate::output::say;
 
 #[derive(Debug, Args)]
-pub(crate) struct LinksArgs {
+pub(crate) struct InstallScriptsArgs {
     /// Where the links go, each with and without .sh; it is made if it is missing
     dir: PathBuf,
 }
 
-pub(crate) fn run(LinksArgs { dir }: &LinksArgs) -> Outcome {
+pub(crate) fn run(InstallScriptsArgs { dir }: &InstallScriptsArgs) -> Outcome {
     let program = std::env::current_exe().and_then(|program| program.canonicalize());
     let program = program.map_err(|error| not_made(dir, &error))?;
     std::fs::create_dir_all(dir).map_err(|error| not_made(dir, &error))?;
