@@ -272,8 +272,8 @@ impl Housekeeper {
         written.into_iter().collect()
     }
 
-    /// Looks at the room of every directory and says what has changed; true when one is short of room
-    /// that was not.
+    /// Checks the free space of every directory and logs changes. Returns whether a directory has
+    /// become short of space.
     pub(crate) fn look_at_disks(&self) -> bool {
         let marks = self.parts.live_config.get().disk_marks;
         let mut hurry = false;

@@ -130,8 +130,8 @@ impl LogStarts {
         replace(dir, &mut written, now)
     }
 
-    /// Brings the files of these directories up to date; answers for which that failed, and the first
-    /// error.
+    /// Brings the files of these directories up to date. Returns the directories for which that
+    /// failed, and the first error.
     pub(crate) fn write_all(
         &self,
         dirs: &[Arc<LogDir>],
