@@ -171,6 +171,11 @@ impl TestReplicas {
         apply(&self.replicas, &records);
     }
 
+    /// Applies records as if the controller had committed them.
+    pub fn apply_records(&self, records: &[MetadataRecord]) {
+        apply(&self.replicas, records);
+    }
+
     pub fn image(&self) -> Arc<MetadataImage> {
         self.replicas.metadata.image()
     }

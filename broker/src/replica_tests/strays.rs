@@ -93,6 +93,38 @@ fn a_log_is_removed_only_after_a_move_that_is_later_than_its_last_leader_epoch()
 }
 
 #[test]
+fn a_replica_that_left_a_failed_directory_and_came_back_is_online_after_a_restart() {
+    for is_written_again in [true, false] {
+        let test = TestBroker::with_disks(2, &[]);
+        test.create_topic("first", 1);
+        test.create_topic("t", 1);
+        test.append("t", 0, &[b"old"]);
+        test.sync("t", 0);
+        let id = TopicId(test.topic_id("t"));
+        test.partition("t", 0).log_dir().fail("a sync".to_owned());
+        test.settle();
+        test.apply_records(&[moved_to(2, id, 5)]);
+        test.apply_records(&[moved_to(1, id, 6)]);
+        if is_written_again {
+            test.append("t", 0, &[b"new"]);
+            test.sync("t", 0);
+        }
+        let logs = |test: &TestBroker| {
+            let disks = test.disks.iter();
+            disks.filter(|disk| disk.exists("t-0").unwrap()).count()
+        };
+        assert_eq!(logs(&test), 2, "the failed directory keeps its log");
+
+        let test = restart(test, |_| {});
+        assert!(!test.partition("t", 0).is_offline());
+        let expected = if is_written_again { b"new" } else { b"old" };
+        assert_eq!(test.values("t", 0), [expected]);
+        assert_eq!(logs(&test), 1);
+        assert_eq!(test.replicas.strays.list().len(), 1, "nothing is deleted");
+    }
+}
+
+#[test]
 fn a_replica_that_is_only_absent_from_the_metadata_is_kept() {
     let (test, id) = with_record("t");
     let test = restart(test, |image| {
