@@ -22,6 +22,7 @@ use ottla_storage::checkpoint::{self, PartitionOffsets};
 use ottla_storage::disk::Disk;
 use ottla_storage::journal::{self, Replayed};
 use ottla_storage::layout::{self, DirName, LayoutError};
+use ottla_storage::log::inspect::{Expected, check_partition};
 use ottla_storage::log::{
     Log, LogError, OpenLog, RecoveryReport, is_complete_copy, remove_copy_marker,
 };
@@ -158,6 +159,7 @@ impl Recovery {
             moves.extend(interrupted(replicas, image, &mut found, (number, &folder)));
         }
         settle_twins(replicas, &mut found);
+        set_aside_superseded(replicas, image, &mut found);
         let topics = hosted_topics(replicas, image);
         let tasks = tasks(replicas, image, &topics, &found);
         replicas.size_journals(image);
@@ -665,6 +667,55 @@ fn settle_twins(replicas: &Arc<ReplicaManager>, found: &mut Found) {
             *numbers = logs;
         }
     }
+}
+
+/// A failed directory keeps the log of a replica that is removed from this broker. If the replica
+/// comes back, another directory gets a second log. The newer log is used and the other becomes a
+/// stray.
+fn set_aside_superseded(replicas: &ReplicaManager, image: &MetadataImage, found: &mut Found) {
+    let dirs = replicas.log_dirs.iter().as_slice();
+    for (name, numbers) in found.iter_mut().filter(|(_, numbers)| numbers.len() > 1) {
+        let Some(newest) = newest_log(replicas, image, name, numbers) else {
+            continue;
+        };
+        for number in numbers.iter().filter(|number| **number != newest) {
+            assignments::set_aside(replicas, &dirs[*number], &layout::partition_dir(name));
+        }
+        *numbers = vec![newest];
+    }
+}
+
+/// Returns the directory whose log has the highest leader epoch, and then the highest end offset.
+/// Returns `None` unless the metadata proves that all other logs date from before a removal of this
+/// replica. It reads the logs in full.
+///
+/// If nothing was appended since the removal, the log of the failed directory may win. That
+/// directory has no clean shutdown, so its log is compared with the other replicas before it leads.
+fn newest_log(
+    replicas: &ReplicaManager,
+    image: &MetadataImage,
+    name: &TopicPartition,
+    numbers: &[usize],
+) -> Option<usize> {
+    let topic = image.topics.by_name(&name.topic)?;
+    let removed_at = image
+        .removals
+        .removed_at(topic.id, name.partition, replicas.node_id)?;
+    let folder = layout::partition_dir(name);
+    let mut logs = Vec::new();
+    for &number in numbers {
+        let disk = &*replicas.log_dirs.iter().nth(number)?.disk;
+        let log = check_partition(disk, &folder, Expected::default(), &mut |_| {}).ok()?;
+        logs.push((number, log));
+    }
+    // A log that retention has emptied has no epoch, so only its end offset can be compared.
+    let have_epochs = logs.iter().all(|(_, log)| log.latest_epoch.is_some());
+    logs.sort_by_key(|(_, log)| (log.latest_epoch.filter(|_| have_epochs), log.end_offset));
+    let (newest, _) = logs.pop()?;
+    let are_superseded = logs
+        .iter()
+        .all(|(_, log)| log.latest_epoch < Some(removed_at));
+    are_superseded.then_some(newest)
 }
 
 /// False: the copy is not complete.
