@@ -354,7 +354,7 @@ impl Fetcher {
         let told = followed.told.map(|from| from.leader_epoch);
         let (partition, offset) = (&followed.partition, Offset(answer.offset));
         followed.is_start_unsaved = true;
-        match partition.restart_at(told.unwrap_or(LeaderEpoch::NONE), offset) {
+        match partition.truncate_fully_and_start_at(told.unwrap_or(LeaderEpoch::NONE), offset) {
             Ok(()) => {
                 tracing::info!(?partition, %offset, "truncated fully, to the leader's log start")
             }
@@ -443,7 +443,7 @@ fn take(
         }
         followed.copied_at = Some((told.leader_epoch, asked_at));
     }
-    let mut done = partition.replicate(told.leader_epoch, batches, leader, times)?;
+    let mut done = partition.append_as_follower(told.leader_epoch, batches, leader, times)?;
     let error = done.error.take();
     replicas.flush.arrange_replicated(partition, done);
     if let Some(error) = error {
@@ -583,7 +583,9 @@ mod tests {
         fetcher.received(&test.replicas, response, (test.replicas.clock.now(), 1));
         assert_eq!(fetcher.unkept().len(), 1);
         // The fetcher of the next leader does this.
-        partition.restart_at(epoch, Offset(0)).unwrap();
+        partition
+            .truncate_fully_and_start_at(epoch, Offset(0))
+            .unwrap();
         test.settle();
         assert!(fetcher.unkept().is_empty());
     }
@@ -608,7 +610,7 @@ mod tests {
             removals: None,
         };
         partition
-            .replicate(epoch, vec![batch], marks, (now, 1))
+            .append_as_follower(epoch, vec![batch], marks, (now, 1))
             .unwrap();
         test.sync("t", 0);
 

@@ -454,18 +454,18 @@ impl Partition {
 
     /// News of the metadata: who leads, and who is in sync.
     pub fn assign(&self, assignment: Assignment, now: Instant) {
-        self.with(|inner, effects| self.take_role(inner, assignment, now, effects));
+        self.with(|inner, effects| self.become_leader_or_follower(inner, assignment, now, effects));
     }
 
     /// The same, refused while a disk hangs.
     pub fn assign_soon(&self, assignment: Assignment, now: Instant) -> Result<(), PartitionError> {
         self.with_soon(|inner, effects| {
-            self.take_role(inner, assignment, now, effects);
+            self.become_leader_or_follower(inner, assignment, now, effects);
             Ok(())
         })
     }
 
-    fn take_role(
+    fn become_leader_or_follower(
         &self,
         inner: &mut Inner,
         assignment: Assignment,
@@ -540,7 +540,14 @@ impl Partition {
                 inner.state.epoch_start_offset(),
             );
             let insync = &mut inner.state.insync;
-            let change = insync.propose(name.0, name.1, marks, registrations, patience, now);
+            let change = insync.maybe_shrink_or_expand_isr(
+                name.0,
+                name.1,
+                marks,
+                registrations,
+                patience,
+                now,
+            );
             let readable = inner.state.followers_moved();
             self.became_readable(inner, readable, effects);
             Ok(change)

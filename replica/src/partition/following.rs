@@ -89,7 +89,7 @@ impl Partition {
     }
 
     /// Appends what the leader of `epoch` sent. Batches that are there already are passed over.
-    pub fn replicate(
+    pub fn append_as_follower(
         &self,
         epoch: LeaderEpoch,
         batches: Vec<RecordBatch>,
@@ -185,7 +185,9 @@ impl Partition {
         effects: &mut Effects,
     ) -> Result<(), PartitionError> {
         let before = inner.state.high_watermark();
-        inner.state.learned(leader.high_watermark);
+        inner
+            .state
+            .update_follower_high_watermark(leader.high_watermark);
         let high_watermark = inner.state.high_watermark();
         let log = inner.log_mut()?;
         if high_watermark > before {
@@ -227,7 +229,11 @@ impl Partition {
 
     /// Nothing of what this replica has is left at its leader of `epoch`: it begins anew where the
     /// leader's log does. Blocks on the disk.
-    pub fn restart_at(&self, epoch: LeaderEpoch, offset: Offset) -> Result<(), PartitionError> {
+    pub fn truncate_fully_and_start_at(
+        &self,
+        epoch: LeaderEpoch,
+        offset: Offset,
+    ) -> Result<(), PartitionError> {
         self.with(|inner, _| {
             inner.check_follows(epoch)?;
             inner.check_not_held()?;

@@ -232,7 +232,7 @@ impl InSync {
     }
 
     /// Up to where everybody in sync has what this leader has up to `own`; never less than `now`.
-    pub(super) fn agreed(&mut self, own: Position, now: Position) -> Position {
+    pub(super) fn isr_high_watermark(&mut self, own: Position, now: Position) -> Position {
         if !self.is_replicated() {
             return own;
         }
@@ -265,7 +265,12 @@ impl InSync {
     }
 
     /// A follower has everything below `end`.
-    pub(super) fn fetched(&mut self, follower: &super::Follower, end: Offset, log_end: Offset) {
+    pub(super) fn update_follower_state(
+        &mut self,
+        follower: &super::Follower,
+        end: Offset,
+        log_end: Offset,
+    ) {
         let (id, epoch, now) = (follower.id, follower.epoch, follower.asked_at);
         if id == self.assignment.me || !self.assignment.replicas.contains(&id) {
             return;
@@ -302,7 +307,12 @@ impl InSync {
 
     /// Whether a follower that is not in sync has become so: it has all that readers see and all
     /// that was there when this leadership began.
-    pub(super) fn may_join(&self, id: BrokerId, high_watermark: Offset, began: Offset) -> bool {
+    pub(super) fn can_expand_isr(
+        &self,
+        id: BrokerId,
+        high_watermark: Offset,
+        began: Offset,
+    ) -> bool {
         let assignment = &self.assignment;
         let follower = self.followers.get(&id);
         self.proposed.is_none()
@@ -312,7 +322,7 @@ impl InSync {
     }
 
     /// The ISR as it should be; `None` while it is, or while another is being proposed.
-    pub(super) fn propose(
+    pub(super) fn maybe_shrink_or_expand_isr(
         &mut self,
         topic_id: TopicId,
         partition: i32,
@@ -331,12 +341,12 @@ impl InSync {
                 Some(&known.epoch) == registrations.get(id)
                     && now.saturating_duration_since(known.fetched_at) < patience.silent
             };
-            self.may_join(*id, high_watermark, began)
+            self.can_expand_isr(*id, high_watermark, began)
                 && self.followers.get(id).is_some_and(is_there)
         };
         let replicas = self.assignment.replicas.iter().copied();
         let isr: Vec<BrokerId> = replicas
-            .filter(|id| (is_in(id) && self.stays(*id, patience, now)) || joins(id))
+            .filter(|id| (is_in(id) && self.is_in_sync(*id, patience, now)) || joins(id))
             .collect();
         if self.is_settled(&isr) {
             return None;
@@ -358,7 +368,7 @@ impl InSync {
         Some(change)
     }
 
-    fn stays(&self, id: BrokerId, patience: Patience, now: Instant) -> bool {
+    fn is_in_sync(&self, id: BrokerId, patience: Patience, now: Instant) -> bool {
         let since = |at: Instant| now.saturating_duration_since(at);
         match self.followers.get(&id) {
             _ if id == self.assignment.me => true,

@@ -299,7 +299,7 @@ impl Partition {
         if let Isolation::Follower(follower) = from.isolation {
             let log_end = marks.log_end_offset;
             let insync = &mut inner.state.insync;
-            insync.fetched(&follower, from.offset, log_end);
+            insync.update_follower_state(&follower, from.offset, log_end);
             let readable = inner.state.followers_moved();
             self.became_readable(inner, readable, effects);
             marks = inner.marks()?;
@@ -481,11 +481,11 @@ impl Partition {
     }
 
     /// A follower that is not in sync could be: its leader should propose it.
-    pub fn may_join(&self, follower: BrokerId) -> bool {
+    pub fn can_expand_isr(&self, follower: BrokerId) -> bool {
         let may = self.with_soon(|inner, _| {
             let state = &inner.state;
             let marks = (state.high_watermark(), state.epoch_start_offset());
-            Ok(state.insync.may_join(follower, marks.0, marks.1))
+            Ok(state.insync.can_expand_isr(follower, marks.0, marks.1))
         });
         may.unwrap_or(false)
     }

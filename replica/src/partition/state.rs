@@ -158,11 +158,11 @@ impl PartitionState {
             self.epoch_start_offset = self.log_end.offset;
         }
         self.insync.assign(assignment, now);
-        (self.advance(), begins)
+        (self.maybe_increment_high_watermark(), begins)
     }
 
     /// The leader says that so much is committed.
-    pub fn learned(&mut self, committed: Offset) {
+    pub fn update_follower_high_watermark(&mut self, committed: Offset) {
         self.told = committed;
         let offset = committed.min(self.log_end.offset);
         if !self.is_led_here() && offset > self.high_watermark.offset {
@@ -180,7 +180,7 @@ impl PartitionState {
 
     /// A follower may have moved: the bytes that became readable.
     pub fn followers_moved(&mut self) -> u64 {
-        self.advance()
+        self.maybe_increment_high_watermark()
     }
 
     /// Data was written up to `log_end`. Returns the bytes that became readable and what to arrange
@@ -196,7 +196,7 @@ impl PartitionState {
         if self.is_due_by_count() {
             self.promised = log_end;
         }
-        (self.advance(), self.flush_due(now))
+        (self.maybe_increment_high_watermark(), self.flush_due(now))
     }
 
     fn is_due_by_count(&self) -> bool {
@@ -224,7 +224,7 @@ impl PartitionState {
         } else {
             self.flush_due(now)
         };
-        (self.advance(), due)
+        (self.maybe_increment_high_watermark(), due)
     }
 
     fn flush_due(&mut self, now: Instant) -> FlushDue {
@@ -339,7 +339,7 @@ impl PartitionState {
         if to.offset > self.flushed.offset {
             self.flushed = to;
         }
-        self.advance()
+        self.maybe_increment_high_watermark()
     }
 
     /// A checkpoint is taken; it covers the position returned.
@@ -396,12 +396,12 @@ impl PartitionState {
     }
 
     /// Moves the high watermark to where the rules allow it; returns the bytes it passed.
-    fn advance(&mut self) -> u64 {
+    fn maybe_increment_high_watermark(&mut self) -> u64 {
         if !self.is_led_here() {
             return 0;
         }
         let own = self.own();
-        let target = self.insync.agreed(own, self.high_watermark);
+        let target = self.insync.isr_high_watermark(own, self.high_watermark);
         if target.offset <= self.high_watermark.offset {
             return 0;
         }

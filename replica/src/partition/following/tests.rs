@@ -120,7 +120,7 @@ fn follow(leader: &Partition, follower: &Partition) -> bool {
     };
     let times = (now, 1);
     follower
-        .replicate(from.leader_epoch, batches, marks, times)
+        .append_as_follower(from.leader_epoch, batches, marks, times)
         .unwrap();
     news
 }
@@ -265,7 +265,7 @@ fn without_heritage(follower: &Partition, batches: Vec<RecordBatch>) {
         removals: None,
     };
     follower
-        .replicate(LeaderEpoch(1), batches, marks, (Instant::now(), 700))
+        .append_as_follower(LeaderEpoch(1), batches, marks, (Instant::now(), 700))
         .unwrap();
 }
 
@@ -357,7 +357,8 @@ fn a_new_replica_follows_a_log_that_starts_inside_a_batch() {
         .unwrap();
     while follow(&leader, &follower) {}
     leader.delete_records(Some(Offset(2))).unwrap();
-    new.restart_at(LeaderEpoch(1), Offset(2)).unwrap();
+    new.truncate_fully_and_start_at(LeaderEpoch(1), Offset(2))
+        .unwrap();
     follow(&leader, &new);
     assert_eq!(
         (new.marks().unwrap().log_start_offset.0, marks(&new)),
@@ -483,7 +484,7 @@ fn batches_before_one_that_cannot_be_appended_get_their_flush() {
         removals: None,
     };
     let (batches, times) = (vec![record(0, 1), of_older_epoch], (Instant::now(), 1));
-    let done = follower.replicate(LeaderEpoch(1), batches, marks, times);
+    let done = follower.append_as_follower(LeaderEpoch(1), batches, marks, times);
     let done = done.unwrap();
     assert!(
         done.error.is_some() && done.flush == FlushDue::Now,

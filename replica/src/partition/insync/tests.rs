@@ -69,11 +69,13 @@ impl World {
             asked_at: self.now,
         };
         self.insync
-            .fetched(&follower, Offset(from), Offset(self.end));
+            .update_follower_state(&follower, Offset(from), Offset(self.end));
     }
 
     fn high_watermark(&mut self) -> (i64, u64) {
-        self.high_watermark = self.insync.agreed(self.own(), self.high_watermark);
+        self.high_watermark = self
+            .insync
+            .isr_high_watermark(self.own(), self.high_watermark);
         (self.high_watermark.offset.0, self.high_watermark.bytes)
     }
 
@@ -82,9 +84,14 @@ impl World {
         let registered = registered.collect();
         let marks = (self.high_watermark.offset, Offset(0));
         let topic = TopicId::ZERO;
-        let change = self
-            .insync
-            .propose(topic, 0, marks, &registered, PATIENCE, self.now)?;
+        let change = self.insync.maybe_shrink_or_expand_isr(
+            topic,
+            0,
+            marks,
+            &registered,
+            PATIENCE,
+            self.now,
+        )?;
         Some(change.isr.iter().map(|(id, _)| id.0).collect())
     }
 
@@ -189,7 +196,11 @@ fn who_joins_holds_the_high_watermark_from_the_moment_it_is_proposed() {
     world.fetch(3, 2);
     assert_eq!(world.propose(), None, "it misses what others were told");
     world.fetch(3, 3);
-    assert!(world.insync.may_join(BrokerId(3), Offset(3), Offset(0)));
+    assert!(
+        world
+            .insync
+            .can_expand_isr(BrokerId(3), Offset(3), Offset(0))
+    );
     assert_eq!(world.propose(), Some(vec![1, 2, 3]));
     world.append();
     world.fetch(2, 4);
@@ -252,7 +263,9 @@ fn fetches_that_waited_for_a_frozen_leader_do_not_confirm_it() {
             epoch: BrokerEpoch(1),
             asked_at: world.now,
         };
-        world.insync.fetched(&follower, Offset(0), Offset(0));
+        world
+            .insync
+            .update_follower_state(&follower, Offset(0), Offset(0));
         let span = Duration::from_millis(100);
         assert_eq!(world.insync.is_followed_within(span, world.now), confirms);
     }

@@ -152,7 +152,7 @@ impl Pass {
                 match self.read_partition(index, &partition, logs) {
                     Ok(read) => {
                         let follower = self.follower();
-                        if follower.is_some_and(|follower| partition.may_join(follower)) {
+                        if follower.is_some_and(|follower| partition.can_expand_isr(follower)) {
                             logs.broker.replicas.isr_changes.want(&partition);
                         }
                         Found::Read(read)
