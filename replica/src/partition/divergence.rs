@@ -95,8 +95,8 @@ impl Partition {
             log.truncate_to(began)?;
             log.forget_unused_epochs();
             let end = log.log_end_offset();
-            inner.state.truncated(end);
             inner.state.insync.distrust();
+            inner.state.truncated(end);
             inner.fire_produces(effects);
             self.changed();
             self.fire_fetches(effects);

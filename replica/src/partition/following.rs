@@ -160,8 +160,15 @@ impl Partition {
                 continue;
             }
             inner.begin_with(batch.header().base_offset)?;
-            let appended = inner.log_mut()?.append(batch, &at);
+            let log = inner.log_mut()?;
+            let end_before = log.log_end_offset();
+            let appended = log.append(batch, &at);
             let appended = appended.map_err(|error| self.not_written(inner, error, effects))?;
+            // The offsets need not be contiguous: compaction leaves gaps in the leader's log.
+            debug_assert!(
+                appended.base_offset >= end_before && !appended.duplicate,
+                "a follower appends each batch once, and after its log end {end_before}"
+            );
             let size_bytes = u64::from(appended.size_bytes);
             inner.seat.space.took(size_bytes);
             inner.dirty.appended(size_bytes);

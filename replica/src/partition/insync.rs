@@ -334,6 +334,14 @@ impl InSync {
         if self.proposed.is_some() || !self.assignment.is_led_here() || !self.is_replicated() {
             return self.unanswered.take();
         }
+        let Assignment {
+            me, isr, replicas, ..
+        } = &self.assignment;
+        debug_assert!(isr.contains(me), "the leader {me} is in its ISR {isr:?}");
+        debug_assert!(
+            isr.iter().all(|id| replicas.contains(id)),
+            "the ISR {isr:?} is a subset of the replicas {replicas:?}"
+        );
         let is_in = |id: &BrokerId| self.assignment.isr.contains(id);
         let joins = |id: &BrokerId| {
             // Where nothing is written, one that has fallen silent still has everything.
@@ -348,6 +356,7 @@ impl InSync {
         let isr: Vec<BrokerId> = replicas
             .filter(|id| (is_in(id) && self.is_in_sync(*id, patience, now)) || joins(id))
             .collect();
+        debug_assert!(isr.contains(me), "a leader never proposes to remove itself");
         if self.is_settled(&isr) {
             return None;
         }

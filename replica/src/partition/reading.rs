@@ -625,10 +625,17 @@ impl Inner {
     pub(super) fn marks(&self) -> Result<Marks, PartitionError> {
         let log = self.log()?;
         let high_watermark = self.state.high_watermark();
+        let last_stable_offset = log.last_stable_offset(high_watermark);
+        // After a crash the high watermark may be below the log start until the ISR has fetched.
+        let lowest = log.log_start_offset().min(high_watermark);
+        debug_assert!(
+            (lowest..=high_watermark).contains(&last_stable_offset),
+            "the last stable offset is between the log start and the high watermark"
+        );
         Ok(Marks {
             log_start_offset: log.log_start_offset(),
             high_watermark,
-            last_stable_offset: log.last_stable_offset(high_watermark),
+            last_stable_offset,
             log_end_offset: log.log_end_offset(),
             leader_epoch: self.state.leader_epoch(),
             epoch_start_offset: self.state.epoch_start_offset(),

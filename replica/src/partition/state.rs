@@ -137,6 +137,10 @@ impl PartitionState {
     }
 
     pub fn high_watermark(&self) -> Offset {
+        debug_assert!(
+            self.high_watermark.offset <= self.log_end.offset,
+            "the high watermark is not above the log end: {self:?}"
+        );
         self.high_watermark.offset
     }
 
@@ -152,6 +156,10 @@ impl PartitionState {
         if order < (known.leader_epoch, known.partition_epoch) {
             return (0, false);
         }
+        debug_assert!(
+            assignment.leader_epoch >= self.leader_epoch,
+            "the leader epoch never goes back"
+        );
         let begins = assignment.leader_epoch > self.leader_epoch;
         if begins {
             self.leader_epoch = assignment.leader_epoch;
@@ -353,8 +361,12 @@ impl PartitionState {
         self.log_end.bytes - self.checkpointed_bytes
     }
 
-    /// The log was cut back to `log_end`; only followers do that.
+    /// The log was truncated to `log_end`. A leader must have resigned before.
     pub fn truncated(&mut self, log_end: Offset) {
+        debug_assert!(
+            !self.is_led_here(),
+            "only a follower truncates: a leader's high watermark never goes back"
+        );
         let end = Position {
             offset: log_end,
             bytes: self.log_end.bytes,
@@ -411,7 +423,10 @@ impl PartitionState {
             .saturating_sub(self.high_watermark.bytes)
             .max(1);
         self.high_watermark = target;
-        assert!(self.high_watermark.offset <= self.log_end.offset);
+        assert!(
+            self.high_watermark.offset <= self.log_end.offset,
+            "only records in the log are committed"
+        );
         bytes
     }
 }
