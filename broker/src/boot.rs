@@ -63,6 +63,8 @@ pub struct Home {
     pub images: Option<Arc<dyn ImageHome>>,
     /// A log directory of an earlier start is no longer configured.
     pub has_dropped_dir: bool,
+    /// The memory that the broker and its page cache may use, or 0 if that is unknown.
+    pub memory_bytes: u64,
 }
 
 impl Home {
@@ -76,6 +78,7 @@ impl Home {
             log_dirs: vec![Arc::new(dir)],
             images: None,
             has_dropped_dir: false,
+            memory_bytes: 0,
         }
     }
 }
@@ -268,6 +271,7 @@ impl Arrival {
             controller: Arc::clone(self.driver.mailbox()) as _,
             log_dirs: LogDirs::new(home.log_dirs.clone()),
             images: home.images.clone(),
+            memory_bytes: home.memory_bytes,
             seed: chance.random(),
         });
         let heartbeats = &self.driver.mailbox().heartbeats;

@@ -17,8 +17,9 @@ use ottla_replica::clock::Clock;
 use ottla_replica::cold_reads::ColdReads;
 use ottla_replica::flusher::FlushQueue;
 use ottla_replica::lease::Lease;
+use ottla_replica::listener::PartitionListener;
 use ottla_replica::log_dirs::{LogDir, LogDirs};
-use ottla_replica::manager::{self, ReplicaManager, Tenants};
+use ottla_replica::manager::{self, ReplicaManager};
 use ottla_replica::metadata::MetadataCache;
 use ottla_replica::mover::Mover;
 use ottla_replica::partition::map::{HostedTopic, PartitionMap};
@@ -191,6 +192,8 @@ pub struct Seams {
     pub log_dirs: LogDirs,
     /// Where images of the coordinators' logs are kept; `None`: nowhere.
     pub images: Option<Arc<dyn ImageHome>>,
+    /// The memory that the broker and its page cache may use, or 0 if that is unknown.
+    pub memory_bytes: u64,
     /// All randomness of the core follows from it.
     pub seed: u64,
 }
@@ -208,9 +211,10 @@ impl Broker {
             lease: Arc::clone(seams.controller.lease()),
             last_run: seams.last_run,
             log_dirs: seams.log_dirs,
+            memory_bytes: seams.memory_bytes,
             seed: chance.random(),
         });
-        let broker = Arc::new(Broker {
+        Arc::new(Broker {
             node_id: replicas.node_id,
             metadata: Arc::clone(&replicas.metadata),
             controller: seams.controller,
@@ -241,11 +245,12 @@ impl Broker {
             clock: seams.clock,
             config,
             replicas,
-        });
-        broker
-            .replicas
-            .let_to(CoordinatorsOf(Arc::downgrade(&broker)));
-        broker
+        })
+    }
+
+    /// Recovery and metadata changes report the partitions of the coordinators to it.
+    pub fn partition_listener(self: &Arc<Self>) -> Arc<dyn PartitionListener> {
+        Arc::new(CoordinatorsOf(Arc::downgrade(self)))
     }
 
     /// The configuration in force: `config` with what was changed while the broker runs.
@@ -321,7 +326,7 @@ impl Broker {
 /// The coordinators of a broker that may be gone already, as tenants of its partitions.
 struct CoordinatorsOf(Weak<Broker>);
 
-impl Tenants for CoordinatorsOf {
+impl PartitionListener for CoordinatorsOf {
     fn hosted(&self, topic: &HostedTopic) {
         if let Some(broker) = self.0.upgrade() {
             broker.coordinators.host(&broker, topic);

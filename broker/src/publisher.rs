@@ -145,7 +145,8 @@ impl Publisher {
                     changes::log_metadata(&broker.metadata.image(), &image, &delta);
                     let same_acls = Arc::ptr_eq(&broker.metadata.image().acls, &image.acls);
                     let configs = Arc::clone(&broker.metadata.image().configs);
-                    assignments::apply(&broker.replicas, &image, &delta, now);
+                    let listener = broker.partition_listener();
+                    assignments::apply(&broker.replicas, &listener, &image, &delta, now);
                     if !Arc::ptr_eq(&configs, &image.configs)
                         && let Some(links) = broker.links.get()
                     {

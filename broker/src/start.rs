@@ -502,10 +502,18 @@ fn blocking(broker: &Broker) -> usize {
     share * broker.replicas.flush.lines() + COLD_PARTS_MAX
 }
 
-fn begin_recovery(broker: &Broker, readiness: &Arc<Readiness>) -> Result<Recovery, StartError> {
+fn begin_recovery(
+    broker: &Arc<Broker>,
+    readiness: &Arc<Readiness>,
+) -> Result<Recovery, StartError> {
     readiness.enter(Phase::RecoveringLogs);
     let image = broker.metadata.image();
-    let recovery = Recovery::begin(&broker.replicas, &image, Arc::clone(readiness))?;
+    let recovery = Recovery::begin(
+        &broker.replicas,
+        broker.partition_listener(),
+        &image,
+        Arc::clone(readiness),
+    )?;
     broker.replicas.check_disks();
     Ok(recovery)
 }

@@ -27,6 +27,7 @@ use rand::Rng;
 use uuid::Uuid;
 
 use crate::flusher::Job;
+use crate::listener::PartitionListener;
 use crate::log_dirs::{LogDir, Seat};
 use crate::log_starts;
 use crate::manager::ReplicaManager;
@@ -37,6 +38,7 @@ use crate::trust::Trust;
 /// Carries out what changed between the published image and `image`, then publishes it.
 pub fn apply(
     replicas: &Arc<ReplicaManager>,
+    listener: &Arc<dyn PartitionListener>,
     image: &Arc<MetadataImage>,
     delta: &MetadataDelta,
     now: Instant,
@@ -54,14 +56,14 @@ pub fn apply(
     let deleted: Vec<_> = delta
         .topics_deleted
         .keys()
-        .filter_map(|id| delete_topic(replicas, *id))
+        .filter_map(|id| delete_topic(replicas, &**listener, *id))
         .collect();
     if !deleted.is_empty() {
-        forget_offsets(replicas, &deleted, now);
+        forget_offsets(replicas, listener, &deleted, now);
     }
     for id in delta.partitions_changed.keys() {
         if let Some(topic) = image.topics.by_id(*id) {
-            host_topic(replicas, image, topic, now);
+            host_topic(replicas, &**listener, image, topic, now);
         }
     }
     replicas.metadata.publish(Arc::clone(image));
@@ -107,6 +109,7 @@ pub fn assignment(replicas: &ReplicaManager, partition: &PartitionImage) -> Assi
 /// Opens what is assigned to this broker and not open yet, and gives all of it the roles of now.
 fn host_topic(
     replicas: &Arc<ReplicaManager>,
+    listener: &dyn PartitionListener,
     image: &MetadataImage,
     topic: &TopicImage,
     now: Instant,
@@ -147,16 +150,15 @@ fn host_topic(
     }
     for (partition, assigned) in given_away {
         let count = topic.partitions.len();
-        give_away(replicas, &partition, (assigned, count), now);
+        give_away(replicas, listener, &partition, (assigned, count), now);
     }
-    if let Some(tenants) = replicas.tenants() {
-        tenants.hosted(&hosted);
-    }
+    listener.hosted(&hosted);
 }
 
 /// Other brokers have the partition now: its log goes.
 fn give_away(
     replicas: &Arc<ReplicaManager>,
+    listener: &dyn PartitionListener,
     partition: &Arc<Partition>,
     (assigned, count): (&PartitionImage, usize),
     now: Instant,
@@ -167,13 +169,11 @@ fn give_away(
     // Whoever lives on it hears that it is led elsewhere.
     let mut partitions = vec![None; count];
     partitions[partition.index as usize] = Some(Arc::clone(partition));
-    if let Some(tenants) = replicas.tenants() {
-        tenants.hosted(&HostedTopic {
-            name: Arc::clone(&partition.topic),
-            id: partition.topic_id,
-            partitions,
-        });
-    }
+    listener.hosted(&HostedTopic {
+        name: Arc::clone(&partition.topic),
+        id: partition.topic_id,
+        partitions,
+    });
     partition.retire();
     let (place, replicas) = (partition.log_dir(), Arc::clone(replicas));
     let partition = Arc::clone(partition);
@@ -275,11 +275,13 @@ pub fn partition(
 }
 
 /// Its name and id, if it was here.
-fn delete_topic(replicas: &Arc<ReplicaManager>, id: TopicId) -> Option<(String, TopicId)> {
+fn delete_topic(
+    replicas: &Arc<ReplicaManager>,
+    listener: &dyn PartitionListener,
+    id: TopicId,
+) -> Option<(String, TopicId)> {
     let topic = replicas.partitions.remove(id)?;
-    if let Some(tenants) = replicas.tenants() {
-        tenants.unhosted(&topic.name);
-    }
+    listener.unhosted(&topic.name);
     let partitions: Vec<_> = topic.partitions.iter().flatten().cloned().collect();
     for partition in &partitions {
         replicas.following.set(partition, None);
@@ -300,15 +302,17 @@ fn delete_topic(replicas: &Arc<ReplicaManager>, id: TopicId) -> Option<(String, 
 }
 
 /// The coordinators of groups write, each to its own disk.
-fn forget_offsets(replicas: &Arc<ReplicaManager>, topics: &[(String, TopicId)], now: Instant) {
+fn forget_offsets(
+    replicas: &Arc<ReplicaManager>,
+    listener: &Arc<dyn PartitionListener>,
+    topics: &[(String, TopicId)],
+    now: Instant,
+) {
     for dir in replicas.log_dirs.iter() {
-        let (replicas, place, topics) = (Arc::clone(replicas), Arc::clone(dir), topics.to_vec());
-        let work = move || {
-            if let Some(tenants) = replicas.tenants() {
-                tenants.topics_deleted(&place, &topics, now);
-            }
-        };
-        dir.errand(work);
+        let listener = Arc::clone(listener);
+        let place = Arc::clone(dir);
+        let topics = topics.to_vec();
+        dir.errand(move || listener.topics_deleted(&place, &topics, now));
     }
 }
 

@@ -3,7 +3,7 @@
 //! [`manager::ReplicaManager`] holds what its parts share. Everything is synchronous and takes time
 //! as an argument; whoever runs it brings the threads. Deliberately absent: requests, connections
 //! and what they look like on the wire, and the machines that live on partitions, such as the
-//! coordinators of groups: they are told by [`manager::Tenants`].
+//! coordinators of groups: they are told by [`listener::PartitionListener`].
 #![cfg_attr(
     test,
     allow(
@@ -31,6 +31,7 @@ pub mod incidents;
 pub mod isr_changes;
 pub mod key_order;
 pub mod lease;
+pub mod listener;
 pub mod live_config;
 pub mod log_dirs;
 pub mod log_starts;

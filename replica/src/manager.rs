@@ -1,9 +1,9 @@
-//! What the parts of the replica manager share, and the small door to whoever lives on partitions.
+//! The replica manager: it builds and owns the parts that look after this broker's partitions.
 //!
 //! It knows no tokio, no files and no clocks; whoever builds it hands in the seams.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::{Duration, Instant};
 
 use ottla_config::Config;
@@ -11,7 +11,7 @@ use ottla_controller::MetadataImage;
 use ottla_controller::decide::DiskTrouble;
 use ottla_controller::version::Level;
 use ottla_metrics::Metrics;
-use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_protocol::types::BrokerId;
 use ottla_storage::log::{TailBudget, ZEROS_FROM_BYTES};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -35,25 +35,12 @@ use crate::log_dirs::{LogDir, LogDirs};
 use crate::log_starts::LogStarts;
 use crate::metadata::MetadataCache;
 use crate::mover::Mover;
-use crate::partition::map::{HostedTopic, PartitionMap};
+use crate::partition::map::PartitionMap;
 use crate::retention::Retention;
 use crate::scrubber::Scrubber;
 use crate::strays::Strays;
 use crate::tombstones::TombstoneGuards;
 use crate::trust::LastRun;
-
-/// Machines whose journals are partitions of this broker: the coordinators.
-pub trait Tenants: Send + Sync {
-    /// A topic exists with so many partitions; those that are here have their role. Called again
-    /// when any of that changes.
-    fn hosted(&self, topic: &HostedTopic);
-    /// The topic is being deleted.
-    fn unhosted(&self, topic: &str);
-    /// Names and ids; what is written about it goes to the disk of `place`.
-    fn topics_deleted(&self, place: &Arc<LogDir>, topics: &[(String, TopicId)], now: Instant);
-    /// A start is under way: partitions are still missing.
-    fn set_loading(&self, loading: bool);
-}
 
 /// The partitions of one broker, and what looks after them.
 pub struct ReplicaManager {
@@ -90,9 +77,7 @@ pub struct ReplicaManager {
     /// How large a segment is before zeros are written ahead of small syncs; smaller in the
     /// simulator.
     pub zeros_from_bytes: AtomicU32,
-    /// Of the machine; 0 while nobody has said.
-    memory_bytes: AtomicU64,
-    tenants: OnceLock<Box<dyn Tenants>>,
+    memory_bytes: u64,
     pub fatal: Arc<FatalError>,
     pub rng: Arc<Mutex<StdRng>>,
 }
@@ -107,6 +92,8 @@ pub struct Seams {
     pub lease: Arc<Lease>,
     pub last_run: LastRun,
     pub log_dirs: LogDirs,
+    /// The memory that the broker and its page cache may use, or 0 if that is unknown.
+    pub memory_bytes: u64,
     pub seed: u64,
 }
 
@@ -118,7 +105,7 @@ impl ReplicaManager {
         let node_id = BrokerId(config.node_id);
         let live = with_overrides(&config, &seams.image);
         let log_dirs = Arc::new(seams.log_dirs);
-        log_dirs.limit_dirty(live.disk_writes.dirty_max_bytes, 0);
+        log_dirs.limit_dirty(live.disk_writes.dirty_max_bytes, seams.memory_bytes);
         log_dirs.cordon(&live.cordoned_log_dirs);
         let mut rng = StdRng::seed_from_u64(seams.seed);
         for dir in log_dirs.iter() {
@@ -178,8 +165,7 @@ impl ReplicaManager {
             scrubber: Arc::default(),
             tail_budget: TailBudget::new(tail_bytes),
             zeros_from_bytes: AtomicU32::new(ZEROS_FROM_BYTES),
-            memory_bytes: AtomicU64::new(0),
-            tenants: OnceLock::new(),
+            memory_bytes: seams.memory_bytes,
             lease: seams.lease,
             last_run: seams.last_run,
             metrics: seams.metrics,
@@ -206,13 +192,6 @@ impl ReplicaManager {
             .collect()
     }
 
-    /// Says how much memory the broker and its page cache may have.
-    pub fn set_memory_bytes(&self, bytes: u64) {
-        self.memory_bytes.store(bytes, Ordering::Relaxed);
-        self.log_dirs
-            .limit_dirty(self.live_config().disk_writes.dirty_max_bytes, bytes);
-    }
-
     /// Turns the journals on once the cluster's level allows them. Those of the last run must have
     /// been replayed.
     pub(crate) fn size_journals(&self, image: &MetadataImage) {
@@ -225,15 +204,6 @@ impl ReplicaManager {
         }
         let interval = Duration::from_millis(self.live_config().disk_writes.journal_interval_ms);
         self.flush.space_commits(interval);
-    }
-
-    /// From now on they hear of their partitions. Only the first call counts.
-    pub fn let_to(&self, tenants: impl Tenants + 'static) {
-        let _ = self.tenants.set(Box::new(tenants));
-    }
-
-    pub(crate) fn tenants(&self) -> Option<&dyn Tenants> {
-        self.tenants.get().map(|tenants| &**tenants)
     }
 
     /// What lies on disks that hang, are full or are read-only. Waits for no disk.
@@ -263,9 +233,8 @@ impl ReplicaManager {
     /// Takes over what `image` sets for this broker or for all of them.
     pub(crate) fn configure(&self, image: &MetadataImage) {
         let live = with_overrides(&self.config, image);
-        let memory_bytes = self.memory_bytes.load(Ordering::Relaxed);
         self.log_dirs
-            .limit_dirty(live.disk_writes.dirty_max_bytes, memory_bytes);
+            .limit_dirty(live.disk_writes.dirty_max_bytes, self.memory_bytes);
         self.log_dirs.cordon(&live.cordoned_log_dirs);
         self.live_config.set(live);
     }

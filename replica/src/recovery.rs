@@ -30,6 +30,7 @@ use parking_lot::Mutex;
 
 use crate::assignments;
 use crate::flusher::Job;
+use crate::listener::PartitionListener;
 use crate::log_dirs::{LogDir, LogDirs, Seat, is_of_the_device};
 use crate::manager::ReplicaManager;
 use crate::partition::map::HostedTopic;
@@ -108,6 +109,7 @@ struct Checkpoints {
 /// The opening of all logs.
 pub struct Recovery {
     replicas: Arc<ReplicaManager>,
+    listener: Arc<dyn PartitionListener>,
     now_ms: i64,
     /// By the number of the directory, as what follows.
     checkpoints: Vec<Checkpoints>,
@@ -131,6 +133,7 @@ impl Recovery {
     /// directory that cannot be read fails, unless it is the only one.
     pub fn begin(
         replicas: &Arc<ReplicaManager>,
+        listener: Arc<dyn PartitionListener>,
         image: &MetadataImage,
         readiness: Arc<Readiness>,
     ) -> Result<Recovery, RecoveryError> {
@@ -164,15 +167,14 @@ impl Recovery {
         let tasks = tasks(replicas, image, &topics, &found);
         replicas.size_journals(image);
         replicas.opening.store(true, Ordering::Release);
-        if let Some(tenants) = replicas.tenants() {
-            tenants.set_loading(true);
-        }
+        listener.set_loading(true);
         topics
             .iter()
-            .for_each(|topic| host_nothing(replicas, topic));
+            .for_each(|topic| host_nothing(replicas, &*listener, topic));
         readiness.logs_to_recover(tasks.iter().map(VecDeque::len).sum::<usize>() as u64);
         Ok(Recovery {
             replicas: Arc::clone(replicas),
+            listener,
             now_ms: replicas.clock.wall_ms(),
             checkpoints,
             tasks: Mutex::new(tasks),
@@ -284,9 +286,7 @@ impl Recovery {
                 .map(|(index, _)| (index == partition.index).then(|| Arc::clone(partition)))
                 .collect(),
         };
-        if let Some(tenants) = self.replicas.tenants() {
-            tenants.hosted(&alone);
-        }
+        self.listener.hosted(&alone);
     }
 
     /// Serves what was opened since the last call; whether there was anything.
@@ -398,9 +398,7 @@ impl Recovery {
     /// Serves the last of them. Every task must be done.
     pub fn finish(self) {
         self.publish();
-        if let Some(tenants) = self.replicas.tenants() {
-            tenants.set_loading(false);
-        }
+        self.listener.set_loading(false);
         self.replicas
             .log_dirs
             .online()
@@ -519,16 +517,14 @@ fn look_at(
 }
 
 /// The topic is known to be here, its partitions are not served yet.
-fn host_nothing(replicas: &ReplicaManager, topic: &TopicImage) {
+fn host_nothing(replicas: &ReplicaManager, listener: &dyn PartitionListener, topic: &TopicImage) {
     let hosted = Arc::new(HostedTopic {
         name: Arc::clone(&topic.name),
         id: topic.id,
         partitions: vec![None; topic.partitions.len()],
     });
     replicas.partitions.insert(Arc::clone(&hosted));
-    if let Some(tenants) = replicas.tenants() {
-        tenants.hosted(&hosted);
-    }
+    listener.hosted(&hosted);
 }
 
 fn hosted_topics(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<Arc<TopicImage>> {

@@ -17,7 +17,7 @@ use ottla_controller::record::{
 use ottla_controller::{Command, CommandReply, Limits, MetadataDelta, MetadataImage, decide};
 use ottla_protocol::batch::{BatchBuilder, RecordBatchView};
 use ottla_protocol::record::{RecordLimits, Records};
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_storage::disk::{MemoryDisk, RecordData};
 use ottla_storage::layout::DirectoryId;
 use ottla_storage::log::compact::LogAccess;
@@ -29,8 +29,10 @@ use uuid::Uuid;
 use crate::assignments;
 use crate::checkpoints;
 use crate::clock::RealClock;
+use crate::listener::PartitionListener;
 use crate::log_dirs::{LogDir, LogDirs};
 use crate::manager::{ReplicaManager, Seams};
+use crate::partition::map::HostedTopic;
 use crate::partition::state::FlushDue;
 use crate::partition::{Partition, PartitionError};
 use crate::scope::Scope;
@@ -43,7 +45,17 @@ pub struct TestReplicas {
     pub disk: Arc<MemoryDisk>,
     pub disks: Vec<Arc<MemoryDisk>>,
     pub now: Instant,
+    listener: Arc<dyn PartitionListener>,
     rng: Mutex<StdRng>,
+}
+
+struct NoListener;
+
+impl PartitionListener for NoListener {
+    fn hosted(&self, _: &HostedTopic) {}
+    fn unhosted(&self, _: &str) {}
+    fn topics_deleted(&self, _: &Arc<LogDir>, _: &[(String, TopicId)], _: Instant) {}
+    fn set_loading(&self, _: bool) {}
 }
 
 /// An executor whose time stands still, and that calls a closure instead of sleeping.
@@ -114,22 +126,33 @@ pub fn log_dirs(disks: &[Arc<MemoryDisk>]) -> LogDirs {
 /// Decides and applies at once.
 pub fn carry_out(
     replicas: &Arc<ReplicaManager>,
+    listener: &Arc<dyn PartitionListener>,
     command: &Command,
     rng: &mut StdRng,
 ) -> CommandReply {
     let image = replicas.metadata.image();
     let decision = decide(&image, &Limits::default(), command, 0, rng);
-    apply(replicas, &decision.records);
+    apply(replicas, listener, &decision.records);
     decision.reply
 }
 
-fn apply(replicas: &Arc<ReplicaManager>, records: &[MetadataRecord]) {
+fn apply(
+    replicas: &Arc<ReplicaManager>,
+    listener: &Arc<dyn PartitionListener>,
+    records: &[MetadataRecord],
+) {
     let mut image = MetadataImage::clone(&replicas.metadata.image());
     let mut delta = MetadataDelta::default();
     for record in records {
         delta.replay(&mut image, record);
     }
-    assignments::apply(replicas, &Arc::new(image), &delta, replicas.clock.now());
+    assignments::apply(
+        replicas,
+        listener,
+        &Arc::new(image),
+        &delta,
+        replicas.clock.now(),
+    );
 }
 
 impl TestReplicas {
@@ -147,17 +170,23 @@ impl TestReplicas {
             lease: Arc::default(),
             image: Arc::new(MetadataImage::empty()),
             log_dirs: log_dirs(&disks),
+            memory_bytes: 0,
             seed: 7,
         });
-        let test = TestReplicas::around(replicas, disks);
+        let test = TestReplicas::around(replicas, Arc::new(NoListener), disks);
         test.found_cluster();
         test
     }
 
-    pub fn around(replicas: Arc<ReplicaManager>, disks: Vec<Arc<MemoryDisk>>) -> TestReplicas {
+    pub fn around(
+        replicas: Arc<ReplicaManager>,
+        listener: Arc<dyn PartitionListener>,
+        disks: Vec<Arc<MemoryDisk>>,
+    ) -> TestReplicas {
         TestReplicas {
             now: replicas.clock.now(),
             replicas,
+            listener,
             disk: disks[0].clone(),
             disks,
             rng: Mutex::new(StdRng::seed_from_u64(7)),
@@ -168,12 +197,12 @@ impl TestReplicas {
     pub fn found_cluster(&self) {
         let mut records = bootstrap(&Arc::from("dGVzdC1jbHVzdGVyLWlkMQ"));
         records.push(registration(false));
-        apply(&self.replicas, &records);
+        apply(&self.replicas, &self.listener, &records);
     }
 
     /// Applies records as if the controller had committed them.
     pub fn apply_records(&self, records: &[MetadataRecord]) {
-        apply(&self.replicas, records);
+        apply(&self.replicas, &self.listener, records);
     }
 
     pub fn image(&self) -> Arc<MetadataImage> {
@@ -208,7 +237,12 @@ impl TestReplicas {
             },
             validate_only: false,
         });
-        let reply = carry_out(&self.replicas, &command, &mut self.rng.lock());
+        let reply = carry_out(
+            &self.replicas,
+            &self.listener,
+            &command,
+            &mut self.rng.lock(),
+        );
         let CommandReply::TopicsCreated(results) = reply else {
             panic!("{reply:?}")
         };
@@ -222,7 +256,7 @@ impl TestReplicas {
             name: Arc::from(key),
             value: Some(Arc::from(value)),
         };
-        apply(&self.replicas, &[record]);
+        apply(&self.replicas, &self.listener, &[record]);
     }
 
     /// Appends one batch of these values to a partition and returns its size in bytes.
@@ -304,13 +338,13 @@ impl TestReplicas {
     pub fn bump_leader_epochs(&self) {
         let broker_id = BrokerId(1);
         let bumped = MetadataRecord::LeaderEpochsBumped { broker_id };
-        apply(&self.replicas, &[bumped]);
+        apply(&self.replicas, &self.listener, &[bumped]);
     }
 
     /// The only broker is no longer there, as far as the metadata knows; its partitions lose their
     /// leader.
     pub fn fence(&self) {
-        apply(&self.replicas, &[registration(true)]);
+        apply(&self.replicas, &self.listener, &[registration(true)]);
     }
 }
 

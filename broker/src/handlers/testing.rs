@@ -54,7 +54,12 @@ impl ControllerHandle for InlineController {
             return;
         }
         let broker = self.broker.get().unwrap().upgrade().unwrap();
-        let reply = testing::carry_out(&broker.replicas, &command, &mut self.rng.lock());
+        let reply = testing::carry_out(
+            &broker.replicas,
+            &broker.partition_listener(),
+            &command,
+            &mut self.rng.lock(),
+        );
         done(reply);
     }
 
@@ -154,11 +159,16 @@ impl TestBroker {
             controller: controller.clone(),
             log_dirs: testing::log_dirs(&disks),
             images: Some(Arc::new(images.clone())),
+            memory_bytes: 0,
             seed: 7,
         });
         controller.broker.set(Arc::downgrade(&broker)).unwrap();
         TestBroker {
-            partitions: TestReplicas::around(Arc::clone(&broker.replicas), disks),
+            partitions: TestReplicas::around(
+                Arc::clone(&broker.replicas),
+                broker.partition_listener(),
+                disks,
+            ),
             broker,
             images,
             controller,
@@ -181,7 +191,13 @@ impl TestBroker {
         image: Arc<MetadataImage>,
     ) -> (TestBroker, Recovery) {
         let test = TestBroker::on(disks.to_vec(), testing::config(&[]), Arc::clone(&image));
-        let recovery = Recovery::begin(&test.replicas, &image, Arc::default()).unwrap();
+        let recovery = Recovery::begin(
+            &test.replicas,
+            test.broker.partition_listener(),
+            &image,
+            Arc::default(),
+        )
+        .unwrap();
         (test, recovery)
     }
 

@@ -521,8 +521,6 @@ fn schemas(broker: &Arc<Broker>) -> Result<Crew, StartError> {
 
 /// One per directory: it waits for the disk most of the time, and a disk needs no more to be busy.
 fn write_back(broker: &Arc<Broker>) -> Result<Vec<Crew>, StartError> {
-    let memory_bytes = super::memory::limit_bytes();
-    broker.replicas.set_memory_bytes(memory_bytes);
     let dirs = broker.replicas.log_dirs.iter().enumerate();
     dirs.map(|(n, dir)| {
         crew_of(

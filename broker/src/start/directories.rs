@@ -45,6 +45,7 @@ impl Directories {
                 Ok(Directories {
                     home: Home {
                         images,
+                        memory_bytes: super::memory::limit_bytes(),
                         ..Home::single("memory", disk, &identity)
                     },
                     budget: None,
@@ -105,6 +106,7 @@ fn on_disk(
         cluster_id: metadata.identity.cluster_id.clone(),
         log_dirs: opened.log_dirs,
         images,
+        memory_bytes: super::memory::limit_bytes(),
     };
     opened.locked.push(metadata);
     Ok(Directories {

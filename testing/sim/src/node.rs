@@ -99,8 +99,13 @@ impl Node {
         let image = broker.metadata.image();
         // The world carries them out in its turns.
         broker.replicas.cold_reads.serve();
-        let recovery = Recovery::begin(&broker.replicas, &image, Arc::default())
-            .map_err(|error| error.to_string())?;
+        let recovery = Recovery::begin(
+            &broker.replicas,
+            broker.partition_listener(),
+            &image,
+            Arc::default(),
+        )
+        .map_err(|error| error.to_string())?;
         while recovery.open_next() {}
         recovery.finish();
         let now = broker.clock.now();
