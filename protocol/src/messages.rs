@@ -3,27 +3,15 @@
 //! That crate trusts lengths from the wire, so its decoders are called here and nowhere else, after
 //! the guard has walked the body. Bytes after the last field are ignored, as Kafka does: clients in
 //! wide use send some. Record batches, Produce and Fetch have their own codecs in this crate, and
-//! messages that have a version which kafka-protocol lacks have their struct in `newer.rs`.
+//! messages that have a version which kafka-protocol lacks are generated into `newer/`.
 
 use std::any::Any;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message};
 
-pub use kafka_protocol::messages::*;
 pub use kafka_protocol::protocol::{Request, StrBytes};
-// These take the place of their namesakes.
-pub use newer::add_raft_voter_request::{self, AddRaftVoterRequest};
-pub use newer::api_versions_request::{self, ApiVersionsRequest};
-pub use newer::delete_groups_request::{self, DeleteGroupsRequest};
-pub use newer::delete_groups_response::{self, DeleteGroupsResponse};
-pub use newer::describe_log_dirs_request::{self, DescribeLogDirsRequest};
-pub use newer::describe_log_dirs_response::{self, DescribeLogDirsResponse};
-pub use newer::offset_commit_request::{self, OffsetCommitRequest};
-pub use newer::offset_commit_response::{self, OffsetCommitResponse};
-pub use newer::offset_fetch_request::{self, OffsetFetchRequest};
-pub use newer::offset_fetch_response::{self, OffsetFetchResponse};
-pub use newer::{has_same_bytes, struct_version};
+pub use newer::*;
 
 use crate::api;
 use crate::error::{DecodeError, EncodeError};
@@ -32,8 +20,34 @@ use crate::guard::{Budget, check_request, check_response};
 use crate::header::{write_request_header, write_response_header};
 use crate::wire::Reader;
 
+mod codec;
 mod newer;
 mod table;
+
+/// Key and version of messages whose bytes are those of the version before, the last one that
+/// their struct knows. (The other side of the API may have changed, and is then generated.)
+const SAME_BYTES: &[(i16, i16)] = &[(2, 11), (18, 5), (80, 1)];
+
+/// Whether a message of this version is written as in the version before.
+pub const fn has_same_bytes(key: i16, version: i16) -> bool {
+    let mut index = 0;
+    while index < SAME_BYTES.len() {
+        if SAME_BYTES[index].0 == key && SAME_BYTES[index].1 == version {
+            return true;
+        }
+        index += 1;
+    }
+    false
+}
+
+/// What the struct of a message calls this version.
+pub fn struct_version<T: Message>(key: i16, version: i16) -> i16 {
+    if has_same_bytes(key, version) {
+        version.min(T::VERSIONS.max)
+    } else {
+        version
+    }
+}
 
 /// A response struct of one API.
 pub trait Response: Message + Encodable + Decodable + HeaderVersion + Any {

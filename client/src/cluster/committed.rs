@@ -126,12 +126,12 @@ impl Cluster {
             |_version| {
                 let topics = topics.iter().map(|(name, partitions)| {
                     let partitions = partitions.iter().map(|(index, (offset, metadata))| {
-                        let mut p =
-                            api::offset_commit_request::OffsetCommitRequestPartition::default();
-                        p.partition_index = *index;
-                        p.committed_offset = *offset;
-                        p.committed_metadata = Some(str_bytes(metadata));
-                        p
+                        api::offset_commit_request::OffsetCommitRequestPartition {
+                            partition_index: *index,
+                            committed_offset: *offset,
+                            committed_metadata: Some(str_bytes(metadata)),
+                            ..Default::default()
+                        }
                     });
                     api::offset_commit_request::OffsetCommitRequestTopic {
                         name: topic_name(name),
