@@ -32,6 +32,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::audit::Audit;
 use crate::coordinators::Coordinators;
+use crate::coordinators::transactions::Transactions;
 use crate::couriers::Couriers;
 use crate::fetch_session::FetchSessions;
 use crate::links::Links;
@@ -49,7 +50,6 @@ use crate::strangers::Strangers;
 use crate::suspects::Suspects;
 use crate::telemetry::Subscriptions;
 use crate::traces::Traces;
-use crate::transactions::Transactions;
 use crate::views::Views;
 
 /// Called once with the controller's answer, after the change is durable and visible in the

@@ -15,7 +15,8 @@ pub(crate) mod replay;
 mod shard_lock;
 pub(crate) mod shards;
 mod topics;
-mod transactions;
+pub mod transactions;
+mod txn_offsets;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

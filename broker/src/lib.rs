@@ -55,5 +55,4 @@ pub mod strangers;
 pub mod suspects;
 pub mod telemetry;
 pub mod traces;
-pub mod transactions;
 mod views;

@@ -4,8 +4,8 @@ use ottla_coordinator::records::GroupRecord;
 use ottla_coordinator::transactions::TransactionRecord;
 
 use super::*;
+use crate::coordinators::transactions::command::{Until, carry_out};
 use crate::panics::catch;
-use crate::transactions::command::{Until, carry_out};
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 
 /// A command that forgets the offset of group `g` without writing that down, and panics.

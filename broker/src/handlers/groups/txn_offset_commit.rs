@@ -19,10 +19,10 @@ use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 use super::offset_commit::{Sorted, named, results};
 use crate::broker::{Broker, Groups};
 use crate::context::RequestContext;
+use crate::coordinators::transactions::participants::{Joining, join};
 use crate::coordinators::{Committed, log_of, when_kept};
 use crate::handlers::groups::member;
 use crate::reply::Reply;
-use crate::transactions::participants::{Joining, join};
 
 /// From here the group's offsets become part of the transaction with the commit.
 const IMPLICIT_FROM: i16 = 5;

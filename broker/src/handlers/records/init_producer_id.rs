@@ -15,9 +15,9 @@ use ottla_replica::purgatory::Waiter;
 
 use crate::broker::Producers;
 use crate::context::{RequestContext, TimedOut};
+use crate::coordinators::transactions::command::{Until, carry_out};
 use crate::errors::ToErrorCode;
 use crate::reply::Reply;
-use crate::transactions::command::{Until, carry_out};
 
 /// The request has no timeout of its own.
 const ALLOCATE_TIMEOUT_MS: i32 = 10_000;

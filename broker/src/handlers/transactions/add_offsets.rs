@@ -13,8 +13,8 @@ use super::{producer, told};
 use crate::broker::Groups;
 use crate::context::RequestContext;
 use crate::coordinators::log_of;
+use crate::coordinators::transactions::command::{Until, carry_out};
 use crate::reply::Reply;
-use crate::transactions::command::{Until, carry_out};
 
 pub fn handle(
     groups: Groups<'_>,

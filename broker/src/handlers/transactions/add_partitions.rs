@@ -19,8 +19,8 @@ use ottla_replica::purgatory::Waiter;
 use super::{producer, told};
 use crate::broker::Cluster;
 use crate::context::RequestContext;
+use crate::coordinators::transactions::command::{Until, carry_out};
 use crate::reply::{Parked, Reply};
-use crate::transactions::command::{Until, carry_out};
 
 /// From here the leaders of partitions ask.
 pub(crate) const BATCHED_FROM: i16 = 4;

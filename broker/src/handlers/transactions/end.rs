@@ -11,9 +11,9 @@ use ottla_replica::purgatory::Waiter;
 use super::{producer, told};
 use crate::broker::Producers;
 use crate::context::RequestContext;
+use crate::coordinators::transactions::command::{Until, carry_out};
 use crate::handlers::records::init_producer_id::with_ids;
 use crate::reply::Reply;
-use crate::transactions::command::{Until, carry_out};
 
 /// From here each transaction has an epoch of its own.
 const OWN_EPOCH_FROM: i16 = 5;

@@ -13,9 +13,9 @@ use ottla_replica::partition::{Partition, Promise};
 
 use crate::broker::Logs;
 use crate::context::RequestContext;
+use crate::coordinators::transactions::participants::{mark, marker_of};
 use crate::coordinators::when_kept;
 use crate::reply::Reply;
-use crate::transactions::participants::{mark, marker_of};
 
 pub fn handle(
     logs: Logs<'_>,

@@ -12,8 +12,8 @@ use ottla_replica::partition::{Guard, Partition, Standing};
 use ottla_replica::purgatory::{LazyWait, Waiter};
 
 use super::{Outcome, Produce, Refused};
+use crate::coordinators::transactions::participants::{Joining, join, told_to_producer};
 use crate::reply::Reply;
-use crate::transactions::participants::{Joining, join, told_to_producer};
 
 /// From here partitions become part of a transaction as they are written to.
 const IMPLICIT_FROM: i16 = 12;
