@@ -4,7 +4,7 @@
 //! It knows no tokio, no files and no clocks; whoever builds it hands in the seams. The tokio
 //! glue (`start.rs`, `net/`) and the simulator build the same core.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use ottla_config::Config;
@@ -12,17 +12,17 @@ use ottla_controller::raft::History;
 use ottla_controller::version::ClusterVersions;
 use ottla_controller::{Command, CommandReply, ControllerError, MetadataImage, QuorumState};
 use ottla_metrics::Metrics;
-use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock;
 use ottla_replica::cold_reads::ColdReads;
 use ottla_replica::flusher::FlushQueue;
 use ottla_replica::lease::Lease;
 use ottla_replica::listener::PartitionListener;
-use ottla_replica::log_dirs::{LogDir, LogDirs};
+use ottla_replica::log_dirs::LogDirs;
 use ottla_replica::manager::{self, ReplicaManager};
 use ottla_replica::metadata::MetadataCache;
 use ottla_replica::mover::Mover;
-use ottla_replica::partition::map::{HostedTopic, PartitionMap};
+use ottla_replica::partition::map::PartitionMap;
 use ottla_replica::trust::LastRun;
 use ottla_security::quota::Buckets;
 use ottla_storage::image::ImageHome;
@@ -32,7 +32,9 @@ use rand::{Rng, SeedableRng};
 
 use crate::audit::Audit;
 use crate::coordinators::Coordinators;
-use crate::coordinators::transactions::Transactions;
+use crate::coordinators::groups::{GroupRuntime, GroupService};
+use crate::coordinators::runtime::{CoordinatorRuntime, Resources};
+use crate::coordinators::transactions::TransactionService;
 use crate::couriers::Couriers;
 use crate::fetch_session::FetchSessions;
 use crate::links::Links;
@@ -85,14 +87,13 @@ pub struct Broker {
     pub replicas: Arc<ReplicaManager>,
     pub controller: Arc<dyn ControllerHandle>,
     pub sessions: FetchSessions,
-    pub(crate) views: Views,
+    pub(crate) views: Arc<Views>,
     pub openers: Openers,
     pub schemas: Schemas,
     pub metrics: Arc<Metrics>,
-    pub producer_ids: ProducerIds,
+    pub producer_ids: Arc<ProducerIds>,
     pub coordinators: Coordinators,
-    pub transactions: Transactions,
-    pub couriers: Couriers,
+    pub couriers: Arc<Couriers>,
     pub states: States,
     pub clients: Clients,
     pub(crate) quota_buckets: Mutex<Buckets>,
@@ -111,7 +112,7 @@ pub struct Broker {
     /// Records that were refused as invalid, which the log tells now and then, too.
     pub refused: Seldom,
     /// The only randomness of the core; seeded by whoever builds it.
-    pub rng: Mutex<StdRng>,
+    pub rng: Arc<Mutex<StdRng>>,
 }
 
 /// Topics and their partitions in the metadata: Metadata, CreateTopics, DeleteTopics,
@@ -175,7 +176,7 @@ pub struct Producers<'a> {
 #[derive(Clone, Copy)]
 pub struct Groups<'a> {
     pub config: &'a Arc<Config>,
-    pub coordinators: &'a Coordinators,
+    pub coordinator: &'a Arc<GroupRuntime>,
     pub(crate) views: &'a Views,
     pub metadata: &'a MetadataCache,
 }
@@ -214,20 +215,44 @@ impl Broker {
             memory_bytes: seams.memory_bytes,
             seed: chance.random(),
         });
+        let views = Arc::new(Views::default());
+        let rng = Arc::new(Mutex::new(chance));
+        let producer_ids = Arc::new(ProducerIds::default());
+        let couriers = Arc::new(Couriers::default());
+        let resources = Resources {
+            clock: Arc::clone(&seams.clock),
+            config: Arc::clone(&replicas.live_config),
+            metadata: Arc::clone(&replicas.metadata),
+            metrics: Arc::clone(&seams.metrics),
+            partitions: Arc::clone(&replicas.partitions),
+            log_dirs: Arc::clone(&replicas.log_dirs),
+            flush: Arc::clone(&replicas.flush),
+        };
+        let groups = GroupService::new(Arc::<Views>::clone(&views), Arc::clone(&rng));
+        let groups = CoordinatorRuntime::new(groups, resources.clone(), seams.images.clone());
+        let transactions = TransactionService {
+            node_id: replicas.node_id,
+            producer_ids: Arc::clone(&producer_ids),
+            couriers: Arc::clone(&couriers),
+            groups: Arc::clone(&groups),
+        };
+        let coordinators = Coordinators {
+            groups,
+            transactions: CoordinatorRuntime::new(transactions, resources, None),
+        };
         Arc::new(Broker {
             node_id: replicas.node_id,
             metadata: Arc::clone(&replicas.metadata),
             controller: seams.controller,
             sessions: FetchSessions::new(config.fetch_session_cache_slots),
-            views: Views::default(),
+            views,
             schemas: Schemas::default(),
             openers: Openers::new(Arc::clone(&seams.clock), Arc::clone(&seams.metrics)),
             metrics: seams.metrics,
-            producer_ids: ProducerIds::default(),
+            producer_ids,
             states: States::new(seams.images.as_deref()),
-            coordinators: Coordinators::new(&*seams.clock, seams.images),
-            transactions: Transactions::new(&*seams.clock),
-            couriers: Couriers::default(),
+            coordinators,
+            couriers,
             clients: Clients::default(),
             quota_buckets: Mutex::default(),
             logins: Logins::new(&config),
@@ -241,7 +266,7 @@ impl Broker {
             strangers: Strangers::default(),
             refused: Seldom::default(),
             request_memory: RequestMemory::new(config.queued_max_request_bytes),
-            rng: Mutex::new(chance),
+            rng,
             clock: seams.clock,
             config,
             replicas,
@@ -249,8 +274,8 @@ impl Broker {
     }
 
     /// Recovery and metadata changes report the partitions of the coordinators to it.
-    pub fn partition_listener(self: &Arc<Self>) -> Arc<dyn PartitionListener> {
-        Arc::new(CoordinatorsOf(Arc::downgrade(self)))
+    pub fn partition_listener(&self) -> Arc<dyn PartitionListener> {
+        Arc::new(self.coordinators.clone())
     }
 
     /// The configuration in force: `config` with what was changed while the broker runs.
@@ -308,7 +333,7 @@ impl Broker {
     pub fn groups(&self) -> Groups<'_> {
         Groups {
             config: &self.config,
-            coordinators: &self.coordinators,
+            coordinator: &self.coordinators.groups,
             views: &self.views,
             metadata: &self.metadata,
         }
@@ -319,38 +344,6 @@ impl Broker {
             node_id: self.node_id,
             metadata: &self.metadata,
             producer_ids: &self.producer_ids,
-        }
-    }
-}
-
-/// The coordinators of a broker that may be gone already, as tenants of its partitions.
-struct CoordinatorsOf(Weak<Broker>);
-
-impl PartitionListener for CoordinatorsOf {
-    fn hosted(&self, topic: &HostedTopic) {
-        if let Some(broker) = self.0.upgrade() {
-            broker.coordinators.host(&broker, topic);
-            broker.transactions.host(&broker, topic);
-        }
-    }
-
-    fn unhosted(&self, topic: &str) {
-        if let Some(broker) = self.0.upgrade() {
-            broker.coordinators.unhost(topic);
-            broker.transactions.unhost(topic);
-        }
-    }
-
-    fn topics_deleted(&self, place: &Arc<LogDir>, topics: &[(String, TopicId)], now: Instant) {
-        if let Some(broker) = self.0.upgrade() {
-            let coordinators = &broker.coordinators;
-            coordinators.topics_deleted(&broker, place, topics, now);
-        }
-    }
-
-    fn set_loading(&self, loading: bool) {
-        if let Some(broker) = self.0.upgrade() {
-            broker.coordinators.set_loading(loading);
         }
     }
 }

@@ -26,7 +26,8 @@ use crate::broker::Broker;
 /// Looks at everything once. Each partition's lock is taken for a moment, one after another.
 pub fn observe(broker: &Broker) -> Observation {
     let image = broker.metadata.image();
-    let (image_lag_records, image_failures) = broker.coordinators.image_lag();
+    let image_lag_records = broker.coordinators.groups.state_store_lag();
+    let image_failures = broker.coordinators.groups.state_store_failures();
     let (open_transactions, oldest_transaction_ms) = open_transactions(broker);
     Observation {
         node_id: broker.node_id.0,
@@ -112,9 +113,9 @@ pub(crate) fn count_isr_changes(broker: &Broker, next: &MetadataImage, delta: &M
 
 /// How many there are, and for how long the oldest is open.
 fn open_transactions(broker: &Broker) -> (usize, i64) {
-    let now_ms = broker.transactions.now_ms(broker.clock.now());
+    let now_ms = broker.coordinators.transactions.now_ms(broker.clock.now());
     let (mut count, mut oldest_ms) = (0, 0);
-    broker.transactions.for_each(|_, value| {
+    broker.coordinators.transactions.for_each(|_, value| {
         if value.state == State::Ongoing {
             count += 1;
             oldest_ms = oldest_ms.max(now_ms.saturating_sub(value.started_ms));

@@ -3,7 +3,7 @@
 //! The panic hook decides, so the rule covers every thread and task, whichever crate starts it.
 //! Only the work for one client runs inside `catch`: its request fails, and the broker loses no
 //! background task. Shared state that such work may leave half changed protects itself: a partition
-//! goes offline, and a coordinator is loaded again (`broker/src/coordinators/shard_lock.rs`).
+//! goes offline, and a coordinator is loaded again (`broker/src/coordinators/runtime/shard.rs`).
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::cell::Cell;

@@ -141,7 +141,10 @@ fn by_log(broker: &Broker, question: &Question, watch: Watch<'_>) -> Result<Answ
     let partition = hosted(broker, question)?;
     match &question.ask {
         Ask::Committing(topic) => {
-            let commits = broker.transactions.committing(&partition, topic);
+            let commits = broker
+                .coordinators
+                .transactions
+                .committing(&partition, topic);
             commits
                 .map(Answer::Committing)
                 .ok_or_else(|| not_now("its coordinator is not here"))

@@ -22,6 +22,7 @@ use ottla_state::topic::State;
 use ottla_state::view_name;
 use parking_lot::Mutex;
 
+use crate::coordinators::groups::{ResolvedTopic, TopicResolver};
 use crate::reply::Reply;
 pub(crate) use page::Page;
 pub(crate) use view::{NOT_YET, REFUSED, View};
@@ -53,6 +54,17 @@ impl<'a> Named<'a> {
 
     pub(crate) fn id(&self) -> TopicId {
         self.view.as_ref().map_or(self.topic.id, |view| view.id)
+    }
+
+    fn resolved(self) -> ResolvedTopic<'a> {
+        ResolvedTopic {
+            id: self.id(),
+            name: match self.view {
+                Some(view) => view.name.to_string().into(),
+                None => (&*self.topic.name).into(),
+            },
+            topic: self.topic,
+        }
     }
 }
 
@@ -190,6 +202,16 @@ impl Views {
         if let Some(start) = self.start.get() {
             start(work);
         }
+    }
+}
+
+impl TopicResolver for Views {
+    fn resolve_name<'a>(&self, image: &'a MetadataImage, name: &str) -> Option<ResolvedTopic<'a>> {
+        self.by_name(image, name).map(Named::resolved)
+    }
+
+    fn resolve_id<'a>(&self, image: &'a MetadataImage, id: TopicId) -> Option<ResolvedTopic<'a>> {
+        self.by_id(image, id).map(Named::resolved)
     }
 }
 

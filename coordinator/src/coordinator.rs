@@ -501,7 +501,7 @@ impl GroupCoordinator {
             held.extend_from_slice(records);
             return Ok(());
         }
-        turn.journal.append(records).map_err(|error| error.0)?;
+        turn.writer.append(records)?;
         for record in records {
             self.replay(record);
         }
@@ -536,7 +536,7 @@ impl GroupCoordinator {
         }
         for group in self.groups.values_mut() {
             // Tried again the next time.
-            let _ = group.append_if_owed(turn.journal);
+            let _ = group.append_if_owed(turn.writer);
         }
         let empty = self.consumers.values().filter(|group| group.is_empty());
         let empty = empty.filter(|group| !self.has_offsets(&group.id));

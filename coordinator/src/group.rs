@@ -29,7 +29,8 @@ use crate::command::MemberRef;
 use crate::offsets::ExpiryBasis;
 use crate::records::{GroupRecord, GroupValue};
 use crate::timers::Timers;
-use crate::turn::{Journal, JournalError, Turn};
+use crate::turn::Turn;
+use crate::writer::PartitionWriter;
 pub(crate) use member::Member;
 pub(crate) use migrate::Migrant;
 
@@ -202,22 +203,25 @@ impl Group {
     /// Writes down what must survive. With an error the log says what it said before.
     fn append(
         &mut self,
-        journal: &mut dyn Journal,
+        writer: &mut dyn PartitionWriter<GroupRecord>,
         since_ms: i64,
         assignments: &BTreeMap<String, Bytes>,
-    ) -> Result<(), JournalError> {
+    ) -> Result<(), ErrorCode> {
         let value = self.value(since_ms, assignments);
         let record = self.record_of(value.clone());
-        journal.append(&[record])?;
+        writer.append(&[record])?;
         self.durable = Some(value);
         Ok(())
     }
 
     /// The record that says it is empty, if the log still names the members it had.
-    pub(crate) fn append_if_owed(&mut self, journal: &mut dyn Journal) -> Result<(), JournalError> {
+    pub(crate) fn append_if_owed(
+        &mut self,
+        writer: &mut dyn PartitionWriter<GroupRecord>,
+    ) -> Result<(), ErrorCode> {
         let names_members = |value: &GroupValue| !value.members.is_empty();
         if self.is_empty() && self.durable.as_ref().is_some_and(names_members) {
-            self.append(journal, self.state_since_ms, &BTreeMap::new())?;
+            self.append(writer, self.state_since_ms, &BTreeMap::new())?;
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //!
 //! One [`GroupCoordinator`] looks after the groups of one partition of `__consumer_offsets`. The
 //! host hands in every command together with a [`Turn`]: the time, the limits, fresh ids, and the
-//! [`Journal`] that appends records to that partition. What must survive is first appended and
+//! [`PartitionWriter`] of that partition. What must survive is first appended and
 //! then applied, by the same code that replays the partition when a coordinator is loaded; so a
 //! failed append changes nothing. Who waits in a join or a sync, and every timer, is soft state:
 //! it is lost with the coordinator, and clients come again.
@@ -35,14 +35,13 @@ mod timers;
 pub mod topics;
 pub mod transactions;
 pub mod turn;
+mod writer;
 
 pub use coordinator::GroupCoordinator;
 pub use topics::{NoTopics, Topic, Topics};
 pub use transactions::{TRANSACTIONS_TOPIC, TransactionCoordinator};
-pub use turn::{
-    Answer, ConsumerLimits, GroupConfig, GroupLimits, Journal, JournalError, MigrationPolicy,
-    Token, Turn,
-};
+pub use turn::{Answer, ConsumerLimits, GroupConfig, GroupLimits, MigrationPolicy, Token, Turn};
+pub use writer::PartitionWriter;
 
 /// The topic whose partitions are the coordinators' logs.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::ProducerId;
 
+use crate::PartitionWriter;
 use connections::Connections;
 pub use end::{EndTransaction, Generation};
 pub use init::InitProducer;
@@ -54,12 +55,6 @@ pub struct TransactionLimits {
     pub id_expiration_ms: i64,
 }
 
-/// The partition of `__transaction_state` that a coordinator writes to.
-pub trait TransactionJournal {
-    /// Appends the record or nothing; the error is one that transactional clients understand.
-    fn append(&mut self, record: &TransactionRecord) -> Result<(), ErrorCode>;
-}
-
 /// One command's surroundings.
 pub struct Scene<'a> {
     /// For timeouts: nobody sets this clock.
@@ -67,7 +62,7 @@ pub struct Scene<'a> {
     /// For the stamps of decisions, which states compare with append times.
     pub wall_ms: i64,
     pub limits: TransactionLimits,
-    pub journal: &'a mut dyn TransactionJournal,
+    pub writer: &'a mut dyn PartitionWriter<TransactionRecord>,
     /// An id that nobody had before; `None`: ask again soon.
     pub new_producer_id: &'a mut dyn FnMut() -> Option<ProducerId>,
 }
@@ -229,7 +224,7 @@ impl TransactionCoordinator {
         let old: Vec<_> = old.map(|(id, _)| id.to_string()).collect();
         for id in old {
             let record = TransactionRecord { id, value: None };
-            if scene.journal.append(&record).is_err() {
+            if scene.writer.append(std::slice::from_ref(&record)).is_err() {
                 return;
             }
             self.replay(record);
@@ -356,7 +351,7 @@ impl TransactionCoordinator {
             id: id.to_owned(),
             value: Some(value),
         };
-        scene.journal.append(&record)?;
+        scene.writer.append(std::slice::from_ref(&record))?;
         self.replay(record);
         if let Some(transaction) = self.ids.get_mut(id) {
             transaction.changed_ms = scene.now_ms;

@@ -1,37 +1,15 @@
 //! What the host lends the machine for one command, and what the machine gives back beside it.
 
-use ottla_protocol::error::ErrorCode;
 use uuid::Uuid;
 
 use crate::command::{JoinReply, SyncReply};
 use crate::records::GroupRecord;
 use crate::topics::{NoTopics, Topics};
-use crate::transactions::Producer;
+use crate::writer::PartitionWriter;
 
 /// A request that is answered later, as the host knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
-
-/// The records could not be appended; nothing was applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the records of the group could not be appended: {0:?}")]
-pub struct JournalError(pub ErrorCode);
-
-/// The partition of `__consumer_offsets` that a coordinator writes to.
-pub trait Journal {
-    /// Appends all records atomically, in order, or none of them. The error is one that the
-    /// clients of groups understand (14, 15 or 16), or -1: too large for the log.
-    fn append(&mut self, records: &[GroupRecord]) -> Result<(), JournalError>;
-
-    /// The same as part of a producer's transaction, where there are any.
-    fn append_in(
-        &mut self,
-        _producer: Producer,
-        _records: &[GroupRecord],
-    ) -> Result<(), JournalError> {
-        Err(JournalError(ErrorCode::COORDINATOR_NOT_AVAILABLE))
-    }
-}
 
 /// The limits in force, all from the broker's configuration; times in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,7 +127,7 @@ pub enum Answer {
 pub struct Turn<'a> {
     pub now_ms: i64,
     pub limits: &'a GroupLimits,
-    pub journal: &'a mut dyn Journal,
+    pub writer: &'a mut dyn PartitionWriter<GroupRecord>,
     pub new_id: &'a mut dyn FnMut() -> Uuid,
     pub topics: &'a dyn Topics,
     /// By the group's id.
@@ -264,13 +242,13 @@ impl<'a> Turn<'a> {
     pub fn new(
         now_ms: i64,
         limits: &'a GroupLimits,
-        journal: &'a mut dyn Journal,
+        writer: &'a mut dyn PartitionWriter<GroupRecord>,
         new_id: &'a mut dyn FnMut() -> Uuid,
     ) -> Turn<'a> {
         Turn {
             now_ms,
             limits,
-            journal,
+            writer,
             new_id,
             topics: &NoTopics,
             configs: &|_| GroupConfig {

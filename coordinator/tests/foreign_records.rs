@@ -5,9 +5,7 @@ use ottla_coordinator::records::{
     ConsumerMemberValue, ConsumerRecord, CurrentValue, GroupEpochValue, GroupRecord, GroupValue,
     OwnedTopic, RegexValue, TargetEpochValue,
 };
-use ottla_coordinator::{
-    GroupCoordinator, GroupLimits, Journal, JournalError, Topic, Topics, Turn,
-};
+use ottla_coordinator::{GroupCoordinator, GroupLimits, PartitionWriter, Topic, Topics, Turn};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::TopicId;
 use uuid::Uuid;
@@ -50,8 +48,8 @@ impl Topics for OneTopic {
 #[derive(Default)]
 struct Written(Vec<GroupRecord>);
 
-impl Journal for Written {
-    fn append(&mut self, records: &[GroupRecord]) -> Result<(), JournalError> {
+impl PartitionWriter<GroupRecord> for Written {
+    fn append(&mut self, records: &[GroupRecord]) -> Result<(), ErrorCode> {
         self.0.extend_from_slice(records);
         Ok(())
     }

@@ -9,7 +9,7 @@ use ottla_coordinator::command::{
 };
 use ottla_coordinator::records::GroupRecord;
 use ottla_coordinator::transactions::Producer;
-use ottla_coordinator::{GroupCoordinator, GroupLimits, Journal, JournalError, NoTopics, Turn};
+use ottla_coordinator::{GroupCoordinator, GroupLimits, NoTopics, PartitionWriter, Turn};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
 use proptest::prelude::*;
@@ -25,19 +25,15 @@ enum Entry {
 #[derive(Default)]
 struct Log(Vec<Entry>);
 
-impl Journal for Log {
-    fn append(&mut self, records: &[GroupRecord]) -> Result<(), JournalError> {
+impl PartitionWriter<GroupRecord> for Log {
+    fn append(&mut self, records: &[GroupRecord]) -> Result<(), ErrorCode> {
         let records = records.iter().cloned();
         self.0
             .extend(records.map(|record| Entry::Record(None, record)));
         Ok(())
     }
 
-    fn append_in(
-        &mut self,
-        producer: Producer,
-        records: &[GroupRecord],
-    ) -> Result<(), JournalError> {
+    fn append_in(&mut self, producer: Producer, records: &[GroupRecord]) -> Result<(), ErrorCode> {
         let within = Some(producer.id.0);
         let records = records.iter().cloned();
         self.0

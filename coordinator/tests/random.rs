@@ -11,9 +11,7 @@ use ottla_coordinator::command::{
     MemberRef, SyncGroup, TopicPartitionId,
 };
 use ottla_coordinator::records::{Decoded, GroupRecord};
-use ottla_coordinator::{
-    Answer, GroupCoordinator, GroupLimits, Journal, JournalError, Token, Turn,
-};
+use ottla_coordinator::{Answer, GroupCoordinator, GroupLimits, PartitionWriter, Token, Turn};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use uuid::Uuid;
@@ -42,10 +40,10 @@ struct Log {
     fails: bool,
 }
 
-impl Journal for Log {
-    fn append(&mut self, records: &[GroupRecord]) -> Result<(), JournalError> {
+impl PartitionWriter<GroupRecord> for Log {
+    fn append(&mut self, records: &[GroupRecord]) -> Result<(), ErrorCode> {
         if self.fails {
-            return Err(JournalError(ErrorCode::NOT_COORDINATOR));
+            return Err(ErrorCode::NOT_COORDINATOR);
         }
         for record in records {
             let (key, value) = record.encode();

@@ -18,7 +18,7 @@ use ottla_coordinator::command::{
 };
 use ottla_coordinator::records::{Decoded, GroupRecord};
 use ottla_coordinator::{
-    Answer, GroupCoordinator, GroupLimits, Journal, JournalError, Token, Topic, Topics, Turn,
+    Answer, GroupCoordinator, GroupLimits, PartitionWriter, Token, Topic, Topics, Turn,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -114,11 +114,11 @@ fn replay(coordinator: &mut GroupCoordinator, (key, value): &(Bytes, Option<Byte
     }
 }
 
-impl Journal for Log {
-    fn append(&mut self, records: &[GroupRecord]) -> Result<(), JournalError> {
+impl PartitionWriter<GroupRecord> for Log {
+    fn append(&mut self, records: &[GroupRecord]) -> Result<(), ErrorCode> {
         assert!(!records.is_empty(), "nothing is not appended");
         if self.fails {
-            return Err(JournalError(ErrorCode::NOT_COORDINATOR));
+            return Err(ErrorCode::NOT_COORDINATOR);
         }
         for record in records {
             let encoded = record.encode();

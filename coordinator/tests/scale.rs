@@ -9,7 +9,7 @@ use ottla_coordinator::command::{
 };
 use ottla_coordinator::records::{GroupRecord, OffsetValue};
 use ottla_coordinator::{
-    Answer, GroupCoordinator, GroupLimits, Journal, JournalError, Token, Topic, Topics, Turn,
+    Answer, GroupCoordinator, GroupLimits, PartitionWriter, Token, Topic, Topics, Turn,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -18,8 +18,8 @@ use uuid::Uuid;
 
 struct Nowhere;
 
-impl Journal for Nowhere {
-    fn append(&mut self, _: &[GroupRecord]) -> Result<(), JournalError> {
+impl PartitionWriter<GroupRecord> for Nowhere {
+    fn append(&mut self, _: &[GroupRecord]) -> Result<(), ErrorCode> {
         Ok(())
     }
 }
@@ -38,8 +38,8 @@ impl Host {
             *ids += 1;
             Uuid::from_u128(*ids)
         };
-        let mut journal = Nowhere;
-        let turn = Turn::new(self.now_ms, &self.limits, &mut journal, &mut new_id);
+        let mut writer = Nowhere;
+        let turn = Turn::new(self.now_ms, &self.limits, &mut writer, &mut new_id);
         let mut turn = turn.with_topics(&ManyTopics);
         body(&mut self.coordinator, &mut turn);
         turn.answers.into_iter().map(|(_, answer)| answer).collect()

@@ -18,8 +18,8 @@ use ottla_coordinator::command::{
 };
 use ottla_coordinator::records::{Decoded, GroupRecord};
 use ottla_coordinator::{
-    GroupConfig, GroupCoordinator, GroupLimits, Journal, JournalError, MigrationPolicy, Token,
-    Topics, Turn,
+    GroupConfig, GroupCoordinator, GroupLimits, MigrationPolicy, PartitionWriter, Token, Topics,
+    Turn,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -34,12 +34,12 @@ struct Log {
     out: String,
 }
 
-impl Journal for Log {
-    fn append(&mut self, records: &[GroupRecord]) -> Result<(), JournalError> {
+impl PartitionWriter<GroupRecord> for Log {
+    fn append(&mut self, records: &[GroupRecord]) -> Result<(), ErrorCode> {
         assert!(!records.is_empty(), "nothing is not appended");
         if let Some(error) = self.fails {
             writeln!(self.out, "append fails").unwrap();
-            return Err(JournalError(error));
+            return Err(error);
         }
         for record in records {
             writeln!(self.out, "append {}", show::record(record)).unwrap();

@@ -309,7 +309,7 @@ pub(crate) fn with_listed_topics<T>(
     let mut inner = Turn::new(
         turn.now_ms,
         turn.limits,
-        &mut *turn.journal,
+        &mut *turn.writer,
         &mut *turn.new_id,
     )
     .with_topics(&listed)

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use ottla_protocol::messages::leave_group_request::MemberIdentity;
 use ottla_protocol::messages::offset_commit_request::{
@@ -21,7 +22,6 @@ use ottla_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use ottla_protocol::messages::*;
 use uuid::Uuid;
 
-use super::{Coordinators, OFFSETS_TOPIC};
 use crate::reply::Reply;
 
 mod closed;
@@ -125,7 +125,7 @@ fn the_timers_of_a_group_do_not_wait_for_the_disk_of_another() {
     std::thread::scope(|scope| {
         let hanging = scope.spawn(|| of_f.with_lock(hang));
         held.wait();
-        broker.broker.coordinators.tick(&broker.broker, later);
+        broker.broker.coordinators.groups.run_timers(later);
         let lines = broker.broker.replicas.log_dirs.number_of(&of_g.log_dir());
         while broker.broker.replicas.flush.run_one_of(lines.unwrap()) {}
         assert_eq!(state(), "Empty");
@@ -208,15 +208,19 @@ fn reload(broker: &TestBroker) {
     broker
         .broker
         .coordinators
-        .shards
-        .unhost(ottla_coordinator::OFFSETS_TOPIC);
+        .groups
+        .on_topic_removed(OFFSETS_TOPIC);
     let topic = broker
         .broker
         .replicas
         .partitions
-        .topic(super::OFFSETS_TOPIC)
+        .topic(OFFSETS_TOPIC)
         .unwrap();
-    broker.broker.coordinators.host(&broker.broker, &topic);
+    broker
+        .broker
+        .coordinators
+        .groups
+        .on_leadership_change(&topic);
 }
 
 #[test]
@@ -391,7 +395,7 @@ fn the_newest_versions_commit_and_fetch_by_topic_id() {
 fn what_cannot_be_made_durable_is_not_acknowledged() {
     let broker = broker();
     for partition in broker.broker.replicas.partitions.all() {
-        if &*partition.topic == super::OFFSETS_TOPIC {
+        if &*partition.topic == OFFSETS_TOPIC {
             partition.close().unwrap();
         }
     }
@@ -406,7 +410,7 @@ fn a_committed_offset_is_on_the_disk_whatever_class_is_configured() {
         let broker = TestBroker::with_config(&[NOW, all].concat());
         broker.create_topic("orders", 2);
         broker.call(3, FindCoordinatorRequest::default().with_key(text("g")));
-        broker.set_config(2, super::OFFSETS_TOPIC, "ottla.durability", "interval");
+        broker.set_config(2, OFFSETS_TOPIC, "ottla.durability", "interval");
         let commit = commit(&text(""), -1, "orders", 5);
         let Reply::Parked(mut parked) = broker.begin(9, &commit) else {
             panic!("answered before it was on the disk");
@@ -423,8 +427,7 @@ fn a_committed_offset_is_on_the_disk_whatever_class_is_configured() {
 #[test]
 fn without_its_topic_no_group_has_a_coordinator() {
     let broker = TestBroker::with_config(NOW);
-    let coordinators: &Coordinators = &broker.broker.coordinators;
-    assert!(coordinators.of("g").is_err());
+    assert!(broker.broker.coordinators.groups.shard_for("g").is_err());
     let response = broker.call(4, HeartbeatRequest::default().with_group_id(group("g")));
     assert_eq!(response.error_code, 16);
     assert_eq!(broker.call(9, join(&text(""))).error_code, 16);

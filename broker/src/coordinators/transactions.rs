@@ -1,261 +1,201 @@
-//! Hosts the transaction coordinators: one machine per partition of `__transaction_state` that this
-//! broker leads, with the partition's log as its journal.
+//! The transaction coordinator: one [`TransactionCoordinator`] state machine for each partition of
+//! `__transaction_state` that this broker leads.
 //!
-//! A command is carried out under its shard's lock and answered when what it wrote is committed
-//! (`command.rs`). Once it is committed how a transaction ends, its partitions are told
-//! (`endings.rs`): by the request that waits for it, as far as that can at once, and by
-//! [`Transactions::run`], which whoever owns the broker calls whenever
-//! [`Transactions::on_news`] rings. Lock order: a shard, then a group's shard, then a partition.
+//! A command is answered when its records are committed (`command.rs`). Once the decision to commit
+//! or abort a transaction is committed, transaction markers are written to its partitions
+//! (`markers.rs`). The EndTxn request writes those that it can, and the timer task does the rest.
 
 pub mod command;
-mod committing;
-mod endings;
+mod markers;
 pub mod participants;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_coordinator::transactions::{
     Scene, TransactionLimits, TransactionRecord, TransactionValue,
 };
 use ottla_coordinator::{TRANSACTIONS_TOPIC, TransactionCoordinator};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::types::Offset;
-use ottla_replica::clock::Clock;
+use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::partition::Partition;
-use ottla_replica::partition::map::HostedTopic;
-use ottla_replica::purgatory::{ConnectionSignal, Waiter};
-use ottla_replica::sync::Mutex;
+use ottla_replica::purgatory::Waiter;
+use ottla_state::question::Commit;
+use parking_lot::Mutex;
 
-use crate::broker::Broker;
-use crate::coordinators::journal::LogJournal;
-use crate::coordinators::replay::{Entry, ReplayError, to_log_end};
-use crate::coordinators::shards::{self, Hosted, Shards};
-use crate::steady_clock::SteadyClock;
-use endings::{Answered, Telling};
+use super::groups::GroupRuntime;
+use super::runtime::{Coordinator, CoordinatorRuntime, Entry, LogWriter, Operation, Record, Shard};
+use crate::couriers::Couriers;
+use crate::producer_ids::ProducerIds;
+use markers::{MarkerResponse, PendingMarkers};
 
-/// One coordinator and its partition.
-pub type Shard = shards::Shard<Inner>;
+pub type TransactionRuntime = CoordinatorRuntime<TransactionService>;
+type TransactionShard = Shard<TransactionService>;
 
-pub struct Inner {
-    machine: TransactionCoordinator,
-    /// The end of what the machine has written.
-    end: Offset,
-    /// False once another broker looks after its ids.
-    open: bool,
-    /// Transactions whose partitions are being told how they ended.
-    endings: BTreeMap<Arc<str>, Telling>,
-    /// Requests that wait until an id has nothing open any more.
-    waiting: BTreeMap<Arc<str>, Vec<Arc<Waiter>>>,
+/// The [`Coordinator`] of transactions.
+pub struct TransactionService {
+    pub node_id: BrokerId,
+    pub producer_ids: Arc<ProducerIds>,
+    pub couriers: Arc<Couriers>,
+    /// Markers for `__consumer_offsets` are written through the group coordinator.
+    pub groups: Arc<GroupRuntime>,
 }
 
-/// When [`Transactions::run`] comes by itself. To wake its thread for each transaction would cost
-/// as much as the transaction's markers.
+/// The work in progress on one shard, by transactional id.
 #[derive(Default)]
-struct Plan {
-    /// `None` while it runs, too.
-    next: Option<Instant>,
-    /// A transaction has ended since its last round.
+pub struct Pending {
+    markers: BTreeMap<Arc<str>, PendingMarkers>,
+    /// Responses of other brokers to WriteTxnMarkers that the timer task has not handled yet.
+    responses: Arc<Mutex<Vec<MarkerResponse>>>,
+    /// Requests that wait until the markers of an id are written.
+    waiting: BTreeMap<Arc<str>, Vec<Arc<Waiter>>>,
+    /// Whether an EndTxn request has ended a transaction since the timer task last ran.
     is_busy: bool,
 }
 
-type Ring = Box<dyn Fn() + Send + Sync>;
-
-/// The transaction coordinators of this broker.
-pub struct Transactions {
-    shards: Shards<Inner>,
-    news: Arc<ConnectionSignal>,
-    on_news: Arc<OnceLock<Ring>>,
-    /// What other brokers have said of markers.
-    answers: Arc<Mutex<Vec<Answered>>>,
-    plan: Mutex<Plan>,
-    time: SteadyClock,
-}
-
-impl Transactions {
-    pub fn new(clock: &dyn Clock) -> Transactions {
-        let on_news: Arc<OnceLock<Ring>> = Arc::default();
-        let ring = Arc::clone(&on_news);
-        Transactions {
-            shards: Shards::new(),
-            news: ConnectionSignal::new(move || {
-                if let Some(ring) = ring.get() {
-                    ring();
-                }
-            }),
-            on_news,
-            answers: Arc::new(Mutex::new(Vec::new())),
-            plan: Mutex::new(Plan::default()),
-            time: SteadyClock::new(clock),
-        }
-    }
-
-    /// `ring` is called when [`Transactions::run`] has something to do; it must not block.
-    pub fn on_news(&self, ring: impl Fn() + Send + Sync + 'static) {
-        let _ = self.on_news.set(Box::new(ring));
-    }
-
-    /// Sees to it that [`Transactions::run`] is called by then.
-    fn look_by(&self, at: Instant, has_ended: bool) {
-        let mut plan = self.plan.lock();
-        plan.is_busy |= has_ended;
-        if plan.next.is_none_or(|next| next > at) {
-            drop(plan);
-            self.news.raise();
-        }
-    }
-
-    /// Loads the coordinators of partitions that are led here from now on.
-    pub fn host(&self, broker: &Arc<Broker>, topic: &HostedTopic) {
-        let load = |partition: &Arc<Partition>| Inner::load(broker, partition);
-        if self.shards.host(broker, topic, load) {
-            self.news.raise();
-        }
-    }
-
-    fn load(&self, broker: &Broker, partition: &Arc<Partition>) -> Result<Inner, ReplayError> {
-        let mut machine = TransactionCoordinator::new();
-        let (_, end) = to_log_end(partition, None, &mut |entry| {
-            replay(partition, &mut machine, entry)
-        })?;
-        machine.finish_loading(self.time.ms(broker.clock.now()));
-        let endings = machine.endings().into_iter();
-        let endings = endings.filter_map(|id| {
-            let telling = Telling::new(machine.ending(&id)?, end);
-            Some((id, telling))
-        });
-        Ok(Inner {
-            endings: endings.collect(),
-            machine,
-            end,
-            open: true,
-            waiting: BTreeMap::new(),
-        })
-    }
-
-    /// The topic is deleted.
-    pub fn unhost(&self, topic: &str) {
-        self.shards.unhost(topic);
-    }
-
-    /// The coordinator of an id, when it is here.
-    pub fn of(&self, broker: &Broker, id: &str) -> Result<Arc<Shard>, ErrorCode> {
-        self.shards.of(id, broker.coordinators.are_loading())
-    }
-
-    /// Looks at every id of the coordinators here; some may still be loaded.
-    pub fn for_each(&self, mut look: impl FnMut(&str, &TransactionValue)) {
-        for shard in self.shards.all() {
-            let inner = shard.inner.lock();
-            inner.machine.list().for_each(|(id, value)| look(id, value));
-        }
-    }
-
-    /// What is known of an id.
-    pub fn describe(&self, broker: &Broker, id: &str) -> Result<TransactionValue, ErrorCode> {
-        let topics = &broker.metadata.image().topics;
-        if topics.by_name(TRANSACTIONS_TOPIC).is_none() {
-            return Err(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND);
-        }
-        let shard = self.of(broker, id)?;
-        let inner = shard.inner.lock();
-        let known = inner.machine.describe(id).cloned();
-        known.ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)
-    }
-
-    pub fn now_ms(&self, now: Instant) -> i64 {
-        self.time.ms(now)
-    }
-
-    /// Runs one command on a locked shard's machine; answers wait for what it writes.
-    fn turn<T>(
-        &self,
-        broker: &Broker,
-        shard: &Shard,
-        inner: &mut Inner,
-        now: Instant,
-        command: impl FnOnce(&mut TransactionCoordinator, &mut Scene<'_>) -> T,
-    ) -> T {
-        let mut journal = LogJournal::new(broker, shard, now);
-        let result = self.in_scene(broker, &mut journal, now, |scene| {
-            command(&mut inner.machine, scene)
-        });
-        inner.end = journal.end().unwrap_or(inner.end);
-        result
-    }
-
-    fn in_scene<T>(
-        &self,
-        broker: &Broker,
-        journal: &mut LogJournal<'_>,
-        now: Instant,
-        act: impl FnOnce(&mut Scene<'_>) -> T,
-    ) -> T {
-        let config = broker.live_config();
-        act(&mut Scene {
-            now_ms: self.time.ms(now),
-            // Read under the lock: whoever has looked for open commits sees no earlier stamp later.
-            wall_ms: broker.clock.wall_ms(),
-            limits: TransactionLimits {
-                max_timeout_ms: config.transactions.max_timeout_ms,
-                id_expiration_ms: config.transactions.id_expiration_ms,
-            },
-            journal,
-            new_producer_id: &mut || broker.producer_ids.take(),
-        })
-    }
-}
-
-fn replay(partition: &Arc<Partition>, machine: &mut TransactionCoordinator, entry: Entry<'_>) {
-    let Entry::Record { key, value, .. } = entry else {
-        return;
-    };
-    match TransactionRecord::decode(key, value) {
-        Ok(Some(record)) => machine.replay(record),
-        Ok(None) => tracing::debug!(?partition, "passed over a record of another kind"),
-        Err(error) => {
-            tracing::warn!(?partition, %error, "a record of a transaction was passed over");
-        }
-    }
-}
-
-impl Hosted for Inner {
-    const TOPIC: &str = TRANSACTIONS_TOPIC;
-
-    fn close(&mut self) -> Box<dyn FnOnce()> {
-        self.open = false;
-        let waiting = std::mem::take(&mut self.waiting);
-        Box::new(move || waiting.values().flatten().for_each(|waiter| waiter.fire()))
-    }
-
-    fn load(broker: &Broker, partition: &Arc<Partition>) -> Option<Inner> {
-        let failed = |error| tracing::error!(?partition, %error, "transactions cannot be loaded");
-        let loaded = broker.transactions.load(broker, partition);
-        loaded.map_err(failed).ok()
-    }
-
-    fn wake_timers(broker: &Broker) {
-        broker.transactions.news.raise();
-    }
-}
-
-impl Inner {
+impl Pending {
     fn wait(&mut self, id: &Arc<str>, waiter: &Arc<Waiter>) {
         let waiting = self.waiting.entry(Arc::clone(id)).or_default();
         waiting.push(Arc::clone(waiter));
     }
+}
 
-    /// How a transaction ends is written down: its partitions are told once that is committed.
-    fn note_ending(&mut self, id: &str) -> bool {
-        let Some(ending) = self.machine.ending(id) else {
-            return false;
+impl Coordinator for TransactionService {
+    const TOPIC: &str = TRANSACTIONS_TOPIC;
+    const DEFERS_TIMERS: bool = false;
+
+    type Machine = TransactionCoordinator;
+    type Pending = Pending;
+    type Context<'a> = Scene<'a>;
+    type Effects = ();
+
+    fn replay(machine: &mut TransactionCoordinator, partition: &Partition, entry: Entry<'_>) {
+        let Entry::Record { key, value, .. } = entry else {
+            return;
         };
-        if self.endings.contains_key(id) {
-            return false;
+        match TransactionRecord::decode(key, value) {
+            Ok(Some(record)) => machine.replay(record),
+            Ok(None) => tracing::debug!(?partition, "skipped a record of unknown type"),
+            Err(error) => {
+                tracing::warn!(?partition, %error, "skipped an invalid transaction record");
+            }
         }
-        let telling = Telling::new(ending, self.end);
-        self.endings.insert(Arc::from(id), telling);
-        true
+    }
+
+    fn finish_loading(
+        runtime: &TransactionRuntime,
+        machine: &mut TransactionCoordinator,
+        end: Offset,
+        _elapsed: Duration,
+    ) -> Pending {
+        machine.finish_loading(runtime.now_ms(runtime.resources.clock.now()));
+        let markers = machine.endings().into_iter().filter_map(|id| {
+            let markers = PendingMarkers::new(machine.ending(&id)?, end);
+            Some((id, markers))
+        });
+        Pending {
+            markers: markers.collect(),
+            ..Pending::default()
+        }
+    }
+
+    fn key_count(machine: &TransactionCoordinator) -> usize {
+        machine.list().count()
+    }
+
+    fn on_unloaded(pending: Pending) {
+        let waiting = pending.waiting.values().flatten();
+        waiting.for_each(|waiter| waiter.fire());
+    }
+
+    fn run_command<T>(
+        operation: &mut Operation<'_, Self>,
+        writer: &mut LogWriter<'_>,
+        command: impl FnOnce(&mut TransactionCoordinator, &mut Scene<'_>) -> T,
+    ) -> T {
+        let runtime = operation.runtime;
+        let config = runtime.resources.config.get();
+        let mut scene = Scene {
+            now_ms: runtime.now_ms(operation.now),
+            // This is read under the lock, so that a caller of `committing` never sees a commit
+            // with an earlier timestamp afterwards.
+            wall_ms: runtime.resources.clock.wall_ms(),
+            limits: TransactionLimits {
+                max_timeout_ms: config.transactions.max_timeout_ms,
+                id_expiration_ms: config.transactions.id_expiration_ms,
+            },
+            writer,
+            new_producer_id: &mut || runtime.coordinator.producer_ids.take(),
+        };
+        command(&mut operation.state.machine, &mut scene)
+    }
+
+    fn next_deadline_ms(machine: &TransactionCoordinator) -> Option<i64> {
+        machine.next_deadline_ms()
+    }
+
+    fn on_deadline(operation: &mut Operation<'_, Self>) {
+        for id in operation.execute(|machine, scene| machine.tick(scene)) {
+            tracing::info!(%id, "a transaction was aborted because it was open for too long");
+            operation.add_pending_markers(&id);
+        }
+    }
+
+    fn poll(operation: &mut Operation<'_, Self>) {
+        operation.write_all_markers();
+    }
+}
+
+impl Record for TransactionRecord {
+    fn to_bytes(&self) -> (Bytes, Option<Bytes>) {
+        self.encode()
+    }
+}
+
+impl TransactionRuntime {
+    /// Visits every transactional id of the loaded shards.
+    pub fn for_each(&self, mut visit: impl FnMut(&str, &TransactionValue)) {
+        for shard in self.shards() {
+            let state = shard.lock();
+            state
+                .machine
+                .list()
+                .for_each(|(id, value)| visit(id, value));
+        }
+    }
+
+    pub fn describe(&self, id: &str) -> Result<TransactionValue, ErrorCode> {
+        let topics = &self.resources.metadata.image().topics;
+        if topics.by_name(TRANSACTIONS_TOPIC).is_none() {
+            return Err(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND);
+        }
+        let shard = self.shard_for(id)?;
+        let value = shard.lock().machine.describe(id).cloned();
+        value.ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)
+    }
+
+    /// Returns the committed transactions with records in `topic` whose markers are still pending,
+    /// or `None` if the shard of `partition` is not available here. Cuts of a topic wait for them.
+    pub(crate) fn committing(
+        &self,
+        partition: &Arc<Partition>,
+        topic: &str,
+    ) -> Option<Vec<Commit>> {
+        let shard = self
+            .shard_on(partition)
+            .filter(|shard| shard.is_responsive())?;
+        let state = shard.lock();
+        let ids = state.pending.markers.keys();
+        let commits = ids
+            .filter_map(|id| state.machine.ending(id))
+            .filter(|ending| ending.committed && ending.partitions.iter().any(|one| one.0 == topic))
+            .map(|ending| Commit {
+                producer_id: ending.producer.id.0,
+                epoch: ending.producer.epoch,
+                stamp_ms: ending.stamp_ms,
+            });
+        state.is_active.then(|| commits.collect())
     }
 }

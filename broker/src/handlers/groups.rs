@@ -22,10 +22,14 @@ use ottla_coordinator::command::{Client, MemberRef};
 use ottla_coordinator::{GroupCoordinator, Turn};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{GroupId, StrBytes};
+use ottla_protocol::types::Offset;
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::{Shard, Turned};
+use crate::coordinators::groups::GroupShard;
+use crate::coordinators::runtime::CoordinatorResult;
+use crate::coordinators::runtime::commit::await_commits;
+use crate::reply::Reply;
 
 /// READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS, as a bit field.
 pub(super) const ALL_GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
@@ -66,14 +70,30 @@ pub(super) fn serves_consumer_groups(groups: &Groups<'_>) -> bool {
     groups.config.consumer_groups && groups.metadata.image().features.level(GROUP_VERSION) > 0
 }
 
-/// Runs a command on the coordinator of `group`, which is given back beside the result.
-pub(super) fn turn<T>(
+/// Runs a command on the shard of `group`, and returns the shard with the result.
+pub(super) fn write<T>(
+    groups: &Groups<'_>,
     ctx: &RequestContext<'_>,
     group: &str,
     command: impl FnOnce(&mut GroupCoordinator, &mut Turn<'_>) -> T,
-) -> Result<(Arc<Shard>, Turned<T>), ErrorCode> {
-    let coordinators = &ctx.broker.coordinators;
-    let shard = coordinators.of(group)?;
-    let turned = coordinators.turn(ctx.broker, &shard, ctx.now, command);
-    Ok((shard, turned))
+) -> Result<(Arc<GroupShard>, CoordinatorResult<T>), ErrorCode> {
+    let shard = groups.coordinator.shard_for(group)?;
+    let written = groups.coordinator.write(&shard, ctx.now, command);
+    Ok((shard, written))
+}
+
+/// The shards that a response depends on, each with the offset that must be committed first.
+pub(super) type Ends = Vec<(Arc<GroupShard>, Offset)>;
+
+/// Responds with `value` when all `ends` are committed. If one fails, `lost` builds the response.
+pub(super) fn when_committed<T: Send + 'static>(
+    ctx: &RequestContext<'_>,
+    ends: Ends,
+    value: T,
+    lost: impl FnOnce(T, ErrorCode) -> T + Send + 'static,
+) -> Reply<T> {
+    let ends = ends.into_iter();
+    let promises = ends.map(|(shard, end)| (Arc::clone(&shard.partition), shard.promise(end)));
+    let lost = |value, _| lost(value, ErrorCode::NOT_COORDINATOR);
+    await_commits(ctx.signal, ctx.now, promises.collect(), value, lost)
 }

@@ -252,7 +252,7 @@ impl TestBroker {
             // The end of a transaction takes a few steps.
             for _ in 0..4 {
                 while self.broker.replicas.flush.run_one() {}
-                self.broker.transactions.run(&self.broker, self.now);
+                self.broker.coordinators.transactions.run_timers(self.now);
             }
             assert!(parked.waiter().fired(), "the request waits for something");
             if let Some(answer) = parked.resume(self.now) {

@@ -73,18 +73,18 @@ enum Described {
 
 /// `None`: there is no such group. An error: its coordinator is not here.
 fn look(broker: &Broker, group: &str) -> Result<Option<Look>, ErrorCode> {
-    let shard = broker.coordinators.of(group)?;
+    let shard = broker.coordinators.groups.shard_for(group)?;
     let asked = FetchOffsets {
         group: group.to_owned(),
         member_epoch: -1,
         ..FetchOffsets::default()
     };
-    let coordinators = &broker.coordinators;
-    let fetched = coordinators.fetch_offsets(broker, &shard, &asked).result;
+    let coordinators = &broker.coordinators.groups;
+    let fetched = coordinators.fetch_offsets(&shard, &asked).result;
     let classic = coordinators.read(&shard, |machine| machine.describe(group));
     let described = match classic.result {
         Ok(classic) => Described::Classic(classic),
-        Err(_) => match coordinators.describe_consumer(broker, &shard, group).result {
+        Err(_) => match coordinators.describe_consumer(&shard, group).result {
             Ok(consumer) => Described::Consumer(consumer),
             Err(_) => return Ok(None),
         },
@@ -141,10 +141,11 @@ fn consumer_member(member: DescribedConsumerMember) -> Member {
 pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
     let mut sample = GroupsSample::default();
     let mut names = Vec::new();
-    let shards = broker.coordinators.all();
-    for shard in shards.into_iter().filter(|shard| shard.answers()) {
+    let shards = broker.coordinators.groups.shards();
+    for shard in shards.into_iter().filter(|shard| shard.is_responsive()) {
         let listed = broker
             .coordinators
+            .groups
             .read(&shard, |machine| machine.list(&ListFilter::default()));
         for group in listed.result {
             let counted = (group.group_type, group.state);

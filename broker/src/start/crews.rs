@@ -261,43 +261,26 @@ impl Crews {
 
     /// Nobody waits for it: it works for the next start.
     fn images(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
-        let bell = self.images.bell();
-        broker.coordinators.on_image_change(move || bell.ring());
-        let broker = Arc::clone(broker);
-        let work = move || {
-            let now = broker.clock.now();
-            let next = broker.coordinators.apply_images(&broker, now);
-            Some(next.unwrap_or(now + LONG))
-        };
-        self.images.add("images", work).map_err(StartError::Threads)
+        let task = broker.coordinators.groups.state_store_task();
+        self.images
+            .add_task("images", task)
+            .map_err(StartError::Threads)
     }
 
     /// The clock of the groups: sessions, rebalances, offsets that expire.
     pub(super) fn groups(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
         self.transactions(broker)?;
-        let bell = self.groups.bell();
-        broker.coordinators.on_alarm(move || bell.ring());
-        let broker = Arc::clone(broker);
-        let work = move || {
-            let now = broker.clock.now();
-            let next = broker.coordinators.tick(&broker, now);
-            Some(next.unwrap_or(now + LONG))
-        };
-        self.groups.add("groups", work).map_err(StartError::Threads)
+        let task = broker.coordinators.groups.timer_task();
+        self.groups
+            .add_task("groups", task)
+            .map_err(StartError::Threads)
     }
 
     /// Tells partitions how transactions ended, and ends those that are open for too long.
     fn transactions(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
-        let bell = self.transactions.bell();
-        broker.transactions.on_news(move || bell.ring());
-        let broker = Arc::clone(broker);
-        let work = move || {
-            let now = broker.clock.now();
-            let next = broker.transactions.run(&broker, now);
-            Some(next.unwrap_or(now + LONG))
-        };
+        let task = broker.coordinators.transactions.timer_task();
         self.transactions
-            .add("transactions", work)
+            .add_task("transactions", task)
             .map_err(StartError::Threads)
     }
 

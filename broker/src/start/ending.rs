@@ -30,7 +30,7 @@ pub(super) fn close(broker: &Arc<Broker>, limit: Duration) -> Result<(), StopErr
     let until = broker.clock.now() + limit;
     let owned = Arc::clone(broker);
     let images = move || {
-        owned.coordinators.finish_images(&owned);
+        owned.coordinators.groups.close_state_store();
         owned.states.close();
     };
     if within(until, "end-images", images).is_none() {

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ottla_replica::clock::{Clock as _, RealClock};
-use ottla_replica::task::Notifier;
+use ottla_replica::task::{Executor, Notifier, Task};
 
 /// Nothing here needs deep stacks; untouched pages cost nothing anyway.
 const STACK_BYTES: usize = 512 * 1024;
@@ -95,6 +95,22 @@ pub(super) fn within<T: Send + 'static>(
     }
 }
 
+struct ThreadExecutor(Arc<AtomicBool>);
+
+impl Executor for ThreadExecutor {
+    fn now(&self) -> Instant {
+        RealClock.now()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+
+    fn sleep(&self, duration: Duration) -> bool {
+        pause(duration, || self.is_stopping())
+    }
+}
+
 /// Threads that share a bell and end together.
 pub(super) struct Crew {
     bell: Arc<Bell>,
@@ -139,6 +155,16 @@ impl Crew {
         })?;
         self.threads.push(thread);
         Ok(())
+    }
+
+    /// Runs `task` as the only thread of this crew.
+    pub(super) fn add_task(&mut self, name: &str, mut task: Box<dyn Task>) -> io::Result<()> {
+        self.bell = Arc::new(Bell(task.notifier().unwrap_or_default()));
+        let executor = ThreadExecutor(Arc::clone(&self.stop));
+        self.add(name, move || {
+            let next = task.run(&executor);
+            Some(next.unwrap_or_else(|| executor.now() + LONG))
+        })
     }
 
     /// No thread begins anything new.

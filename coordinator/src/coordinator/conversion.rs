@@ -25,7 +25,7 @@ impl GroupCoordinator {
         if records.is_empty() {
             return Ok(());
         }
-        turn.journal.append(records).map_err(|error| error.0)?;
+        turn.writer.append(records)?;
         if let Some(mut classic) = self.groups.remove(id) {
             let had_members = !classic.is_empty();
             classic.abandon(&mut At {

@@ -33,8 +33,7 @@ impl GroupCoordinator {
             if records.is_empty() {
                 return Ok(());
             }
-            let appended = turn.journal.append_in(producer, records);
-            appended.map_err(|error| error.0)?;
+            turn.writer.append_in(producer, records)?;
             for record in records {
                 machine.replay_in(producer.id, record);
             }

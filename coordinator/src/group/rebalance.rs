@@ -174,7 +174,7 @@ impl Group {
         self.state_since_ms = at.now_ms();
         // If it cannot be written, a restart finds the last generation, whose members are silent
         // and are removed again; and it is tried again when offsets are looked at for their age.
-        let _ = self.append(at.turn.journal, at.turn.now_ms, &BTreeMap::new());
+        let _ = self.append(at.turn.writer, at.turn.now_ms, &BTreeMap::new());
     }
 
     fn begin_sync_phase(&mut self, at: &mut At<'_, '_>) {

@@ -163,11 +163,11 @@ impl Group {
             led,
             before,
         } = resumed;
-        if let Err(error) = self.append(at.turn.journal, at.turn.now_ms, &BTreeMap::new()) {
+        if let Err(error) = self.append(at.turn.writer, at.turn.now_ms, &BTreeMap::new()) {
             self.swap_terms(new_id, before);
             self.rename(new_id, old_id);
             self.hear_of(at, old_id);
-            let reply = JoinReply::error(error.0, "");
+            let reply = JoinReply::error(error, "");
             return at.turn.answer(token, Answer::Join(reply));
         }
         self.state_since_ms = at.now_ms();

@@ -56,8 +56,8 @@ impl Group {
         for member_id in self.members.keys() {
             assignments.entry(member_id.clone()).or_default();
         }
-        if let Err(error) = self.append(at.turn.journal, at.turn.now_ms, &assignments) {
-            self.refuse_waiting_syncs(at, error.0);
+        if let Err(error) = self.append(at.turn.writer, at.turn.now_ms, &assignments) {
+            self.refuse_waiting_syncs(at, error);
             return self.rebalance(
                 at,
                 RebalanceCause::AssignmentLost,

@@ -10,12 +10,13 @@ struct Log {
     fails: bool,
 }
 
-impl TransactionJournal for Log {
-    fn append(&mut self, record: &TransactionRecord) -> Result<(), ErrorCode> {
+impl PartitionWriter<TransactionRecord> for Log {
+    fn append(&mut self, records: &[TransactionRecord]) -> Result<(), ErrorCode> {
         if self.fails {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
-        self.records.push(record.encode());
+        self.records
+            .extend(records.iter().map(TransactionRecord::encode));
         Ok(())
     }
 }
@@ -62,7 +63,7 @@ impl Story {
                 max_timeout_ms: 900_000,
                 id_expiration_ms: 7 * 24 * 3_600_000,
             },
-            journal: &mut self.log,
+            writer: &mut self.log,
             new_producer_id: &mut new_producer_id,
         };
         let result = command(&mut self.machine, &mut scene);

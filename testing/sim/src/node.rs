@@ -153,9 +153,9 @@ impl Node {
     pub(crate) fn tick(&mut self) {
         let now = self.broker.clock.now();
         self.broker.replicas.flush.ring_timers(now);
-        self.broker.coordinators.tick(&self.broker, now);
-        self.broker.transactions.run(&self.broker, now);
-        self.broker.coordinators.apply_images(&self.broker, now);
+        self.broker.coordinators.groups.run_timers(now);
+        self.broker.coordinators.transactions.run_timers(now);
+        self.broker.coordinators.groups.update_state_store(now);
         if now >= self.next_housekeeping {
             self.next_housekeeping = self.housekeeper.run(&At(now)).unwrap_or(now);
         }
@@ -167,7 +167,7 @@ impl Node {
         while let Some(job) = self.broker.replicas.flush.take() {
             self.broker.replicas.flush.run(job);
         }
-        self.broker.coordinators.finish_images(&self.broker);
+        self.broker.coordinators.groups.close_state_store();
         let partitions = self.broker.replicas.partitions.all();
         let failed = partitions
             .iter()

@@ -456,7 +456,8 @@ impl World {
         if let Some(partition) = node
             .broker
             .coordinators
-            .unlike_their_logs(&node.broker)
+            .groups
+            .diverged_partitions()
             .first()
         {
             let what = format!("the groups of partition {partition} are not what its log says");

@@ -4,7 +4,7 @@ use ottla_protocol::types::{Offset, TopicId};
 
 use super::*;
 
-fn log_end(shard: &crate::coordinators::Shard) -> Offset {
+fn log_end(shard: &crate::coordinators::groups::GroupShard) -> Offset {
     shard.partition.marks().unwrap().log_end_offset
 }
 
@@ -15,10 +15,10 @@ fn a_timer_that_was_queued_before_the_coordinator_closed_does_not_run() {
     test.call(3, FindCoordinatorRequest::default().with_key(text("g")));
     stable(&test);
     let broker = &test.broker;
-    let shard = broker.coordinators.of("g").unwrap();
+    let shard = broker.coordinators.groups.shard_for("g").unwrap();
     let before = log_end(&shard);
     let session_is_over = broker.clock.now() + Duration::from_secs(60);
-    broker.coordinators.tick(broker, session_is_over);
+    broker.coordinators.groups.run_timers(session_is_over);
     reload(&test);
     while broker.replicas.flush.run_one() {}
     assert_eq!(log_end(&shard), before);
@@ -29,13 +29,14 @@ fn a_coordinator_of_an_earlier_leader_epoch_cannot_write() {
     let test = broker();
     assert_eq!(committed(&test, commit(&text(""), -1, "orders", 42)), 0);
     let broker = &test.broker;
-    let earlier = broker.coordinators.of("g").unwrap();
+    let earlier = broker.coordinators.groups.shard_for("g").unwrap();
     test.bump_leader_epochs();
     let before = log_end(&earlier);
     let deleted = [("orders".to_owned(), TopicId(test.topic_id("orders")))];
     broker
         .coordinators
-        .turn(broker, &earlier, test.now, |machine, turn| {
+        .groups
+        .write(&earlier, test.now, |machine, turn| {
             machine.topics_deleted(turn, &deleted);
         });
     assert_eq!(log_end(&earlier), before);

@@ -4,16 +4,16 @@ use ottla_coordinator::records::GroupRecord;
 use ottla_coordinator::transactions::TransactionRecord;
 
 use super::*;
-use crate::coordinators::transactions::command::{Until, carry_out};
+use crate::coordinators::transactions::command::Until;
 use crate::panics::catch;
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 
 /// A command that forgets the offset of group `g` without writing that down, and panics.
 fn panic_in_group_command(test: &TestBroker) {
     let (broker, now) = (&test.broker, test.now);
-    let shard = broker.coordinators.of("g").unwrap();
+    let shard = broker.coordinators.groups.shard_for("g").unwrap();
     let ended = catch(|| {
-        broker.coordinators.turn(broker, &shard, now, |machine, _| {
+        broker.coordinators.groups.write(&shard, now, |machine, _| {
             machine.replay(&GroupRecord::Offset {
                 group: "g".to_owned(),
                 topic: "orders".to_owned(),
@@ -48,7 +48,7 @@ fn a_join_that_waited_when_a_command_panicked_is_told_to_find_its_coordinator_ag
     };
     panic_in_group_command(&test);
     let broker = &test.broker;
-    broker.coordinators.tick(broker, broker.clock.now());
+    broker.coordinators.groups.run_timers(broker.clock.now());
     let answer = test.resume::<JoinGroupRequest>(9, &mut *waiting);
     assert_eq!(answer.map(|answer| answer.error_code), Some(16));
 }
@@ -83,13 +83,19 @@ fn transactions_are_loaded_again_after_a_command_panicked() {
     };
     let (_, producer_id, epoch) = init();
     let waiter = Waiter::new(&ConnectionSignal::new(|| {}));
-    let asked = ("tx".into(), Until::Committed);
+    let transactions = &test.broker.coordinators.transactions;
     let ended = catch(|| {
-        carry_out::<(), _>(&test.broker, &waiter, test.now, asked, |machine, _| {
-            let (id, value) = ("tx".into(), None);
-            machine.replay(TransactionRecord { id, value });
-            panic!("injected");
-        })
+        transactions.submit::<(), _>(
+            &waiter,
+            test.now,
+            "tx".into(),
+            Until::Committed,
+            |machine, _| {
+                let (id, value) = ("tx".into(), None);
+                machine.replay(TransactionRecord { id, value });
+                panic!("injected");
+            },
+        )
     });
     assert!(ended.is_none());
     assert_eq!(init(), (0, producer_id, epoch + 1));

@@ -1,9 +1,9 @@
-//! One command of a transactional client, from its first attempt to its answer.
+//! One command of a transactional client, from its first attempt to its response.
 //!
-//! While the partitions of the last transaction are still being told how it ended, the next command
-//! waits instead of being refused: clients would only ask again, and later than necessary. It is
-//! answered when what it wrote is committed; a command that ends a transaction a moment later, when
-//! its partitions know, so that whoever reads after a commit finds its records.
+//! While the markers of the previous transaction are pending, the next command waits instead of
+//! failing, because the client would only retry, and later than necessary. A command is answered
+//! when its records are committed. EndTxn also waits for its markers, so that a consumer that reads
+//! after the commit finds the records.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,127 +12,126 @@ use ottla_coordinator::TransactionCoordinator;
 use ottla_coordinator::transactions::Scene;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
-use ottla_replica::purgatory::{LOOK_AGAIN, ProduceWait, Waiter};
+use ottla_replica::purgatory::{LOOK_AGAIN, Waiter};
 
-use super::Shard;
-use super::endings::SOON;
-use crate::broker::Broker;
+use super::markers::BUSY_INTERVAL;
+use super::{TransactionRuntime, TransactionShard};
+use crate::coordinators::runtime::commit::poll_commit;
 use crate::reply::{Parked, Reply};
 
-/// How long a command waits for others; then its client is told to ask again.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a command waits for pending markers.
+const MARKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// When a command is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
     Committed,
-    /// The partitions of the transaction know how it ended, or take long.
-    Told,
+    /// The transaction's markers are committed too, or the wait for them has timed out.
+    MarkersWritten,
 }
 
-/// Carries out a command on the coordinator of `id`, which is here.
-pub fn carry_out<T, F>(
-    broker: &Arc<Broker>,
-    waiter: &Arc<Waiter>,
-    now: Instant,
-    (id, until): (Arc<str>, Until),
-    command: F,
-) -> Reply<Result<T, ErrorCode>>
-where
-    T: Send + 'static,
-    F: FnMut(&mut TransactionCoordinator, &mut Scene<'_>) -> Result<T, ErrorCode> + Send + 'static,
-{
-    let mut running = Command {
-        broker: Arc::clone(broker),
-        id,
-        until,
-        command,
-        stage: Stage::Begins,
-        waiter: Arc::clone(waiter),
-        give_up_at: now + PATIENCE,
-        look_again: None,
-    };
-    match running.resume(now) {
-        Some(answer) => Reply::Now(answer),
-        None => Reply::Parked(Box::new(running)),
+impl TransactionRuntime {
+    /// Runs `command` on the shard of the transactional id `id`, which must be on this broker.
+    pub fn submit<T, F>(
+        self: &Arc<Self>,
+        waiter: &Arc<Waiter>,
+        now: Instant,
+        id: Arc<str>,
+        until: Until,
+        command: F,
+    ) -> Reply<Result<T, ErrorCode>>
+    where
+        T: Send + 'static,
+        F: FnMut(&mut TransactionCoordinator, &mut Scene<'_>) -> Result<T, ErrorCode>,
+        F: Send + 'static,
+    {
+        let mut running = Command {
+            runtime: Arc::clone(self),
+            id,
+            until,
+            command,
+            stage: Stage::NotRun,
+            waiter: Arc::clone(waiter),
+            give_up_at: now + MARKER_TIMEOUT,
+            poll_at: None,
+        };
+        match running.resume(now) {
+            Some(response) => Reply::Now(response),
+            None => Reply::Parked(Box::new(running)),
+        }
     }
 }
 
 enum Stage<T> {
-    Begins,
-    /// It counts when the shard is committed up to there.
-    Written(Arc<Shard>, Offset, Result<T, ErrorCode>),
-    Telling(Arc<Shard>, Result<T, ErrorCode>),
+    NotRun,
+    /// The result waits until the shard is committed up to the offset.
+    Written(Arc<TransactionShard>, Offset, Result<T, ErrorCode>),
+    WritingMarkers(Arc<TransactionShard>, Result<T, ErrorCode>),
     Answered,
 }
 
 struct Command<T, F> {
-    broker: Arc<Broker>,
+    runtime: Arc<TransactionRuntime>,
     id: Arc<str>,
     until: Until,
     command: F,
     stage: Stage<T>,
     waiter: Arc<Waiter>,
     give_up_at: Instant,
-    /// A partition may not know that it is waited for.
-    look_again: Option<Instant>,
+    /// When to check the commit again, in case the partition does not fire the waiter.
+    poll_at: Option<Instant>,
 }
 
 impl<T, F> Command<T, F>
 where
     F: FnMut(&mut TransactionCoordinator, &mut Scene<'_>) -> Result<T, ErrorCode>,
 {
-    /// `Begins` again: the last transaction of the id has to end first.
-    fn begin(&mut self, now: Instant) -> Result<Stage<T>, ErrorCode> {
-        let transactions = &self.broker.transactions;
-        let shard = transactions.of(&self.broker, &self.id)?;
-        let mut inner = shard.inner.lock();
-        if !inner.open {
-            return Err(ErrorCode::NOT_COORDINATOR);
-        }
-        let result = transactions.turn(&self.broker, &shard, &mut inner, now, &mut self.command);
-        if inner.note_ending(&self.id) {
-            match self.until {
-                // This command tells the partitions, unless its client goes away.
-                Until::Told => transactions.look_by(now + SOON, true),
-                Until::Committed => transactions.news.raise(),
+    /// Returns `NotRun` if the previous transaction of the id must complete first.
+    fn run(&mut self, now: Instant) -> Result<Stage<T>, ErrorCode> {
+        let runtime = &self.runtime;
+        let shard = runtime.shard_for(&self.id)?;
+        let written = runtime.with_shard(&shard, now, |operation| {
+            if !operation.state.is_active {
+                return Err(ErrorCode::NOT_COORDINATOR);
             }
-        } else if let Some(at_ms) = inner.machine.next_deadline_ms() {
-            transactions.look_by(transactions.time.instant(at_ms), false);
-        }
-        let is_held_up = matches!(result, Err(ErrorCode::CONCURRENT_TRANSACTIONS));
-        if is_held_up && now < self.give_up_at {
-            inner.wait(&self.id, &self.waiter);
-            return Ok(Stage::Begins);
-        }
-        let end = inner.end;
-        drop(inner);
-        Ok(Stage::Written(shard, end, result))
+            let result = operation.execute(&mut self.command);
+            if operation.add_pending_markers(&self.id) {
+                match self.until {
+                    // This command writes the markers itself, unless its client disconnects.
+                    Until::MarkersWritten => {
+                        operation.state.pending.is_busy = true;
+                        runtime.timer.schedule(now + BUSY_INTERVAL);
+                    }
+                    Until::Committed => runtime.timer.wake(),
+                }
+            }
+            if matches!(result, Err(ErrorCode::CONCURRENT_TRANSACTIONS)) && now < self.give_up_at {
+                operation.state.pending.wait(&self.id, &self.waiter);
+                return Ok(None);
+            }
+            Ok(Some(result))
+        });
+        Ok(match written.result? {
+            Some(result) => Stage::Written(shard, written.end, result),
+            None => Stage::NotRun,
+        })
     }
 
-    /// Tells the partitions that can be told now; whether others are left.
-    fn is_telling(&self, shard: &Shard, now: Instant) -> bool {
-        let mut inner = shard.inner.lock();
-        if inner.open {
-            let transactions = &self.broker.transactions;
-            transactions.tell_now(&self.broker, (shard, &mut inner), &self.id, now);
-        }
-        let waits = inner.open && now < self.give_up_at && inner.endings.contains_key(&self.id);
-        if waits {
-            inner.wait(&self.id, &self.waiter);
-        }
-        waits
-    }
-
-    fn is_written(&mut self, shard: &Shard, end: Offset, now: Instant) -> Result<bool, ErrorCode> {
-        let promise = shard.promise(end);
-        let is_kept = || shard.partition.is_kept(promise);
-        let wait = ProduceWait::new(Arc::clone(&self.waiter));
-        if matches!(is_kept(), Ok(false)) && shard.partition.watch_promise(promise, &wait) {
-            self.look_again = Some(now + LOOK_AGAIN);
-            return Ok(false);
-        }
-        is_kept().map_err(|_| ErrorCode::NOT_COORDINATOR)
+    /// Writes the markers that can be written now, and returns whether to wait for others.
+    fn write_markers(&self, shard: &TransactionShard, now: Instant) -> bool {
+        let written = self.runtime.with_shard(shard, now, |operation| {
+            if !operation.state.is_active {
+                return false;
+            }
+            operation.write_markers(&self.id);
+            let pending = &mut operation.state.pending;
+            let must_wait = now < self.give_up_at && pending.markers.contains_key(&self.id);
+            if must_wait {
+                pending.wait(&self.id, &self.waiter);
+            }
+            must_wait
+        });
+        written.result
     }
 }
 
@@ -147,7 +146,7 @@ where
 
     fn deadline(&self) -> Option<Instant> {
         match self.stage {
-            Stage::Written(..) => self.look_again,
+            Stage::Written(..) => self.poll_at,
             _ => Some(self.give_up_at),
         }
     }
@@ -156,30 +155,34 @@ where
         self.waiter.rearm();
         loop {
             match std::mem::replace(&mut self.stage, Stage::Answered) {
-                Stage::Begins => match self.begin(now) {
-                    Ok(Stage::Begins) => {
-                        self.stage = Stage::Begins;
+                Stage::NotRun => match self.run(now) {
+                    Ok(Stage::NotRun) => {
+                        self.stage = Stage::NotRun;
                         return None;
                     }
                     Ok(next) => self.stage = next,
                     Err(error) => return Some(Err(error)),
                 },
-                Stage::Written(shard, end, result) => match self.is_written(&shard, end, now) {
-                    Ok(true) if result.is_ok() && self.until == Until::Told => {
-                        self.stage = Stage::Telling(shard, result);
+                Stage::Written(shard, end, result) => {
+                    let waiter = || Arc::clone(&self.waiter);
+                    match poll_commit(&shard.partition, shard.promise(end), waiter) {
+                        Ok(true) if result.is_ok() && self.until == Until::MarkersWritten => {
+                            self.stage = Stage::WritingMarkers(shard, result);
+                        }
+                        Ok(true) => return Some(result),
+                        Ok(false) => {
+                            self.poll_at = Some(now + LOOK_AGAIN);
+                            self.stage = Stage::Written(shard, end, result);
+                            return None;
+                        }
+                        Err(_) => return Some(Err(ErrorCode::NOT_COORDINATOR)),
                     }
-                    Ok(true) => return Some(result),
-                    Ok(false) => {
-                        self.stage = Stage::Written(shard, end, result);
-                        return None;
-                    }
-                    Err(error) => return Some(Err(error)),
-                },
-                Stage::Telling(shard, result) => {
-                    if !self.is_telling(&shard, now) {
+                }
+                Stage::WritingMarkers(shard, result) => {
+                    if !self.write_markers(&shard, now) {
                         return Some(result);
                     }
-                    self.stage = Stage::Telling(shard, result);
+                    self.stage = Stage::WritingMarkers(shard, result);
                     return None;
                 }
                 Stage::Answered => return None,

@@ -21,7 +21,9 @@ use ottla_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use ottla_protocol::messages::write_txn_markers_response::WritableTxnMarkerResult;
-use ottla_protocol::messages::{ProducerId as WireProducerId, TransactionalId};
+use ottla_protocol::messages::{
+    ProducerId as WireProducerId, StrBytes, TopicName, TransactionalId,
+};
 use ottla_protocol::private_tags::{NUMBER_TAG, OWN_EPOCH_TAG, STAMP_TAG};
 use ottla_protocol::types::{BrokerId, ProducerId};
 use ottla_replica::partition::{Epochs, Partition, Promise};
@@ -29,14 +31,12 @@ use ottla_replica::purgatory::Waiter;
 use ottla_storage::log::Marker;
 use parking_lot::Mutex;
 
-use super::command::{Until, carry_out};
-use crate::broker::Broker;
-use crate::coordinators::journal::arrange;
-use crate::coordinators::log_of;
+use super::TransactionRuntime;
+use super::command::Until;
+use crate::coordinators::runtime::{coordinator_for, schedule_disk_work};
 use crate::couriers::Errand;
 use crate::errors::ToErrorCode;
-use crate::handlers::wire::{text, wire_name};
-use crate::reply::{Parked, Reply};
+use crate::reply::Reply;
 
 /// How long another broker may take to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -50,58 +50,88 @@ pub struct Joining {
     pub partitions: Partitions,
 }
 
-/// Has the coordinator say that these partitions belong to the producer's open transaction.
-pub fn join(
-    broker: &Arc<Broker>,
-    waiter: &Arc<Waiter>,
-    now: Instant,
-    joining: Joining,
-) -> Reply<Result<(), ErrorCode>> {
-    let id = joining.transactional_id.clone();
-    let log = log_of(&broker.metadata.image(), TRANSACTIONS_TOPIC, &id);
-    let coordinator = match log {
-        // Nobody has begun with any id.
-        None => return Reply::Now(Err(ErrorCode::TRANSACTION_ABORTABLE)),
-        Some((_, BrokerId::NONE)) => {
-            return Reply::Now(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
-        }
-        Some((_, coordinator)) => coordinator,
-    };
-    if coordinator != broker.node_id {
-        let answer = Arc::new(Mutex::new(None));
-        let (filled, bell) = (Arc::clone(&answer), Arc::clone(waiter));
-        let done = move |result: Result<AddPartitionsToTxnResult, ErrorCode>| {
-            *filled.lock() = Some(result.and_then(|result| first_error(&result)));
-            bell.fire();
-        };
-        let errand = Errand::Join(joining.wire(), Box::new(done));
-        broker.couriers.send(coordinator, errand);
-        return Reply::Parked(Box::new(Elsewhere {
-            answer,
-            waiter: Arc::clone(waiter),
-            give_up_at: now + PATIENCE,
-        }));
-    }
-    let Joining {
-        producer,
-        generation,
-        partitions,
-        ..
-    } = joining;
-    let named = (Arc::<str>::from(id), Until::Committed);
-    let id = Arc::clone(&named.0);
-    carry_out(
-        broker,
-        waiter,
-        now,
-        named,
-        move |machine, scene| match generation {
-            Generation::Explicit => machine.verify(&id, producer, &partitions),
-            Generation::Implicit => {
-                machine.add_partitions(scene, &id, producer, (generation, &partitions))
+impl TransactionRuntime {
+    /// Asks the coordinator, on any broker, to add the partitions to the producer's transaction, or
+    /// to verify that they are part of it.
+    pub fn add_or_verify(
+        self: &Arc<Self>,
+        waiter: &Arc<Waiter>,
+        now: Instant,
+        joining: Joining,
+    ) -> Reply<Result<(), ErrorCode>> {
+        let id = &joining.transactional_id;
+        let found = coordinator_for(&self.resources.metadata.image(), TRANSACTIONS_TOPIC, id);
+        let coordinator = match found {
+            // Without the topic, no producer has been initialised.
+            None => return Reply::Now(Err(ErrorCode::TRANSACTION_ABORTABLE)),
+            Some((_, BrokerId::NONE)) => {
+                return Reply::Now(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
             }
-        },
-    )
+            Some((_, coordinator)) => coordinator,
+        };
+        if coordinator != self.coordinator.node_id {
+            let response = Arc::new(Mutex::new(None));
+            let slot = Arc::clone(&response);
+            let request = Arc::clone(waiter);
+            let on_response = move |result: Result<AddPartitionsToTxnResult, ErrorCode>| {
+                *slot.lock() = Some(result.and_then(|result| first_error(&result)));
+                request.fire();
+            };
+            let errand = Errand::Join(joining.wire(), Box::new(on_response));
+            self.coordinator.couriers.send(coordinator, errand);
+            return Reply::when(Arc::clone(waiter), now + PATIENCE, move |is_late| {
+                let timed_out = is_late.then_some(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+                response.lock().take().or(timed_out)
+            });
+        }
+        let Joining {
+            transactional_id,
+            producer,
+            generation,
+            partitions,
+        } = joining;
+        let id = Arc::<str>::from(transactional_id);
+        self.submit(
+            waiter,
+            now,
+            Arc::clone(&id),
+            Until::Committed,
+            move |machine, scene| match generation {
+                Generation::Explicit => machine.verify(&id, producer, &partitions),
+                Generation::Implicit => {
+                    machine.add_partitions(scene, &id, producer, (generation, &partitions))
+                }
+            },
+        )
+    }
+
+    /// Appends a transaction marker to a partition that this broker leads. Returns the condition
+    /// under which the marker is committed.
+    pub fn append_marker(
+        &self,
+        topic: &str,
+        index: i32,
+        marker: &Marker,
+        epochs: Epochs,
+        times: (Instant, i64),
+    ) -> Result<(Arc<Partition>, Promise), ErrorCode> {
+        let hosted = self.resources.partitions.topic(topic);
+        let partition = hosted
+            .as_ref()
+            .and_then(|hosted| hosted.partitions.get(usize::try_from(index).ok()?)?.clone());
+        let partition = partition.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let ended = if topic == OFFSETS_TOPIC {
+            let groups = &self.coordinator.groups;
+            groups.end_transaction(&partition, marker, epochs, times)
+        } else {
+            partition.end_transaction(marker, epochs, times)
+        };
+        let (appended, promise) = ended.map_err(|error| error.error_code())?;
+        if let Some(appended) = appended {
+            schedule_disk_work(&self.resources.flush, &partition, appended);
+        }
+        Ok((partition, promise))
+    }
 }
 
 /// What a client of Produce is told when its transaction may not go on there.
@@ -122,7 +152,7 @@ impl Joining {
     fn wire(&self) -> AddPartitionsToTxnTransaction {
         let topics = self.partitions.0.iter().map(|(topic, partitions)| {
             AddPartitionsToTxnTopic::default()
-                .with_name(wire_name(topic))
+                .with_name(TopicName(text(topic)))
                 .with_partitions(partitions.iter().copied().collect())
         });
         AddPartitionsToTxnTransaction::default()
@@ -143,55 +173,8 @@ fn first_error(result: &AddPartitionsToTxnResult) -> Result<(), ErrorCode> {
     codes.find(|code| !code.is_ok()).map_or(Ok(()), Err)
 }
 
-struct Elsewhere {
-    answer: Arc<Mutex<Option<Result<(), ErrorCode>>>>,
-    waiter: Arc<Waiter>,
-    give_up_at: Instant,
-}
-
-impl Parked<Result<(), ErrorCode>> for Elsewhere {
-    fn waiter(&self) -> &Arc<Waiter> {
-        &self.waiter
-    }
-
-    fn deadline(&self) -> Option<Instant> {
-        Some(self.give_up_at)
-    }
-
-    fn resume(&mut self, now: Instant) -> Option<Result<(), ErrorCode>> {
-        self.waiter.rearm();
-        let late = || (now >= self.give_up_at).then_some(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
-        self.answer.lock().take().or_else(late)
-    }
-}
-
-/// Writes a marker into a partition that this broker leads; it counts when the promise is kept.
-pub fn mark(
-    broker: &Broker,
-    (topic, index): (&str, i32),
-    (marker, epochs): (&Marker, Epochs),
-    times: (Instant, i64),
-) -> Result<(Arc<Partition>, Promise), ErrorCode> {
-    let hosted = broker.replicas.partitions.topic(topic);
-    let partition = hosted
-        .as_ref()
-        .and_then(|hosted| hosted.partitions.get(usize::try_from(index).ok()?)?.clone());
-    let partition = partition.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-    let promise = if topic == OFFSETS_TOPIC {
-        let marker = (marker, epochs);
-        let coordinators = &broker.coordinators;
-        coordinators.end_transaction(broker, &partition, marker, times)
-    } else {
-        let ended = partition.end_transaction(marker, epochs, times);
-        ended.map(|(appended, promise)| {
-            if let Some(appended) = appended {
-                arrange(broker, &partition, appended);
-            }
-            promise
-        })
-    };
-    let promise = promise.map_err(|error| error.error_code())?;
-    Ok((partition, promise))
+fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
 }
 
 /// A marker as brokers send it to each other.
@@ -205,7 +188,7 @@ impl WireMarker {
         }
         let topics = topics.into_iter().map(|(topic, indexes)| {
             WritableTxnMarkerTopic::default()
-                .with_name(wire_name(topic))
+                .with_name(TopicName(text(topic)))
                 .with_partition_indexes(indexes)
         });
         let mut wire = WritableTxnMarker::default()

@@ -12,8 +12,9 @@ use ottla_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescri
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::{Ends, when_committed};
-use crate::handlers::groups::{ALL_GROUP_OPERATIONS, group_id, serves_consumer_groups};
+use crate::handlers::groups::{
+    ALL_GROUP_OPERATIONS, Ends, group_id, serves_consumer_groups, when_committed,
+};
 use crate::handlers::wire::{OPERATIONS_NOT_ASKED, text, wire_name};
 use crate::reply::Reply;
 
@@ -38,14 +39,12 @@ pub fn handle(
     };
     let mut ends: Ends = Vec::new();
     let described = request.group_ids.iter().map(|id| {
-        let shard = match groups.coordinators.of(&id.0) {
+        let shard = match groups.coordinator.shard_for(&id.0) {
             _ if id.0.is_empty() => return failed(&id.0, ErrorCode::INVALID_GROUP_ID),
             Ok(shard) => shard,
             Err(error) => return failed(&id.0, error),
         };
-        let read = groups
-            .coordinators
-            .describe_consumer(ctx.broker, &shard, &id.0);
+        let read = groups.coordinator.describe_consumer(&shard, &id.0);
         ends.push((shard, read.end));
         match read.result {
             Ok(described) => group(&id.0, described).with_authorized_operations(operations),

@@ -13,8 +13,9 @@ use crate::authorize::Asker;
 use crate::authorize::groups::with_listed_topics;
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::when_committed;
-use crate::handlers::groups::{client, optional_text, owned_text, serves_consumer_groups, turn};
+use crate::handlers::groups::{
+    client, optional_text, owned_text, serves_consumer_groups, when_committed, write,
+};
 use crate::handlers::wire::text;
 use crate::reply::Reply;
 
@@ -30,18 +31,21 @@ pub fn handle(
         return Reply::Now(failed(ErrorCode::UNSUPPORTED_VERSION));
     }
     let command = command(ctx, &request);
-    let heard = turn(ctx, &request.group_id.0, |machine, turn| {
-        match Asker::of(ctx) {
+    let heard = write(
+        &groups,
+        ctx,
+        &request.group_id.0,
+        |machine, turn| match Asker::of(ctx) {
             Some(asker) => with_listed_topics(&asker, turn, |turn| {
                 machine.consumer_heartbeat(turn, command)
             }),
             None => machine.consumer_heartbeat(turn, command),
-        }
-    });
+        },
+    );
     match heard {
-        Ok((shard, turned)) => {
-            let response = response(turned.result);
-            let ends = vec![(shard, turned.end)];
+        Ok((shard, written)) => {
+            let response = response(written.result);
+            let ends = vec![(shard, written.end)];
             when_committed(ctx, ends, response, |_, error| failed(error))
         }
         Err(error) => Reply::Now(failed(error)),

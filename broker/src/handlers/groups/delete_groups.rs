@@ -9,13 +9,12 @@ use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::{Ends, when_committed};
-use crate::handlers::groups::{group_id, turn};
+use crate::handlers::groups::{Ends, group_id, when_committed, write};
 use crate::handlers::wire::text;
 use crate::reply::Reply;
 
 pub fn handle(
-    _groups: Groups<'_>,
+    groups: Groups<'_>,
     ctx: &RequestContext<'_>,
     request: DeleteGroupsRequest,
 ) -> Reply<DeleteGroupsResponse> {
@@ -27,16 +26,16 @@ pub fn handle(
         .map(|id| id.0.as_str())
         .collect();
     let results = names.into_iter().map(|group| {
-        let deleted = turn(ctx, group, |machine, turn| {
+        let deleted = write(&groups, ctx, group, |machine, turn| {
             machine.delete_group(turn, group)
         });
         let error = match deleted {
-            Ok((shard, turned)) => {
-                ends.push((shard, turned.end));
-                if turned.result == ErrorCode::NONE {
+            Ok((shard, written)) => {
+                ends.push((shard, written.end));
+                if written.result == ErrorCode::NONE {
                     ctx.broker.metrics.groups.deleted(group);
                 }
-                turned.result
+                written.result
             }
             Err(error) => error,
         };

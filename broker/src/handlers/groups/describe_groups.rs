@@ -7,8 +7,7 @@ use ottla_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::{Ends, when_committed};
-use crate::handlers::groups::{ALL_GROUP_OPERATIONS, group_id};
+use crate::handlers::groups::{ALL_GROUP_OPERATIONS, Ends, group_id, when_committed};
 use crate::handlers::wire::{OPERATIONS_NOT_ASKED, text};
 use crate::reply::Reply;
 
@@ -26,12 +25,12 @@ pub fn handle(
     };
     let mut ends: Ends = Vec::new();
     let described = request.groups.iter().map(|id| {
-        let shard = match groups.coordinators.of(&id.0) {
+        let shard = match groups.coordinator.shard_for(&id.0) {
             Ok(shard) => shard,
             Err(error) => return failed(&id.0, error),
         };
         let read = groups
-            .coordinators
+            .coordinator
             .read(&shard, |machine| machine.describe(&id.0));
         ends.push((shard, read.end));
         match read.result {

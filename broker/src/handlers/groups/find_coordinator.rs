@@ -16,7 +16,7 @@ use ottla_protocol::types::BrokerId;
 
 use crate::broker::{Broker, Topics};
 use crate::context::RequestContext;
-use crate::coordinators::log_of;
+use crate::coordinators::runtime::coordinator_for;
 use crate::handlers::topics::metadata::default_shape;
 use crate::handlers::wire::{Address, address, broker_id, owned, text};
 use crate::reply::Reply;
@@ -175,11 +175,11 @@ fn find(
         GROUP | TRANSACTION => {
             let image = broker.metadata.image();
             let topic = topic_of(key_type).ok_or(not_available)?;
-            let (_, leader) = log_of(&image, topic, key).ok_or(not_available)?;
+            let (_, leader) = coordinator_for(&image, topic, key).ok_or(not_available)?;
             if leader == broker.node_id {
                 let is_loaded = match key_type {
-                    GROUP => broker.coordinators.of(key).is_ok(),
-                    _ => broker.transactions.of(broker, key).is_ok(),
+                    GROUP => broker.coordinators.groups.shard_for(key).is_ok(),
+                    _ => broker.coordinators.transactions.shard_for(key).is_ok(),
                 };
                 is_loaded.then_some(()).ok_or(not_available)?;
             }

@@ -6,11 +6,11 @@ use ottla_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::handlers::groups::{member, owned_text, turn};
+use crate::handlers::groups::{member, owned_text, write};
 use crate::reply::Reply;
 
 pub fn handle(
-    _groups: Groups<'_>,
+    groups: Groups<'_>,
     ctx: &RequestContext<'_>,
     request: HeartbeatRequest,
 ) -> Reply<HeartbeatResponse> {
@@ -22,11 +22,11 @@ pub fn handle(
             request.generation_id,
         ),
     };
-    let heard = turn(ctx, &request.group_id.0, |machine, turn| {
+    let heard = write(&groups, ctx, &request.group_id.0, |machine, turn| {
         machine.heartbeat(turn, command)
     });
     let error: ErrorCode = match heard {
-        Ok((_, turned)) => turned.result,
+        Ok((_, written)) => written.result,
         // As Kafka: nobody has to do anything but wait.
         Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => ErrorCode::NONE,
         Err(error) => error,

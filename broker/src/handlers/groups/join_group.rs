@@ -8,7 +8,6 @@ use ottla_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::{Slot, await_answer};
 use crate::handlers::groups::{client, optional_text, owned_text};
 use crate::handlers::wire::text;
 use crate::reply::Reply;
@@ -28,22 +27,18 @@ pub fn handle(
 ) -> Reply<JoinGroupResponse> {
     let version = ctx.version;
     let member_id = owned_text(&request.member_id);
-    let shard = match groups.coordinators.of(&request.group_id.0) {
+    let shard = match groups.coordinator.shard_for(&request.group_id.0) {
         Ok(shard) => shard,
         Err(error) => return Reply::Now(response(version, JoinReply::error(error, member_id))),
     };
-    let slot = Slot::new(ctx.signal);
     let command = command(ctx, &request);
-    groups.coordinators.turn_for(
-        ctx.broker,
-        &shard,
-        ctx.now,
-        &slot,
-        |machine, turn, token| {
-            machine.join(turn, token, command);
-        },
-    );
-    await_answer(&shard, slot, move |answer| {
+    let answer =
+        groups
+            .coordinator
+            .write_and_wait(&shard, ctx.signal, ctx.now, |machine, turn, token| {
+                machine.join(turn, token, command);
+            });
+    answer.map(move |answer| {
         let reply = match answer {
             Ok(Answer::Join(reply)) => reply,
             Ok(Answer::Sync(_)) => JoinReply::error(ErrorCode::UNKNOWN_SERVER_ERROR, member_id),

@@ -7,8 +7,7 @@ use ottla_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::when_committed;
-use crate::handlers::groups::{optional_text, owned_text, turn};
+use crate::handlers::groups::{optional_text, owned_text, when_committed, write};
 use crate::handlers::wire::text;
 use crate::reply::Reply;
 
@@ -16,7 +15,7 @@ use crate::reply::Reply;
 const MEMBERS_FROM: i16 = 3;
 
 pub fn handle(
-    _groups: Groups<'_>,
+    groups: Groups<'_>,
     ctx: &RequestContext<'_>,
     request: LeaveGroupRequest,
 ) -> Reply<LeaveGroupResponse> {
@@ -25,13 +24,13 @@ pub fn handle(
         group: owned_text(&request.group_id.0),
         members: leaving(version, &request),
     };
-    let left = turn(ctx, &request.group_id.0, |machine, turn| {
+    let left = write(&groups, ctx, &request.group_id.0, |machine, turn| {
         machine.leave(turn, command)
     });
     match left {
-        Ok((shard, turned)) => {
-            let response = response(version, turned.result);
-            when_committed(ctx, vec![(shard, turned.end)], response, |_, error| {
+        Ok((shard, written)) => {
+            let response = response(version, written.result);
+            when_committed(ctx, vec![(shard, written.end)], response, |_, error| {
                 failed(error)
             })
         }

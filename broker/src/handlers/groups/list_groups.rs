@@ -21,18 +21,18 @@ pub fn handle(
         types: request.types_filter.iter().map(owned_text).collect(),
     };
     let mut listed = Vec::new();
-    let mut error = match groups.coordinators.are_loading() {
+    let mut error = match groups.coordinator.is_loading() {
         true => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         false => ErrorCode::NONE,
     };
-    for shard in groups.coordinators.all() {
-        if !shard.answers() {
+    for shard in groups.coordinator.shards() {
+        if !shard.is_responsive() {
             // As Kafka, when it cannot tell all groups: what it can, and an error.
             error = ErrorCode::COORDINATOR_NOT_AVAILABLE;
             continue;
         }
         let read = groups
-            .coordinators
+            .coordinator
             .read(&shard, |machine| machine.list(&filter));
         listed.extend(read.result);
     }

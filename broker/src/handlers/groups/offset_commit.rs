@@ -12,7 +12,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::Committed;
+use crate::coordinators::groups::Committed;
 use crate::handlers::groups::{member, owned_text};
 use crate::handlers::wire::wire_name;
 use crate::reply::Reply;
@@ -50,12 +50,14 @@ pub fn handle(
         retention_ms: (request.retention_time_ms >= 0).then_some(request.retention_time_ms),
         offsets: sorted.offsets,
     };
-    match groups.coordinators.of(&request.group_id.0) {
-        Ok(shard) => groups
-            .coordinators
-            .commit(ctx, &shard, command, move |committed| {
-                response(&request, sorted.refused, committed)
-            }),
+    match groups.coordinator.shard_for(&request.group_id.0) {
+        Ok(shard) => groups.coordinator.commit_offsets(
+            &shard,
+            ctx.signal,
+            ctx.now,
+            command,
+            move |committed| response(&request, sorted.refused, committed),
+        ),
         Err(error) => Reply::Now(response(&request, sorted.refused, Err(error))),
     }
 }

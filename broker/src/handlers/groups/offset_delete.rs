@@ -8,8 +8,7 @@ use ottla_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::when_committed;
-use crate::handlers::groups::{owned_text, turn};
+use crate::handlers::groups::{owned_text, when_committed, write};
 use crate::handlers::wire::wire_name;
 use crate::reply::Reply;
 
@@ -34,14 +33,14 @@ pub fn handle(
         }
     }
     let group = request.group_id.0.as_str();
-    let deleted = turn(ctx, group, |machine, turn| {
+    let deleted = write(&groups, ctx, group, |machine, turn| {
         machine.delete_offsets(turn, group, &known)
     });
     match deleted {
-        Ok((shard, turned)) => match turned.result {
+        Ok((shard, written)) => match written.result {
             Ok(results) => {
                 let response = response(&request, refused, results);
-                when_committed(ctx, vec![(shard, turned.end)], response, |_, error| {
+                when_committed(ctx, vec![(shard, written.end)], response, |_, error| {
                     failed(error)
                 })
             }

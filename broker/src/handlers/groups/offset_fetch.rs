@@ -17,8 +17,7 @@ use ottla_protocol::types::TopicId;
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::{Ends, when_committed};
-use crate::handlers::groups::{group_id, optional_text, owned_text};
+use crate::handlers::groups::{Ends, group_id, optional_text, owned_text, when_committed};
 use crate::handlers::wire::{text, wire_name};
 use crate::reply::Reply;
 use crate::views::Views;
@@ -52,14 +51,13 @@ pub fn handle(
     let mut ends: Ends = Vec::new();
     let mut found = Vec::new();
     for wanted in wanted(version, &request) {
-        let read = match groups.coordinators.of(&wanted.group) {
+        let read = match groups.coordinator.shard_for(&wanted.group) {
             // Its successor may have newer offsets, and a consumer would read records again.
             Ok(shard) if shard.partition.may_be_deposed(ctx.now) => {
                 Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
             }
             Ok(shard) => {
-                let coordinators = &groups.coordinators;
-                let read = coordinators.fetch_offsets(ctx.broker, &shard, &wanted);
+                let read = groups.coordinator.fetch_offsets(&shard, &wanted);
                 ends.push((shard, read.end));
                 read.result
             }

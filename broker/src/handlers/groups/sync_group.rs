@@ -7,7 +7,6 @@ use ottla_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::{Slot, await_answer};
 use crate::handlers::groups::{member, optional_text, owned_text};
 use crate::handlers::wire::text;
 use crate::reply::Reply;
@@ -25,22 +24,18 @@ pub fn handle(
         let reply = SyncReply::error(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         return Reply::Now(response(reply));
     }
-    let shard = match groups.coordinators.of(&request.group_id.0) {
+    let shard = match groups.coordinator.shard_for(&request.group_id.0) {
         Ok(shard) => shard,
         Err(error) => return Reply::Now(response(SyncReply::error(error))),
     };
-    let slot = Slot::new(ctx.signal);
     let command = command(&request);
-    groups.coordinators.turn_for(
-        ctx.broker,
-        &shard,
-        ctx.now,
-        &slot,
-        |machine, turn, token| {
-            machine.sync(turn, token, command);
-        },
-    );
-    await_answer(&shard, slot, |answer| {
+    let answer =
+        groups
+            .coordinator
+            .write_and_wait(&shard, ctx.signal, ctx.now, |machine, turn, token| {
+                machine.sync(turn, token, command);
+            });
+    answer.map(|answer| {
         response(match answer {
             Ok(Answer::Sync(reply)) => reply,
             Ok(Answer::Join(_)) => SyncReply::error(ErrorCode::UNKNOWN_SERVER_ERROR),

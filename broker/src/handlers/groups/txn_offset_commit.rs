@@ -17,10 +17,12 @@ use ottla_replica::partition::Guard;
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 
 use super::offset_commit::{Sorted, named, results};
-use crate::broker::{Broker, Groups};
+use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::transactions::participants::{Joining, join};
-use crate::coordinators::{Committed, log_of, when_kept};
+use crate::coordinators::groups::{Committed, GroupRuntime};
+use crate::coordinators::runtime::commit::await_commits;
+use crate::coordinators::runtime::coordinator_for;
+use crate::coordinators::transactions::participants::Joining;
 use crate::handlers::groups::member;
 use crate::reply::Reply;
 
@@ -36,7 +38,7 @@ pub fn handle(
 ) -> Reply<TxnOffsetCommitResponse> {
     let version = ctx.version;
     let group = request.group_id.0.to_string();
-    let log = log_of(&groups.metadata.image(), OFFSETS_TOPIC, &group);
+    let log = coordinator_for(&groups.metadata.image(), OFFSETS_TOPIC, &group);
     let Some((index, _)) = log else {
         let error = ErrorCode::COORDINATOR_NOT_AVAILABLE;
         return Reply::Now(response(&request, Vec::new(), Err(error)));
@@ -50,7 +52,7 @@ pub fn handle(
         IMPLICIT_FROM.. => Generation::Implicit,
         _ => Generation::Explicit,
     };
-    let shard = groups.coordinators.of(&command.group);
+    let shard = groups.coordinator.shard_for(&command.group);
     let guard = match shard.and_then(|shard| shard.last_marker(producer)) {
         Ok(_) if generation == Generation::Implicit => Guard::Epoch,
         Ok(last_marker) => Guard::Marker(last_marker),
@@ -62,10 +64,12 @@ pub fn handle(
         generation,
         partitions: Partitions::one(OFFSETS_TOPIC, index),
     };
-    let (broker, signal) = (Arc::clone(ctx.broker), Arc::clone(ctx.signal));
-    let joined = join(ctx.broker, &Waiter::new(ctx.signal), ctx.now, joining);
+    let coordinator = Arc::clone(groups.coordinator);
+    let signal = Arc::clone(ctx.signal);
+    let transactions = &ctx.broker.coordinators.transactions;
+    let joined = transactions.add_or_verify(&Waiter::new(ctx.signal), ctx.now, joining);
     let committed = joined.then(ctx.now, move |joined, now| match joined {
-        Ok(()) => commit(&broker, (&signal, now), (producer, guard), command),
+        Ok(()) => commit(&coordinator, &signal, now, producer, guard, command),
         Err(error) => Reply::Now(Err(error)),
     });
     committed.map(move |committed| {
@@ -102,21 +106,21 @@ fn command(
 }
 
 fn commit(
-    broker: &Arc<Broker>,
-    (signal, now): (&Arc<ConnectionSignal>, Instant),
-    producer: (Producer, Guard),
+    coordinator: &GroupRuntime,
+    signal: &Arc<ConnectionSignal>,
+    now: Instant,
+    producer: Producer,
+    guard: Guard,
     command: CommitOffsets,
 ) -> Reply<Committed> {
-    let shard = match broker.coordinators.of(&command.group) {
+    let shard = match coordinator.shard_for(&command.group) {
         Ok(shard) => shard,
         Err(error) => return Reply::Now(Err(error)),
     };
-    let turned = broker
-        .coordinators
-        .commit_in_transaction(broker, &shard, now, producer, command);
-    let ends = vec![shard.kept_at(turned.end)];
+    let written = coordinator.commit_in_transaction(&shard, now, producer, guard, command);
+    let ends = vec![(Arc::clone(&shard.partition), shard.promise(written.end))];
     let lost = |_, _| Err(ErrorCode::NOT_COORDINATOR);
-    when_kept((signal, now), ends, turned.result, lost)
+    await_commits(signal, now, ends, written.result, lost)
 }
 
 fn told(error: ErrorCode, version: i16) -> ErrorCode {

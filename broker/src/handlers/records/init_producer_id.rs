@@ -15,7 +15,7 @@ use ottla_replica::purgatory::Waiter;
 
 use crate::broker::Producers;
 use crate::context::{RequestContext, TimedOut};
-use crate::coordinators::transactions::command::{Until, carry_out};
+use crate::coordinators::transactions::command::Until;
 use crate::errors::ToErrorCode;
 use crate::reply::Reply;
 
@@ -61,11 +61,12 @@ fn transactional(
         timeout_ms: request.transaction_timeout_ms,
         had,
     };
-    let (broker, waiter) = (Arc::clone(ctx.broker), Waiter::new(ctx.signal));
+    let transactions = Arc::clone(&ctx.broker.coordinators.transactions);
+    let waiter = Waiter::new(ctx.signal);
     let version = ctx.version;
     let started = with_ids(producers, ctx, move |now| {
-        let named = (Arc::from(&*wanted.transactional_id), Until::Committed);
-        carry_out(&broker, &waiter, now, named, move |machine, scene| {
+        let id = Arc::from(&*wanted.transactional_id);
+        transactions.submit(&waiter, now, id, Until::Committed, move |machine, scene| {
             machine.init_producer(scene, &wanted)
         })
     });

@@ -12,8 +12,8 @@ use ottla_replica::purgatory::Waiter;
 use super::{producer, told};
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::coordinators::log_of;
-use crate::coordinators::transactions::command::{Until, carry_out};
+use crate::coordinators::runtime::coordinator_for;
+use crate::coordinators::transactions::command::Until;
 use crate::reply::Reply;
 
 pub fn handle(
@@ -25,20 +25,19 @@ pub fn handle(
     let response = move |error: ErrorCode| {
         AddOffsetsToTxnResponse::default().with_error_code(told(error, version).0)
     };
-    let log = log_of(&groups.metadata.image(), OFFSETS_TOPIC, &request.group_id.0);
+    let log = coordinator_for(&groups.metadata.image(), OFFSETS_TOPIC, &request.group_id.0);
     let Some((index, _)) = log else {
         return Reply::Now(response(ErrorCode::COORDINATOR_NOT_AVAILABLE));
     };
     let partitions = Partitions::one(OFFSETS_TOPIC, index);
     let producer = producer(request.producer_id, request.producer_epoch);
     let id: Arc<str> = Arc::from(request.transactional_id.0.as_str());
-    let named = (Arc::clone(&id), Until::Committed);
     let (waiter, connection) = (Waiter::new(ctx.signal), ctx.connection);
-    let added = carry_out(
-        ctx.broker,
+    let added = ctx.broker.coordinators.transactions.submit(
         &waiter,
         ctx.now,
-        named,
+        Arc::clone(&id),
+        Until::Committed,
         move |machine, scene| {
             machine.check_connection(&id, producer, connection)?;
             let wanted = (Generation::Explicit, &partitions);

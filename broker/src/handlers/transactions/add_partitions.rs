@@ -19,7 +19,7 @@ use ottla_replica::purgatory::Waiter;
 use super::{producer, told};
 use crate::broker::Cluster;
 use crate::context::RequestContext;
-use crate::coordinators::transactions::command::{Until, carry_out};
+use crate::coordinators::transactions::command::Until;
 use crate::reply::{Parked, Reply};
 
 /// From here the leaders of partitions ask.
@@ -71,14 +71,20 @@ fn add(
     partitions: Partitions,
 ) -> Reply<Added> {
     let id: Arc<str> = Arc::from(id);
-    let named = (Arc::clone(&id), Until::Committed);
+    let transactions = &ctx.broker.coordinators.transactions;
     let connection = ctx.connection;
-    carry_out(ctx.broker, waiter, ctx.now, named, move |machine, scene| {
-        if generation == Generation::Explicit {
-            machine.check_connection(&id, producer, connection)?;
-        }
-        machine.add_partitions(scene, &id, producer, (generation, &partitions))
-    })
+    transactions.submit(
+        waiter,
+        ctx.now,
+        Arc::clone(&id),
+        Until::Committed,
+        move |machine, scene| {
+            if generation == Generation::Explicit {
+                machine.check_connection(&id, producer, connection)?;
+            }
+            machine.add_partitions(scene, &id, producer, (generation, &partitions))
+        },
+    )
 }
 
 pub(crate) fn exists(image: &MetadataImage, topic: &str, index: i32) -> bool {
@@ -168,10 +174,14 @@ fn ask(
         return add(ctx, waiter, wanted, partitions);
     }
     let id: Arc<str> = Arc::from(id);
-    let named = (Arc::clone(&id), Until::Committed);
-    carry_out(ctx.broker, waiter, ctx.now, named, move |machine, _| {
-        machine.verify(&id, producer, &partitions)
-    })
+    let transactions = &ctx.broker.coordinators.transactions;
+    transactions.submit(
+        waiter,
+        ctx.now,
+        Arc::clone(&id),
+        Until::Committed,
+        move |machine, _| machine.verify(&id, producer, &partitions),
+    )
 }
 
 struct All {

@@ -36,7 +36,7 @@ pub fn list(
             return Reply::Now(response.with_error_code(error));
         }
     };
-    let transactions = &ctx.broker.transactions;
+    let transactions = &ctx.broker.coordinators.transactions;
     let now_ms = transactions.now_ms(ctx.now);
     let is_wanted = |id: &str, value: &TransactionValue| {
         let (states, ids) = (&request.state_filters, &request.producer_id_filters);
@@ -76,7 +76,7 @@ pub fn describe(
     request: DescribeTransactionsRequest,
 ) -> Reply<DescribeTransactionsResponse> {
     let states = request.transactional_ids.into_iter().map(|id| {
-        let known = ctx.broker.transactions.describe(ctx.broker, &id.0);
+        let known = ctx.broker.coordinators.transactions.describe(&id.0);
         let state = TransactionState::default().with_transactional_id(id);
         match known {
             Ok(value) => described(state, &value),

@@ -11,7 +11,7 @@ use ottla_replica::purgatory::Waiter;
 use super::{producer, told};
 use crate::broker::Producers;
 use crate::context::RequestContext;
-use crate::coordinators::transactions::command::{Until, carry_out};
+use crate::coordinators::transactions::command::Until;
 use crate::handlers::records::init_producer_id::with_ids;
 use crate::reply::Reply;
 
@@ -34,15 +34,16 @@ pub fn handle(
         commit: request.committed,
         generation,
     };
-    let (broker, waiter) = (Arc::clone(ctx.broker), Waiter::new(ctx.signal));
+    let transactions = Arc::clone(&ctx.broker.coordinators.transactions);
+    let waiter = Waiter::new(ctx.signal);
     let connection = ctx.connection;
     let ended = with_ids(producers, ctx, move |now| {
         let id = Arc::from(wanted.transactional_id.as_str());
-        carry_out(
-            &broker,
+        transactions.submit(
             &waiter,
             now,
-            (id, Until::Told),
+            id,
+            Until::MarkersWritten,
             move |machine, scene| {
                 machine.check_connection_to_end(&wanted, connection)?;
                 machine.end(scene, &wanted)

@@ -13,8 +13,8 @@ use ottla_replica::partition::{Partition, Promise};
 
 use crate::broker::Logs;
 use crate::context::RequestContext;
-use crate::coordinators::transactions::participants::{mark, marker_of};
-use crate::coordinators::when_kept;
+use crate::coordinators::runtime::commit::await_commits;
+use crate::coordinators::transactions::participants::marker_of;
 use crate::reply::Reply;
 
 pub fn handle(
@@ -22,13 +22,13 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: WriteTxnMarkersRequest,
 ) -> Reply<WriteTxnMarkersResponse> {
+    let transactions = &ctx.broker.coordinators.transactions;
     let times = (ctx.now, logs.clock.wall_ms());
     let mut promises: Vec<(Arc<Partition>, Promise)> = Vec::new();
     let results = request.markers.iter().map(|wire| {
         let (marker, epochs) = marker_of(wire);
         answer(wire, |topic, index| {
-            let place = (topic, index);
-            match mark(ctx.broker, place, (&marker, epochs), times) {
+            match transactions.append_marker(topic, index, &marker, epochs, times) {
                 Ok(promise) => {
                     promises.push(promise);
                     ErrorCode::NONE
@@ -38,7 +38,7 @@ pub fn handle(
         })
     });
     let response = WriteTxnMarkersResponse::default().with_markers(results.collect());
-    when_kept((ctx.signal, ctx.now), promises, response, move |_, _| {
+    await_commits(ctx.signal, ctx.now, promises, response, move |_, _| {
         let lost = |wire| answer(wire, |_, _| ErrorCode::NOT_LEADER_OR_FOLLOWER);
         let markers = request.markers.iter().map(lost);
         WriteTxnMarkersResponse::default().with_markers(markers.collect())

@@ -268,10 +268,10 @@ fn a_producer_that_is_gone_blocks_readers_no_longer_than_its_timeout() {
     assert_eq!(client.seen(), [0, 1]);
     let broker = &client.broker.broker;
     let later = |ms| client.broker.now + Duration::from_millis(ms);
-    broker.transactions.run(broker, later(9_000));
+    broker.coordinators.transactions.run_timers(later(9_000));
     assert_eq!(client.seen(), [0, 1]);
     for _ in 0..3 {
-        broker.transactions.run(broker, later(10_100));
+        broker.coordinators.transactions.run_timers(later(10_100));
         while broker.replicas.flush.run_one() {}
     }
     assert_eq!(client.seen(), [2, 2]);
@@ -292,13 +292,13 @@ fn a_commit_tells_its_partitions_itself_and_a_round_does_when_its_client_is_gone
         let Reply::Parked(mut parked) = client.broker.begin(5, &request) else {
             panic!("it waits for the coordinator's disk");
         };
-        let next = broker.transactions.run(broker, now).unwrap();
+        let next = broker.coordinators.transactions.run_timers(now).unwrap();
         assert!(next <= now + Duration::from_millis(20));
         assert_eq!(client.seen(), [0, 1]);
         for is_synced in [false, true] {
             while broker.replicas.flush.run_one() {}
             match is_gone {
-                true => drop(broker.transactions.run(broker, next)),
+                true => drop(broker.coordinators.transactions.run_timers(next)),
                 false => assert_eq!(parked.resume(now).is_some(), is_synced),
             }
         }
@@ -452,7 +452,7 @@ fn offsets_that_come_after_the_end_do_not_get_into_the_next_transaction() {
     assert_eq!(client.add_offsets(producer), 0);
     assert_eq!(client.commit_offset(3, producer, 7), 0);
     let broker = &client.broker.broker;
-    let shard = broker.coordinators.of("g").unwrap();
+    let shard = broker.coordinators.groups.shard_for("g").unwrap();
     let guard = || Guard::Marker(shard.last_marker(producer).unwrap());
     let commit = |guard| {
         let command = CommitOffsets {
@@ -465,10 +465,10 @@ fn offsets_that_come_after_the_end_do_not_get_into_the_next_transaction() {
             retention_ms: None,
             offsets: Vec::new(),
         };
-        let (now, producer) = (broker.clock.now(), (producer, guard));
-        let coordinators = &broker.coordinators;
-        let turned = coordinators.commit_in_transaction(broker, &shard, now, producer, command);
-        turned.result
+        let groups = &broker.coordinators.groups;
+        groups
+            .commit_in_transaction(&shard, broker.clock.now(), producer, guard, command)
+            .result
     };
     let before = guard();
     assert!(commit(before).is_ok());

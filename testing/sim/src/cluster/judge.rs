@@ -216,9 +216,9 @@ impl World {
         let Some(broker) = leader_of(OFFSETS_TOPIC) else {
             return self.ledger.judge([one, other], None);
         };
-        let shard = broker.coordinators.of(&asked.group);
+        let shard = broker.coordinators.groups.shard_for(&asked.group);
         let shard = shard.map_err(|error| stuck(error.name()))?;
-        let fetched = broker.coordinators.fetch_offsets(broker, &shard, &asked);
+        let fetched = broker.coordinators.groups.fetch_offsets(&shard, &asked);
         let fetched = fetched.result.map_err(|error| stuck(error.name()))?;
         let committed = fetched.first().and_then(|one| one.committed.as_ref());
         let offset = committed.map(|committed| committed.offset.0);

@@ -12,7 +12,7 @@ use ottla_replica::partition::{Guard, Partition, Standing};
 use ottla_replica::purgatory::{LazyWait, Waiter};
 
 use super::{Outcome, Produce, Refused};
-use crate::coordinators::transactions::participants::{Joining, join, told_to_producer};
+use crate::coordinators::transactions::participants::{Joining, told_to_producer};
 use crate::reply::Reply;
 
 /// From here partitions become part of a transaction as they are written to.
@@ -91,7 +91,8 @@ impl Produce {
             generation,
             partitions,
         };
-        join(&self.broker, waiter, now, joining)
+        let transactions = &self.broker.coordinators.transactions;
+        transactions.add_or_verify(waiter, now, joining)
     }
 
     /// Appends the first batch of a transaction, as its coordinator said.

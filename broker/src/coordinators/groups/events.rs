@@ -1,12 +1,14 @@
-//! What happens in groups, told: a log line that a person understands, and the counters behind
-//! `/metrics` and the last rebalance of each group.
+//! Reports the events of groups in the log and in the metrics.
 
 use ottla_coordinator::turn::GroupEvent;
 
-use crate::broker::Broker;
+use crate::coordinators::runtime::Resources;
 
-pub(super) fn tell(broker: &Broker, event: &GroupEvent) {
-    broker.metrics.groups.note(event, broker.clock.wall_ms());
+pub(super) fn report(resources: &Resources, event: &GroupEvent) {
+    resources
+        .metrics
+        .groups
+        .note(event, resources.clock.wall_ms());
     match event {
         GroupEvent::RebalanceStarted {
             group,

@@ -1,30 +1,30 @@
-//! Keeps an image of each coordinator's partition: the last value of every key, and the offset up
-//! to which the log is in it.
+//! The state store of a coordinator. For each partition it holds the last value of every key and
+//! the offset up to which the log is applied, so that loading replays only the tail of the log.
 //!
-//! Nobody hands records over. A turn only says that something changed; a while later the image
-//! reads what is committed from the log and writes it, a megabyte at a time, each in one atomic
-//! write with its offset. So images are in order and never ahead of what is committed, many turns
-//! share a write, a value that is overwritten soon is never written, nothing queues up in memory,
-//! and a store that is slow or broken costs a longer tail at the next start and no commit anything.
+//! Commands do not write to it; they only mark it as changed. A moment later its task reads the
+//! committed records from the log and writes them, a megabyte at a time, each time atomically with
+//! the offset. The store is therefore never ahead of the high watermark, many commands share one
+//! write, and nothing queues up in memory. A slow or broken store makes the next start slower and
+//! never delays a commit.
 //!
-//! An image is a projection and is trusted only if it fits its log ([`stamp`]); otherwise it is
-//! dropped and made again. A damaged store is removed with all images in it. Lock order: this
-//! file's lock is held across reads of the log and writes to the store, and no shard is locked
-//! inside it; requests never take it.
+//! The state of a partition is trusted only if it matches its log ([`stamp`]), and is rebuilt
+//! otherwise. A corrupt store is deleted as a whole. The lock in this file is held across reads of
+//! the log and writes to the store. No shard is locked under it, and requests never take it.
 //!
-//! Deliberately absent: threads and the choice of the store. A broker without a home for images
-//! (one that keeps nothing on disk) has none.
+//! The store is optional: without an [`ImageHome`], this type does nothing.
 
 mod stamp;
+mod task;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_protocol::types::Offset;
 use ottla_replica::partition::{Isolation, Marks, Partition, PartitionError};
+use ottla_replica::task::Notifier;
 use ottla_storage::image::{Change, Image, ImageError, ImageHome, ImageStore};
 use ottla_storage::log::ReadError;
 use parking_lot::Mutex;
@@ -32,21 +32,20 @@ use parking_lot::Mutex;
 use super::replay::{Entry, ReplayError, next_records};
 use stamp::Stamp;
 
-/// How long changes gather before they are written.
+/// How long changes accumulate before they are written.
 const APPLY_EVERY: Duration = Duration::from_secs(1);
-/// How long a store that failed is left alone.
+/// The backoff after a failure of the store.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// In front of every record's key, which keeps them apart from the stamp.
+/// The prefix of every record's key, which separates the records from the stamp.
 const RECORD: u8 = 1;
 
-/// The images of this broker's coordinators.
-pub(super) struct Images {
+pub(super) struct StateStore {
     home: Option<Arc<dyn ImageHome>>,
     inner: Mutex<Inner>,
-    /// Something was written to a log since the images were last brought up to date.
+    /// Whether a log has grown since the store was last updated.
     changed: AtomicBool,
-    on_change: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    /// Up to where each image is, for whoever wants to know without waiting for the store.
+    notifier: Arc<Notifier>,
+    /// The applied offset of each partition, readable without waiting for the store.
     applied: Mutex<BTreeMap<i32, Offset>>,
     failures: AtomicU64,
 }
@@ -64,62 +63,55 @@ struct Held {
     image: Box<dyn Image>,
 }
 
-/// What kept an image from being brought up to date.
-enum Trouble {
+/// Why the state of a partition could not be updated.
+enum UpdateError {
     Store(ImageError),
     Log(ReplayError),
-    /// What it has not seen yet is no longer in the log.
+    /// The next records to apply have been deleted from the log.
     LeftBehind,
 }
 
-impl From<ImageError> for Trouble {
-    fn from(error: ImageError) -> Trouble {
-        Trouble::Store(error)
+impl From<ImageError> for UpdateError {
+    fn from(error: ImageError) -> UpdateError {
+        UpdateError::Store(error)
     }
 }
 
-impl From<ReplayError> for Trouble {
-    fn from(error: ReplayError) -> Trouble {
+impl From<ReplayError> for UpdateError {
+    fn from(error: ReplayError) -> UpdateError {
         match error {
             ReplayError::Partition(PartitionError::Read(ReadError::OffsetOutOfRange {
                 ..
-            })) => Trouble::LeftBehind,
-            error => Trouble::Log(error),
+            })) => UpdateError::LeftBehind,
+            error => UpdateError::Log(error),
         }
     }
 }
 
-impl Images {
-    pub(super) fn new(home: Option<Arc<dyn ImageHome>>) -> Images {
-        Images {
+impl StateStore {
+    pub(super) fn new(home: Option<Arc<dyn ImageHome>>) -> StateStore {
+        StateStore {
             home,
             inner: Mutex::default(),
             changed: AtomicBool::new(false),
-            on_change: OnceLock::new(),
+            notifier: Arc::default(),
             applied: Mutex::default(),
             failures: AtomicU64::new(0),
         }
     }
 
-    /// `wake` is called when there is something to do after there was nothing.
-    pub(super) fn on_change(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.on_change.set(Box::new(wake));
-    }
-
-    /// A log has grown; costs a load when that is known.
+    /// Notes that a log has grown. If that is already noted, it costs one atomic load.
     pub(super) fn changed(&self) {
         if self.home.is_none() || self.changed.load(Ordering::Acquire) {
             return;
         }
-        if !self.changed.swap(true, Ordering::AcqRel)
-            && let Some(wake) = self.on_change.get()
-        {
-            wake();
+        if !self.changed.swap(true, Ordering::AcqRel) {
+            self.notifier.notify();
         }
     }
 
-    /// Logs may have grown without a word.
-    pub(super) fn look_for_more(&self, partitions: &[Arc<Partition>]) {
+    /// Marks the store as changed if a partition has committed records that are not applied.
+    fn check_for_records(&self, partitions: &[Arc<Partition>]) {
         let has_more = |partition: &Arc<Partition>| {
             let applied = self.applied.lock().get(&partition.index).copied();
             let marks = partition.marks();
@@ -131,8 +123,8 @@ impl Images {
         }
     }
 
-    /// Visits the keys and values of a partition's image and returns up to where the log is in it;
-    /// `None` when there is none that can be used, whatever was visited.
+    /// Visits the stored keys and values of a partition and returns its applied offset. With
+    /// `None`, there is no usable state and the caller must discard what was visited.
     pub(super) fn read(
         &self,
         partition: &Arc<Partition>,
@@ -154,19 +146,15 @@ impl Images {
         }
     }
 
-    /// Brings the images of these partitions up to date when it is time to; returns when it wants
-    /// to be called again, if nothing changes before. Blocks as long as the store does.
-    pub(super) fn run(
-        &self,
-        partitions: &[Arc<Partition>],
-        (now, now_ms): (Instant, i64),
-    ) -> Option<Instant> {
+    /// Updates the state of `partitions` if that is due, and returns when to run again at the
+    /// latest. It blocks for as long as the store does.
+    fn run(&self, partitions: &[Arc<Partition>], (now, now_ms): (Instant, i64)) -> Option<Instant> {
         if !self.changed.load(Ordering::Acquire) {
             return None;
         }
         let mut inner = self.inner.lock();
-        let gathered = *inner.due.get_or_insert(now + APPLY_EVERY);
-        let due = inner.retry_at.map_or(gathered, |retry| retry.max(gathered));
+        let batched = *inner.due.get_or_insert(now + APPLY_EVERY);
+        let due = inner.retry_at.map_or(batched, |retry| retry.max(batched));
         if now < due {
             return Some(due);
         }
@@ -180,9 +168,8 @@ impl Images {
         inner.retry_at.max(inner.due)
     }
 
-    /// The end of a broker that stops in order: everything that is committed gets into the images,
-    /// and the store is closed.
-    pub(super) fn finish(&self, partitions: &[Arc<Partition>], (now, now_ms): (Instant, i64)) {
+    /// Applies all committed records and closes the store, at a clean shutdown.
+    fn finish(&self, partitions: &[Arc<Partition>], (now, now_ms): (Instant, i64)) {
         let mut inner = self.inner.lock();
         if self.changed.swap(false, Ordering::AcqRel) {
             self.catch_up(&mut inner, partitions, (now, now_ms));
@@ -195,7 +182,7 @@ impl Images {
         inner.close();
     }
 
-    /// True when everything that was written to the logs is in their images.
+    /// Returns true if the store has reached the end of every log.
     fn catch_up(
         &self,
         inner: &mut Inner,
@@ -213,14 +200,14 @@ impl Images {
         for partition in partitions {
             match self.apply(inner, home, partition, now_ms) {
                 Ok(all) => done &= all,
-                Err(Trouble::Store(error)) => {
+                Err(UpdateError::Store(error)) => {
                     self.failed(inner, error, now);
                     return false;
                 }
-                Err(Trouble::Log(error)) => {
-                    tracing::debug!(?partition, %error, "an image waits for its log");
+                Err(UpdateError::Log(error)) => {
+                    tracing::debug!(?partition, %error, "could not read a log for the state store");
                 }
-                Err(Trouble::LeftBehind) => {
+                Err(UpdateError::LeftBehind) => {
                     done = false;
                     if let Err(error) = inner.forget(partition) {
                         self.failed(inner, error, now);
@@ -232,14 +219,14 @@ impl Images {
         done
     }
 
-    /// Applies what of a partition is committed; true when that is all of it.
+    /// Applies the committed records of a partition. Returns true if that reaches the log end.
     fn apply(
         &self,
         inner: &mut Inner,
         home: &dyn ImageHome,
         partition: &Arc<Partition>,
         now_ms: i64,
-    ) -> Result<bool, Trouble> {
+    ) -> Result<bool, UpdateError> {
         let marks = partition.marks().map_err(ReplayError::from)?;
         if marks.log_end_offset == marks.log_start_offset {
             return Ok(true);
@@ -257,7 +244,7 @@ impl Images {
         }
     }
 
-    /// Images of partitions that are gone, or were replaced, go too.
+    /// Deletes the state of partitions that were removed or replaced.
     fn drop_others(
         &self,
         inner: &mut Inner,
@@ -277,24 +264,24 @@ impl Images {
         Ok(())
     }
 
-    /// The store is given up; a damaged one is removed, so that the next one is empty.
+    /// Closes the store after an error. A corrupt store is deleted, so that it is rebuilt.
     fn failed(&self, inner: &mut Inner, error: ImageError, now: Instant) {
         self.failures.fetch_add(1, Ordering::Relaxed);
         inner.close();
         inner.retry_at = Some(now + RETRY_AFTER);
         if !matches!(error, ImageError::Damaged(_)) {
-            tracing::warn!(%error, "images of groups fall behind: starting will take longer");
+            tracing::warn!(%error, "the coordinator state store failed; starts will be slower");
             return;
         }
-        tracing::warn!(%error, "images of groups are made again from their logs");
+        tracing::warn!(%error, "rebuilding the coordinator state store from the logs");
         match self.home.as_deref().map(ImageHome::destroy) {
-            Some(Err(error)) => tracing::warn!(%error, "the damaged store cannot be removed"),
+            Some(Err(error)) => tracing::warn!(%error, "could not delete the corrupt state store"),
             _ => inner.retry_at = None,
         }
     }
 
-    /// Committed records that are not in their images.
-    pub(super) fn lag_records(&self, partitions: &[Arc<Partition>]) -> u64 {
+    /// Counts the committed records that are not applied.
+    fn lag_records(&self, partitions: &[Arc<Partition>]) -> u64 {
         if self.home.is_none() {
             return 0;
         }
@@ -311,10 +298,6 @@ impl Images {
         });
         lag.sum()
     }
-
-    pub(super) fn failures(&self) -> u64 {
-        self.failures.load(Ordering::Relaxed)
-    }
 }
 
 impl Inner {
@@ -329,7 +312,7 @@ impl Inner {
         }
         let (store, damage) = home.open_or_replace()?;
         if let Some(error) = damage {
-            tracing::warn!(%error, "images of groups are made again from their logs");
+            tracing::warn!(%error, "rebuilding the coordinator state store from the logs");
         }
         self.store = Some(Arc::clone(&store));
         Ok(store)
@@ -353,7 +336,7 @@ impl Inner {
         Ok(Some(applied_to))
     }
 
-    /// The partition's image, opened and found to fit its log, or a new one.
+    /// Returns the stored state of a partition, and opens it if necessary.
     fn hold(
         &mut self,
         home: &dyn ImageHome,
@@ -382,10 +365,10 @@ impl Inner {
 }
 
 impl Held {
-    /// Applies a piece of what is committed; false when there was nothing.
-    fn apply_next(&mut self, marks: &Marks, now_ms: i64) -> Result<bool, Trouble> {
+    /// Applies the next committed records. Returns false if there were none.
+    fn apply_next(&mut self, marks: &Marks, now_ms: i64) -> Result<bool, UpdateError> {
         let from = self.image.applied_to().unwrap_or(marks.log_start_offset);
-        // Of an open transaction nobody knows what it will have changed.
+        // Records of an open transaction may still be aborted.
         if from >= marks.last_stable_offset {
             return Ok(false);
         }
@@ -393,7 +376,7 @@ impl Held {
         let next = next_records(
             &self.partition,
             from,
-            // Also where another broker leads.
+            // This isolation also reads on a follower.
             Isolation::StableCopy,
             &mut |entry| {
                 let Entry::Record { key, value, .. } = entry else {
@@ -421,7 +404,7 @@ impl Held {
     }
 }
 
-/// An image that fits the partition's log; an empty one if what is there does not.
+/// Opens the stored state of a partition, and empties it if it does not match the log.
 fn open(
     store: &dyn ImageStore,
     partition: &Partition,
@@ -432,7 +415,7 @@ fn open(
     let Some(why) = stamp::distrust(&*image, partition, now_ms)? else {
         return Ok(image);
     };
-    tracing::warn!(image = name, %why, "an image of groups is made again from its log");
+    tracing::warn!(image = name, %why, "rebuilding stored coordinator state from its log");
     drop(image);
     store.remove(&name)?;
     store.image(&name)

@@ -4,6 +4,7 @@
 
 use std::sync::atomic::AtomicUsize;
 
+use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_coordinator::records::GroupRecord;
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -15,7 +16,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::broker::Broker;
-use crate::coordinators::{OFFSETS_TOPIC, load};
+use crate::coordinators::runtime::LoadSummary;
 use crate::handlers::testing::TestBroker;
 
 const SETTINGS: &[(&str, &str)] = &[("offsets.topic.num.partitions", "2")];
@@ -64,7 +65,7 @@ fn commit_some(broker: &TestBroker, from: i64) {
 fn settle(broker: &Broker) {
     let mut now = broker.clock.now();
     for _ in 0..100 {
-        match broker.coordinators.apply_images(broker, now) {
+        match broker.coordinators.groups.update_state_store(now) {
             Some(next) => now = next,
             None => return,
         }
@@ -73,14 +74,16 @@ fn settle(broker: &Broker) {
 }
 
 fn logs(broker: &Broker) -> Vec<Arc<Partition>> {
-    broker.coordinators.logs()
+    broker.coordinators.groups.led_partitions()
 }
 
 /// What a coordinator knows that was loaded from images or, without them, from the log alone.
-fn loaded(broker: &Broker, images: &Images) -> Vec<Vec<GroupRecord>> {
-    let times = (broker.clock.now(), broker.clock.wall_ms());
+fn loaded(broker: &Broker, images: &StateStore) -> Vec<Vec<GroupRecord>> {
     let load = |partition: &Arc<Partition>| {
-        load::load(images, partition, times, &mut load::Loaded::default())
+        broker
+            .coordinators
+            .groups
+            .replay(images, partition, &mut LoadSummary::default())
             .unwrap()
             .0
             .snapshot()
@@ -90,11 +93,18 @@ fn loaded(broker: &Broker, images: &Images) -> Vec<Vec<GroupRecord>> {
 
 /// The same broker begins anew with what `home` has; what its coordinators know then, which must be
 /// what the logs say.
-fn restarted(broker: &TestBroker, home: Arc<dyn ImageHome>) -> Images {
+fn restarted(broker: &TestBroker, home: Arc<dyn ImageHome>) -> StateStore {
     // The old process has ended: nobody holds an image.
-    broker.broker.coordinators.images.inner.lock().close();
-    let images = Images::new(Some(home));
-    let from_log = loaded(&broker.broker, &Images::new(None));
+    broker
+        .broker
+        .coordinators
+        .groups
+        .state_store
+        .inner
+        .lock()
+        .close();
+    let images = StateStore::new(Some(home));
+    let from_log = loaded(&broker.broker, &StateStore::new(None));
     assert_eq!(loaded(&broker.broker, &images), from_log);
     images
 }
@@ -124,10 +134,14 @@ fn an_image_and_the_tail_after_it_give_the_coordinator_of_the_whole_log() {
     let broker = broker();
     commit_some(&broker, 1);
     settle(&broker.broker);
-    assert_eq!(broker.broker.coordinators.image_lag(), (0, 0));
+    let groups = &broker.broker.coordinators.groups;
+    assert_eq!(
+        (groups.state_store_lag(), groups.state_store_failures()),
+        (0, 0)
+    );
     commit_some(&broker, 2);
     delete(&broker, "a");
-    assert_eq!(broker.broker.coordinators.image_lag().0, 15);
+    assert_eq!(groups.state_store_lag(), 15);
     let images = restarted(&broker, Arc::new(broker.images.clone()));
     assert!(
         images
@@ -169,7 +183,14 @@ fn many_turns_share_one_write_and_only_the_last_value_is_written() {
         commit(&broker, "a", 0, n);
     }
     settle(&broker.broker);
-    broker.broker.coordinators.images.inner.lock().close();
+    broker
+        .broker
+        .coordinators
+        .groups
+        .state_store
+        .inner
+        .lock()
+        .close();
     let index = ottla_coordinator::records::partition_of("a", 2);
     let image = broker
         .images
@@ -194,18 +215,19 @@ fn what_is_not_committed_is_not_in_the_image() {
     commit_some(&broker, 1);
     settle(&broker.broker);
     // The disk is slow: the machine has written and nobody has synced.
-    let shard = broker.broker.coordinators.of("a").unwrap();
+    let shard = broker.broker.coordinators.groups.shard_for("a").unwrap();
     let now = broker.broker.clock.now();
     let deletes = vec![("orders".to_owned(), 0)];
     broker
         .broker
         .coordinators
-        .turn(&broker.broker, &shard, now, |machine, turn| {
+        .groups
+        .write(&shard, now, |machine, turn| {
             machine.delete_offsets(turn, "a", &deletes).unwrap();
         });
     let (now, now_ms) = times(&broker);
     let later = now + APPLY_EVERY;
-    let images = &broker.broker.coordinators.images;
+    let images = &broker.broker.coordinators.groups.state_store;
     assert!(images.run(&logs(&broker.broker), (now, now_ms)).is_some());
     let next = images.run(&logs(&broker.broker), (later, now_ms));
     assert_eq!(
@@ -223,7 +245,14 @@ fn what_is_not_committed_is_not_in_the_image() {
 
 /// An image with an offset that nobody committed, at `applied_to` and with that stamp.
 fn forge(broker: &TestBroker, stamp: Option<Stamp>, moved: i64) {
-    broker.broker.coordinators.images.inner.lock().close();
+    broker
+        .broker
+        .coordinators
+        .groups
+        .state_store
+        .inner
+        .lock()
+        .close();
     for partition in logs(&broker.broker) {
         let end = partition.marks().unwrap().log_end_offset;
         let name = name(&partition);
@@ -285,8 +314,15 @@ fn an_image_that_does_not_fit_its_log_is_made_again() {
     }
     // The test can tell: this one is believed.
     forge(&broker, Some(good), 0);
-    broker.broker.coordinators.images.inner.lock().close();
-    let images = Images::new(Some(Arc::new(broker.images.clone())));
+    broker
+        .broker
+        .coordinators
+        .groups
+        .state_store
+        .inner
+        .lock()
+        .close();
+    let images = StateStore::new(Some(Arc::new(broker.images.clone())));
     loaded(&broker.broker, &images);
     let trusted = images
         .inner
@@ -302,7 +338,14 @@ fn a_lost_image_is_made_again() {
     let broker = broker();
     commit_some(&broker, 1);
     settle(&broker.broker);
-    broker.broker.coordinators.images.inner.lock().close();
+    broker
+        .broker
+        .coordinators
+        .groups
+        .state_store
+        .inner
+        .lock()
+        .close();
     broker.images.lose_everything();
     let images = restarted(&broker, Arc::new(broker.images.clone()));
     images.finish(&logs(&broker.broker), times(&broker));
@@ -428,7 +471,7 @@ fn a_store_that_fails_is_tried_again_later_and_costs_no_commit() {
                 now = next;
             }
             // A damaged store that is found at the opening is replaced on the spot.
-            assert!(images.failures() > 0 || damaged);
+            assert!(images.failures.load(Ordering::Relaxed) > 0 || damaged);
             assert_eq!(home.failures.load(Ordering::Relaxed), 0);
             assert_eq!(home.destroyed.load(Ordering::Relaxed) > 0, damaged);
             images.inner.lock().close();
@@ -457,7 +500,7 @@ fn an_image_that_fails_while_it_is_read_is_not_used() {
             home.failures.store(failures, Ordering::Relaxed);
             let images = restarted(&broker, Arc::new(home.clone()));
             home.failures.store(0, Ordering::Relaxed);
-            assert!(images.failures() > 0 || damaged);
+            assert!(images.failures.load(Ordering::Relaxed) > 0 || damaged);
             images.finish(&logs(&broker.broker), times(&broker));
             assert_eq!(applied(&home.store), ends(&broker));
         }

@@ -1,33 +1,41 @@
-//! What the machines see of the cluster: its topics, and what is configured for single groups, of
-//! one image of the metadata.
+//! The topics and group configurations of one metadata image, as the state machine sees them.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use ottla_controller::MetadataImage;
+use ottla_controller::image::TopicImage;
 use ottla_controller::record::ConfigResource;
 use ottla_coordinator::{GroupConfig, Topic, Topics};
 use ottla_protocol::types::TopicId;
 
 use ottla_config::{Config, group};
 
-use crate::views::{Named, Views};
+/// Finds a topic, or a view of a topic, by its name or id.
+pub(crate) trait TopicResolver: Send + Sync {
+    fn resolve_name<'a>(&self, image: &'a MetadataImage, name: &str) -> Option<ResolvedTopic<'a>>;
+    fn resolve_id<'a>(&self, image: &'a MetadataImage, id: TopicId) -> Option<ResolvedTopic<'a>>;
+}
 
-/// The image and its version, as a turn lends them.
+/// A topic or a view. A view has its own id and name, and the partitions of its topic.
+pub(crate) struct ResolvedTopic<'a> {
+    pub(crate) id: TopicId,
+    pub(crate) name: Cow<'a, str>,
+    pub(crate) topic: &'a TopicImage,
+}
+
 pub(super) struct ImageTopics<'a> {
-    pub(super) image: &'a MetadataImage,
-    pub(super) views: &'a Views,
-    /// Read before the image was: the image may be newer, never older.
+    pub(super) image: Arc<MetadataImage>,
+    pub(super) resolver: &'a dyn TopicResolver,
+    /// This is read before the image, so the image may be newer but never older.
     pub(super) version: u64,
 }
 
-fn topic(named: Named<'_>) -> Topic<'_> {
+fn topic(resolved: ResolvedTopic<'_>) -> Topic<'_> {
     Topic {
-        id: named.id(),
-        name: match named.view {
-            Some(view) => view.name.to_string().into(),
-            None => (&*named.topic.name).into(),
-        },
-        partitions: i32::try_from(named.topic.partitions.len()).unwrap_or(i32::MAX),
+        id: resolved.id,
+        name: resolved.name,
+        partitions: i32::try_from(resolved.topic.partitions.len()).unwrap_or(i32::MAX),
     }
 }
 
@@ -37,11 +45,11 @@ impl Topics for ImageTopics<'_> {
     }
 
     fn by_name(&self, name: &str) -> Option<Topic<'_>> {
-        self.views.by_name(self.image, name).map(topic)
+        self.resolver.resolve_name(&self.image, name).map(topic)
     }
 
     fn by_id(&self, id: TopicId) -> Option<Topic<'_>> {
-        self.views.by_id(self.image, id).map(topic)
+        self.resolver.resolve_id(&self.image, id).map(topic)
     }
 
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
@@ -49,7 +57,10 @@ impl Topics for ImageTopics<'_> {
     }
 
     fn racks(&self, id: TopicId, partition: i32) -> Vec<String> {
-        let topic = self.views.by_id(self.image, id).map(|named| named.topic);
+        let topic = self
+            .resolver
+            .resolve_id(&self.image, id)
+            .map(|found| found.topic);
         let Some(partition) = topic.and_then(|topic| topic.partition(partition)) else {
             return Vec::new();
         };

@@ -1,8 +1,7 @@
-//! Reads what a coordinator's partition holds, batch by batch and record by record.
+//! Reads the records of a coordinator's partition, to load a shard or to update the state store.
 //!
-//! Shared by the two that replay it: the coordinator when it is loaded, and its image. Bytes that
-//! are no batch and batches that are damaged are passed over with a warning: one of them must not
-//! keep all groups of the partition away. They stay in the log.
+//! Corrupt batches are skipped with a warning, so that one of them does not make the whole
+//! partition unavailable. They stay in the log.
 
 use std::sync::Arc;
 
@@ -15,17 +14,17 @@ use ottla_storage::log::{AbortedTransaction, ended_transaction};
 
 use ottla_replica::partition::{Isolation, Partition, PartitionError, ReadFrom};
 
-/// Read at once; a batch that is larger comes whole.
+/// The size of one read. A larger batch is still read whole.
 const READ_BYTES: u32 = 1 << 20;
 
-/// What a coordinator's log says, one after another.
+/// A record or a transaction marker in a coordinator's log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Entry<'a> {
+pub enum Entry<'a> {
     Record {
         key: &'a [u8],
-        /// None is a deletion.
+        /// A tombstone has no value.
         value: Option<&'a [u8]>,
-        /// Whose transaction it is part of.
+        /// The producer whose transaction the record belongs to, if any.
         within: Option<ProducerId>,
     },
     /// A producer's transaction has ended.
@@ -36,7 +35,7 @@ pub(crate) enum Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// One that is part of no transaction.
+    /// A record outside any transaction.
     pub(crate) fn record(key: &'a [u8], value: Option<&'a [u8]>) -> Entry<'a> {
         let within = None;
         Entry::Record { key, value, within }
@@ -53,7 +52,7 @@ pub(crate) enum ReplayError {
     Io(#[from] std::io::Error),
 }
 
-/// From `applied_to`, or the log's start, to its end; returns both.
+/// Replays from `applied_to`, or from the log start, to the log end. Returns both offsets.
 pub(crate) fn to_log_end(
     partition: &Arc<Partition>,
     applied_to: Option<Offset>,
@@ -63,7 +62,7 @@ pub(crate) fn to_log_end(
     let from = applied_to.unwrap_or(marks.log_start_offset);
     let mut offset = from;
     while offset < marks.log_end_offset {
-        // What is not committed yet will be: this broker leads.
+        // Uncommitted records are replayed too: this broker is the leader and will commit them.
         let next = next_records(partition, offset, Isolation::All, visit)?;
         if next <= offset {
             break;
@@ -73,9 +72,8 @@ pub(crate) fn to_log_end(
     Ok((from, marks.log_end_offset))
 }
 
-/// Visits the next records from `offset` on, as far as `isolation` shows them, about a megabyte of
-/// them, and returns where to go on: at `offset` again when there is nothing more. Passed over are
-/// records without a key, and those that the read says were aborted.
+/// Visits about a megabyte of the records from `offset` that `isolation` allows. Returns the next
+/// offset, which equals `offset` at the end. Skips aborted records and records without a key.
 pub(crate) fn next_records(
     partition: &Arc<Partition>,
     offset: Offset,
@@ -112,7 +110,10 @@ fn batches(
     let mut rest = &bytes[..];
     while !rest.is_empty() {
         let Ok(view) = RecordBatchView::parse(rest) else {
-            tracing::warn!(?partition, "bytes of the offsets topic are not a batch");
+            tracing::warn!(
+                ?partition,
+                "skipped coordinator log data that is not a batch"
+            );
             return;
         };
         rest = rest.get(view.size_bytes()..).unwrap_or_default();
@@ -145,7 +146,7 @@ fn batch(
     let mut records = match Records::open(view, RecordLimits::default()) {
         Ok(records) => records,
         Err(error) => {
-            tracing::warn!(?partition, %error, "a batch of the offsets topic was passed over");
+            tracing::warn!(?partition, %error, "skipped an invalid batch of a coordinator");
             return;
         }
     };
@@ -161,10 +162,10 @@ fn batch(
                     value: record.value(),
                     within,
                 }),
-                None => tracing::warn!(?partition, "a record of the offsets topic has no key"),
+                None => tracing::warn!(?partition, "skipped a coordinator record without a key"),
             },
             Err(error) => {
-                tracing::warn!(?partition, %error, "a record of the offsets topic is damaged");
+                tracing::warn!(?partition, %error, "skipped corrupt records of a coordinator");
                 return;
             }
         }

@@ -1,86 +1,98 @@
-//! Requests of groups that wait: for the machine's answer (a join, a sync), and for the commit of
-//! what the answer tells.
+//! Holds responses back until the records that they depend on are committed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use ottla_coordinator::Answer;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
-use ottla_replica::partition::{Partition, Promise};
+use ottla_replica::partition::{Partition, PartitionError, Promise};
 use ottla_replica::purgatory::{ConnectionSignal, LOOK_AGAIN, ProduceWait, Waiter};
 use parking_lot::Mutex;
 
-use super::Shard;
-use crate::context::RequestContext;
+use super::{Coordinator, Shard};
 use crate::errors::ToErrorCode;
 use crate::reply::{Parked, Reply};
 
-/// Where the answer of a waiting request is put.
-pub struct Slot<A = Answer> {
-    answer: Mutex<Option<(A, Offset)>>,
+/// Returns whether `promise` is fulfilled. If it is still pending, `waiter` is fired when it is
+/// fulfilled or has failed.
+pub(crate) fn poll_commit(
+    partition: &Partition,
+    promise: Promise,
+    waiter: impl FnOnce() -> Arc<Waiter>,
+) -> Result<bool, PartitionError> {
+    match partition.is_kept(promise) {
+        Ok(false) if !partition.watch_promise(promise, &ProduceWait::new(waiter())) => {
+            partition.is_kept(promise)
+        }
+        state => state,
+    }
+}
+
+/// Receives the response of a parked request, with the offset that must be committed first.
+pub(crate) struct ResponseSlot<A> {
+    response: Mutex<Option<(A, Offset)>>,
     is_abandoned: AtomicBool,
     waiter: Arc<Waiter>,
 }
 
-impl<A> Slot<A> {
-    pub fn new(signal: &Arc<ConnectionSignal>) -> Arc<Slot<A>> {
-        Arc::new(Slot {
-            answer: Mutex::new(None),
+impl<A> ResponseSlot<A> {
+    pub(crate) fn new(signal: &Arc<ConnectionSignal>) -> Arc<ResponseSlot<A>> {
+        Arc::new(ResponseSlot {
+            response: Mutex::new(None),
             is_abandoned: AtomicBool::new(false),
             waiter: Waiter::new(signal),
         })
     }
 
-    pub(super) fn waiter(&self) -> &Arc<Waiter> {
-        &self.waiter
+    pub(crate) fn wake(&self) {
+        self.waiter.fire();
     }
 
-    /// The coordinator that should answer is gone, although its shard may be open again.
-    pub(super) fn abandon(&self) {
+    /// Fails the request with NOT_COORDINATOR, even if its shard has been reloaded since.
+    pub(crate) fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::Release);
         self.waiter.fire();
     }
 
-    /// The answer is there; it counts when the partition is committed up to `end`.
-    pub(super) fn fill(&self, answer: A, end: Offset, shard: &Shard) {
-        self.put(answer, end);
+    /// Sets the response, and wakes the request when the shard is committed up to `end`.
+    pub(crate) fn complete<C: Coordinator>(&self, response: A, end: Offset, shard: &Shard<C>) {
+        self.set(response, end);
         let wait = ProduceWait::new(Arc::clone(&self.waiter));
         if !shard.partition.watch_promise(shard.promise(end), &wait) {
             self.waiter.fire();
         }
     }
 
-    /// The same; whoever calls it sees to it that the waiter is fired.
-    pub(super) fn put(&self, answer: A, end: Offset) {
-        *self.answer.lock() = Some((answer, end));
+    /// Sets the response. The caller must wake the request.
+    pub(crate) fn set(&self, response: A, end: Offset) {
+        *self.response.lock() = Some((response, end));
     }
 }
 
-/// Answers when `slot` was filled and what it says is committed. There is no limit: what is written
-/// is carried out, and joins and syncs are answered by timers of the machine.
-pub fn await_answer<A: Send + 'static, T: Send + 'static>(
-    shard: &Arc<Shard>,
-    slot: Arc<Slot<A>>,
+/// Responds when `slot` has a response and its records are committed. There is no timeout: an
+/// appended record takes effect anyway, and the state machine's timers response joins and syncs.
+pub(crate) fn await_response<C: Coordinator, A: Send + 'static, T: Send + 'static>(
+    shard: &Arc<Shard<C>>,
+    slot: Arc<ResponseSlot<A>>,
     translate: impl FnOnce(Result<A, ErrorCode>) -> T + Send + 'static,
 ) -> Reply<T> {
-    Reply::Parked(Box::new(AwaitAnswer {
+    Reply::Parked(Box::new(AwaitResponse {
         shard: Arc::clone(shard),
         slot,
         translate: Some(translate),
-        look_again: None,
+        poll_at: None,
     }))
 }
 
-struct AwaitAnswer<A, F> {
-    shard: Arc<Shard>,
-    slot: Arc<Slot<A>>,
+struct AwaitResponse<C: Coordinator, A, F> {
+    shard: Arc<Shard<C>>,
+    slot: Arc<ResponseSlot<A>>,
     translate: Option<F>,
-    look_again: Option<Instant>,
+    poll_at: Option<Instant>,
 }
 
-impl<A: Send, T, F> Parked<T> for AwaitAnswer<A, F>
+impl<C: Coordinator, A: Send, T, F> Parked<T> for AwaitResponse<C, A, F>
 where
     F: FnOnce(Result<A, ErrorCode>) -> T + Send,
 {
@@ -89,54 +101,41 @@ where
     }
 
     fn deadline(&self) -> Option<Instant> {
-        self.look_again
+        self.poll_at
     }
 
     fn resume(&mut self, now: Instant) -> Option<T> {
         self.slot.waiter.rearm();
-        self.look_again = None;
-        let mut answer = self.slot.answer.lock();
-        let outcome = match answer.as_ref().map(|(_, end)| *end) {
+        self.poll_at = None;
+        let mut response = self.slot.response.lock();
+        let outcome = match response.as_ref().map(|(_, end)| *end) {
             Some(end) => match self.shard.partition.is_kept(self.shard.promise(end)) {
-                Ok(true) => answer
+                Ok(true) => response
                     .take()
-                    .map(|(answer, _)| answer)
+                    .map(|(response, _)| response)
                     .ok_or(ErrorCode::NOT_COORDINATOR),
                 Ok(false) => {
-                    self.look_again = Some(now + LOOK_AGAIN);
+                    self.poll_at = Some(now + LOOK_AGAIN);
                     return None;
                 }
                 Err(_) => Err(ErrorCode::NOT_COORDINATOR),
             },
-            None if !self.slot.is_abandoned.load(Ordering::Acquire) && self.shard.is_open() => {
+            None if !self.slot.is_abandoned.load(Ordering::Acquire) && self.shard.is_active() => {
                 return None;
             }
             None => Err(ErrorCode::NOT_COORDINATOR),
         };
-        drop(answer);
+        drop(response);
         let translate = self.translate.take()?;
         Some(translate(outcome))
     }
 }
 
-/// The partitions that must be committed before an answer counts, and up to where.
-pub type Ends = Vec<(Arc<Shard>, Offset)>;
-
-/// Answers `value` when all `ends` are committed. If one never will be, `lost` makes the answer.
-pub fn when_committed<T: Send + 'static>(
-    ctx: &RequestContext<'_>,
-    ends: Ends,
-    value: T,
-    lost: impl FnOnce(T, ErrorCode) -> T + Send + 'static,
-) -> Reply<T> {
-    let promises = ends.into_iter().map(|(shard, end)| shard.kept_at(end));
-    let lost = |value, _| lost(value, ErrorCode::NOT_COORDINATOR);
-    when_kept((ctx.signal, ctx.now), promises.collect(), value, lost)
-}
-
-/// Answers `value` when all promises have come true. If one never will, `lost` makes the answer.
-pub fn when_kept<T: Send + 'static>(
-    (signal, now): (&Arc<ConnectionSignal>, Instant),
+/// Responds with `value` when all `promises` are fulfilled. If one fails, `lost` builds the
+/// response.
+pub fn await_commits<T: Send + 'static>(
+    signal: &Arc<ConnectionSignal>,
+    now: Instant,
     promises: Vec<(Arc<Partition>, Promise)>,
     value: T,
     lost: impl FnOnce(T, ErrorCode) -> T + Send + 'static,
@@ -151,11 +150,11 @@ pub fn when_kept<T: Send + 'static>(
             wait.complete_one();
         }
     }
-    let mut parked = AwaitPromises {
+    let mut parked = AwaitCommits {
         promises,
         wait,
         value: Some((value, lost)),
-        look_again: None,
+        poll_at: None,
     };
     if !pending && let Some(value) = parked.resume(now) {
         return Reply::Now(value);
@@ -164,14 +163,14 @@ pub fn when_kept<T: Send + 'static>(
     Reply::Parked(Box::new(parked))
 }
 
-struct AwaitPromises<T, F> {
+struct AwaitCommits<T, F> {
     promises: Vec<(Arc<Partition>, Promise)>,
     wait: Arc<ProduceWait>,
     value: Option<(T, F)>,
-    look_again: Option<Instant>,
+    poll_at: Option<Instant>,
 }
 
-impl<T: Send, F> Parked<T> for AwaitPromises<T, F>
+impl<T: Send, F> Parked<T> for AwaitCommits<T, F>
 where
     F: FnOnce(T, ErrorCode) -> T + Send,
 {
@@ -180,7 +179,7 @@ where
     }
 
     fn deadline(&self) -> Option<Instant> {
-        self.look_again
+        self.poll_at
     }
 
     fn resume(&mut self, now: Instant) -> Option<T> {
@@ -190,7 +189,7 @@ where
             match partition.is_kept(*promise) {
                 Ok(true) => {}
                 Ok(false) => {
-                    self.look_again = Some(now + LOOK_AGAIN);
+                    self.poll_at = Some(now + LOOK_AGAIN);
                     return None;
                 }
                 Err(why) => error = Some(why.error_code()),

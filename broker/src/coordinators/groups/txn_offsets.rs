@@ -1,0 +1,66 @@
+//! Offsets that are committed inside a transaction, and the markers that make them visible.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use ottla_coordinator::command::CommitOffsets;
+use ottla_coordinator::transactions::Producer;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::types::Offset;
+use ottla_replica::partition::{Appended, Epochs, Guard, Partition, PartitionError, Promise};
+use ottla_storage::log::Marker;
+
+use super::{Committed, GroupRuntime, GroupService, GroupShard};
+use crate::coordinators::runtime::{Coordinator, CoordinatorResult};
+
+impl GroupRuntime {
+    /// Writes offsets that become visible when the transaction commits. `guard` rejects a request
+    /// that arrives after its transaction has ended and would otherwise join the next one.
+    pub fn commit_in_transaction(
+        &self,
+        shard: &GroupShard,
+        now: Instant,
+        producer: Producer,
+        guard: Guard,
+        command: CommitOffsets,
+    ) -> CoordinatorResult<Committed> {
+        // Markers are written under the same lock.
+        self.write(shard, now, |machine, turn| {
+            if guard.is_late(shard.last_marker(producer)?) {
+                return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
+            }
+            machine.commit_in_transaction(turn, producer, command)
+        })
+    }
+
+    /// Appends a transaction marker to a partition of `__consumer_offsets` and applies it.
+    pub(crate) fn end_transaction(
+        &self,
+        partition: &Arc<Partition>,
+        marker: &Marker,
+        epochs: Epochs,
+        times: (Instant, i64),
+    ) -> Result<(Option<Appended>, Promise), PartitionError> {
+        // A partition that is led here has no shard while it is being loaded.
+        let shard = self.shard_on(partition).ok_or(PartitionError::NotLeader)?;
+        let ended = self.with_shard(&shard, times.0, |operation| {
+            GroupService::prepare(operation);
+            let ended = partition.end_transaction(marker, epochs, times);
+            if let Ok((Some(appended), _)) = &ended {
+                operation.appended(appended.promise.end);
+                let machine = &mut operation.state.machine;
+                machine.replay_end(marker.producer_id, marker.committed);
+            }
+            ended
+        });
+        ended.result
+    }
+}
+
+impl GroupShard {
+    pub fn last_marker(&self, producer: Producer) -> Result<Option<Offset>, ErrorCode> {
+        // Clients abort the transaction when a coordinator answers with the error of a partition.
+        let marker = self.partition.last_marker(producer.id);
+        marker.map_err(|_| ErrorCode::NOT_COORDINATOR)
+    }
+}

@@ -1,0 +1,262 @@
+//! The runtime that every coordinator runs in, like Kafka's `CoordinatorRuntime`.
+//!
+//! A coordinator keeps its records in an internal topic. The runtime holds one [`Shard`] for each
+//! partition of that topic that this broker leads, loaded for one leader epoch and unloaded when
+//! that epoch ends. Under the shard's lock, a command decides, appends and applies. Its response is
+//! sent when the high watermark has passed everything that the shard had written by then, so no
+//! client learns of a change that a crash could undo.
+
+pub mod commit;
+mod load;
+mod operation;
+mod replay;
+mod shard;
+mod state_store;
+mod timer;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use ottla_controller::MetadataImage;
+use ottla_coordinator::records::partition_of;
+use ottla_metrics::Metrics;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::types::{BrokerId, Offset};
+use ottla_replica::clock::Clock;
+use ottla_replica::flusher::{FlushQueue, Job};
+use ottla_replica::live_config::LiveConfig;
+use ottla_replica::log_dirs::{LogDir, LogDirs};
+use ottla_replica::metadata::MetadataCache;
+use ottla_replica::partition::Partition;
+use ottla_replica::partition::map::{HostedTopic, PartitionMap};
+use ottla_storage::image::ImageHome;
+use parking_lot::RwLock;
+
+use crate::steady_clock::SteadyClock;
+pub use load::LoadSummary;
+pub use operation::{CoordinatorResult, Operation};
+pub use replay::Entry;
+pub use shard::Shard;
+use state_store::StateStore;
+use timer::Timer;
+pub use writer::LogWriter;
+pub(super) use writer::{Record, schedule_disk_work};
+
+/// What distinguishes one kind of coordinator from another. The implementing type holds the parts
+/// of the broker that only this kind needs.
+pub trait Coordinator: Send + Sync + Sized + 'static {
+    /// The internal topic that holds the records.
+    const TOPIC: &str;
+    /// Whether expired timers run on the threads of the shard's log directory if there are several
+    /// directories. A stalled disk then does not delay the timers of the other shards.
+    const DEFERS_TIMERS: bool;
+
+    /// The state machine of one shard, which is rebuilt from the records.
+    type Machine: Default + Send;
+    /// The requests and the work in progress on one shard. They are not stored.
+    type Pending: Default + Send;
+    /// What a command gets besides the state machine.
+    type Context<'a>;
+    /// What an operation leaves to be done after the shard's lock is released.
+    type Effects: Default;
+
+    /// Applies one entry of the log or of the state store.
+    fn replay(machine: &mut Self::Machine, partition: &Partition, entry: Entry<'_>);
+
+    /// Prepares a state machine that has replayed its log up to `end`, which took `elapsed`.
+    fn finish_loading(
+        runtime: &CoordinatorRuntime<Self>,
+        machine: &mut Self::Machine,
+        end: Offset,
+        elapsed: Duration,
+    ) -> Self::Pending;
+
+    /// The number of groups or other keys in a state machine, for the [`LoadSummary`].
+    fn key_count(machine: &Self::Machine) -> usize;
+
+    /// Reports the shards that one change of leadership has loaded.
+    fn on_loaded(_summary: &LoadSummary) {}
+
+    /// Wakes the requests that wait on a shard that was unloaded.
+    fn on_unloaded(pending: Self::Pending);
+
+    /// Runs before every command and every read, under the shard's lock.
+    fn prepare(_operation: &mut Operation<'_, Self>) {}
+
+    /// Builds the context and runs `command` in it. Callers use [`Operation::execute`].
+    fn run_command<T>(
+        operation: &mut Operation<'_, Self>,
+        writer: &mut LogWriter<'_>,
+        command: impl FnOnce(&mut Self::Machine, &mut Self::Context<'_>) -> T,
+    ) -> T;
+
+    /// Runs after every operation, without the shard's lock.
+    fn apply_effects(_: &CoordinatorRuntime<Self>, _: &Shard<Self>, _: Self::Effects) {}
+
+    /// When the next timer of the state machine expires, by [`CoordinatorRuntime::now_ms`].
+    fn next_deadline_ms(machine: &Self::Machine) -> Option<i64>;
+
+    /// Runs the expired timers of the state machine.
+    fn on_deadline(operation: &mut Operation<'_, Self>);
+
+    /// Continues work that no request drives. The timer task calls it on each of its runs.
+    fn poll(_operation: &mut Operation<'_, Self>) {}
+}
+
+/// The parts of the broker that every coordinator uses.
+#[derive(Clone)]
+pub struct Resources {
+    pub clock: Arc<dyn Clock>,
+    pub config: Arc<LiveConfig>,
+    pub metadata: Arc<MetadataCache>,
+    pub metrics: Arc<Metrics>,
+    pub partitions: Arc<PartitionMap>,
+    pub log_dirs: Arc<LogDirs>,
+    pub flush: Arc<FlushQueue>,
+}
+
+/// Hosts the shards of one kind of coordinator.
+pub struct CoordinatorRuntime<C: Coordinator> {
+    pub(super) coordinator: C,
+    pub(super) resources: Resources,
+    pub(super) timer: Timer,
+    pub(super) this: Weak<Self>,
+    shards: RwLock<BTreeMap<i32, Arc<Shard<C>>>>,
+    /// The number of partitions of the topic, or 0 while the topic does not exist.
+    partition_count: AtomicI32,
+    is_loading: AtomicBool,
+    state_store: StateStore,
+    time: SteadyClock,
+}
+
+/// Returns the partition of `topic` that holds the records of `key`, and its leader, or `None` if
+/// the topic does not exist. It needs only the metadata, so it works on every broker.
+pub fn coordinator_for(image: &MetadataImage, topic: &str, key: &str) -> Option<(i32, BrokerId)> {
+    let topic = image.topics.by_name(topic)?;
+    let index = partition_of(key, i32::try_from(topic.partitions.len()).ok()?);
+    Some((index, topic.partition(index)?.leader))
+}
+
+impl<C: Coordinator> CoordinatorRuntime<C> {
+    /// Without a `state_store`, shards are always loaded from the start of their logs.
+    pub fn new(
+        coordinator: C,
+        resources: Resources,
+        state_store: Option<Arc<dyn ImageHome>>,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|this| CoordinatorRuntime {
+            coordinator,
+            timer: Timer::new(),
+            this: Weak::clone(this),
+            shards: RwLock::default(),
+            partition_count: AtomicI32::new(0),
+            is_loading: AtomicBool::new(false),
+            state_store: StateStore::new(state_store),
+            time: SteadyClock::new(&*resources.clock),
+            resources,
+        })
+    }
+
+    /// Unloads the shards of past leader epochs and loads those of the partitions led here.
+    pub(super) fn on_leadership_change(&self, topic: &HostedTopic) {
+        if &*topic.name != C::TOPIC {
+            return;
+        }
+        let started = self.resources.clock.now();
+        let mut summary = LoadSummary::default();
+        for partition in topic.partitions.iter().flatten() {
+            let (_, leader_epoch) = partition.leadership();
+            let loaded = self.shard_on(partition);
+            let is_leader = partition.is_led_here();
+            if is_leader && loaded.is_some_and(|shard| shard.leader_epoch == leader_epoch) {
+                continue;
+            }
+            let previous = self.shards.write().remove(&partition.index);
+            if let Some(shard) = previous {
+                shard.unload();
+            }
+            if is_leader && let Some(state) = self.load(partition, &mut summary) {
+                let shard = Shard::new(self, partition, leader_epoch, state);
+                self.shards.write().insert(partition.index, Arc::new(shard));
+            }
+        }
+        let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        self.partition_count.store(count, Ordering::Release);
+        self.timer.wake();
+        let now = self.resources.clock.now();
+        summary.elapsed = now.saturating_duration_since(started);
+        C::on_loaded(&summary);
+    }
+
+    /// Unloads all shards if `topic` is the coordinator's topic.
+    pub(super) fn on_topic_removed(&self, topic: &str) {
+        if topic != C::TOPIC {
+            return;
+        }
+        self.partition_count.store(0, Ordering::Release);
+        let shards = std::mem::take(&mut *self.shards.write());
+        shards.into_values().for_each(|shard| shard.unload());
+        self.state_store.changed();
+    }
+
+    pub(super) fn set_loading(&self, is_loading: bool) {
+        self.is_loading.store(is_loading, Ordering::Release);
+    }
+
+    /// Whether the broker is starting, so that missing shards may still be loaded.
+    pub fn is_loading(&self) -> bool {
+        self.is_loading.load(Ordering::Acquire)
+    }
+
+    /// Returns the shard of a group id or a transactional id, or the error for the client.
+    pub fn shard_for(&self, key: &str) -> Result<Arc<Shard<C>>, ErrorCode> {
+        let is_loading = self.is_loading();
+        let index = match self.partition_count.load(Ordering::Acquire) {
+            0 => return Err(ErrorCode::NOT_COORDINATOR),
+            count => partition_of(key, count),
+        };
+        let shard = self.shards.read().get(&index).cloned();
+        match shard {
+            Some(shard) if shard.is_responsive() => Ok(shard),
+            Some(_) => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+            None if is_loading => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+            None => Err(ErrorCode::NOT_COORDINATOR),
+        }
+    }
+
+    /// Returns the shard that writes to `partition`.
+    pub(super) fn shard_on(&self, partition: &Arc<Partition>) -> Option<Arc<Shard<C>>> {
+        let shard = self.shards.read().get(&partition.index).cloned();
+        shard.filter(|shard| Arc::ptr_eq(&shard.partition, partition))
+    }
+
+    pub fn shards(&self) -> Vec<Arc<Shard<C>>> {
+        self.shards.read().values().cloned().collect()
+    }
+
+    /// The time of the state machines. It does not jump when the wall clock is set.
+    pub fn now_ms(&self, now: Instant) -> i64 {
+        self.time.ms(now)
+    }
+
+    /// The monotonic time, and the wall clock in milliseconds.
+    fn times(&self) -> (Instant, i64) {
+        (self.resources.clock.now(), self.resources.clock.wall_ms())
+    }
+
+    /// Queues `work` for the flusher threads of `log_dir`.
+    pub(super) fn defer(&self, log_dir: Arc<LogDir>, work: impl FnOnce(&Self) + Send + 'static) {
+        let runtime = Weak::clone(&self.this);
+        self.resources.flush.push(Job::Call {
+            place: Some(log_dir),
+            work: Box::new(move || {
+                if let Some(runtime) = runtime.upgrade() {
+                    work(&runtime);
+                }
+            }),
+        });
+    }
+}
