@@ -16,11 +16,11 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_controller::image::{PartitionImage, TopicImage};
 use ottla_replica::partition::Partition;
-use ottla_state::archive::Archive;
-use ottla_state::partition::{Desk, Expiry, Limits, Snapshots};
 use ottla_state::question::{Answer, Ask, Question, Via, Want};
 use ottla_state::topic::{decided, torn};
 use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout};
+use ottla_state_engine::archive::Archive;
+use ottla_state_engine::partition::{Desk, Expiry, Limits, Snapshots};
 use ottla_storage::image::ImageHome;
 use parking_lot::Mutex;
 use rand::Rng;

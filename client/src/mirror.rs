@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_protocol::append_times::{Heritage, Removals};
 use ottla_protocol::batch::{BatchHeader, RecordBatchView};
 use ottla_protocol::error::ErrorCode;
-use ottla_storage::log::{Heritage, Removals};
 
 pub use ottla_protocol::mirror::MIRROR_OF;
 

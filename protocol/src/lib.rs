@@ -12,6 +12,7 @@
 )]
 
 pub mod api;
+pub mod append_times;
 pub mod batch;
 pub mod consumer_protocol;
 pub mod error;

@@ -1,27 +1,10 @@
-//! Cuts that only an archive has: what it says of one, and the seam through which a broker asks it.
+//! What an archive says about a cut that the logs no longer have.
 
 use serde::{Deserialize, Serialize};
 
-use crate::partition::Limits;
-use crate::question::{Answer, Basis, Question};
+use crate::Cut;
+use crate::question::Basis;
 use crate::topic::Window;
-use crate::{Cut, Refusal};
-
-/// The archive of a broker's own cluster.
-pub trait Archive: Send + Sync {
-    /// Of a question that [`crate::question::Ask::is_for_archive`]. Waits for the store. `watch`
-    /// hears which offset the work has reached; false ends it.
-    fn answer(
-        &self,
-        topic: &str,
-        question: &Question,
-        limits: Limits,
-        watch: &dyn Fn(i64) -> bool,
-    ) -> Result<Answer, Refusal>;
-
-    /// Ends all waits for the store, for good.
-    fn stop(&self);
-}
 
 /// A cut whose state the archive has exactly.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

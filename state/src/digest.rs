@@ -46,7 +46,7 @@ impl Digest {
     }
 
     /// Nothing for a tombstone.
-    pub(crate) fn of(record: &RecordRef<'_>) -> Digest {
+    pub fn of(record: &RecordRef<'_>) -> Digest {
         let mut digest = Digest::default();
         if let (Some(key), Some(value)) = (record.key(), record.value()) {
             digest.add(key, value, record.headers());

@@ -1,7 +1,7 @@
 //! The state of a keyed topic at any cut of its log: of each key the last committed record.
 //!
-//! A partition's state is a set of offsets. [`partition`] finds it where the log lies; [`topic`]
-//! puts a topic's state together wherever somebody asks; [`question`] is what passes between them.
+//! A partition's state is a set of offsets. The crate in `state/engine` computes it from the log.
+//! [`topic`] assembles a topic's state in the client, and [`question`] has the requests.
 //! Deliberately absent: sockets, threads and clocks.
 
 #![cfg_attr(
@@ -20,11 +20,8 @@ mod cut;
 mod digest;
 mod error;
 mod offsets;
-pub mod partition;
 pub mod placement;
 pub mod question;
-#[cfg(test)]
-mod tests;
 pub mod topic;
 pub mod view_name;
 

@@ -10,7 +10,7 @@ pub struct Offsets(RoaringTreemap);
 
 impl Offsets {
     /// Quicker than `collect`.
-    pub(crate) fn ascending(offsets: impl Iterator<Item = i64>) -> Offsets {
+    pub fn ascending(offsets: impl Iterator<Item = i64>) -> Offsets {
         let set = RoaringTreemap::from_sorted_iter(offsets.map(|offset| offset as u64));
         Offsets(set.expect("the offsets ascend"))
     }
@@ -51,16 +51,17 @@ impl Offsets {
         self.0.serialized_size()
     }
 
-    pub(crate) fn insert(&mut self, offset: i64) {
+    #[inline]
+    pub fn insert(&mut self, offset: i64) {
         self.0.insert(offset as u64);
     }
 
-    pub(crate) fn insert_range(&mut self, range: Range<i64>) {
+    pub fn insert_range(&mut self, range: Range<i64>) {
         self.0.insert_range(range.start as u64..range.end as u64);
     }
 
     /// Those from `first` on.
-    pub(crate) fn from(mut self, first: i64) -> Offsets {
+    pub fn from(mut self, first: i64) -> Offsets {
         self.0.remove_range(..first.max(0) as u64);
         self
     }

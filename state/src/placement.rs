@@ -16,18 +16,19 @@ pub struct Placements {
 }
 
 impl Placements {
-    pub(crate) fn all(partition_count: i32) -> Placements {
+    pub fn all(partition_count: i32) -> Placements {
         Placements {
             partition_count,
             fitting: (1 << PARTITIONERS.len()) - 1,
         }
     }
 
-    pub(crate) fn partition_count(self) -> i32 {
+    pub fn partition_count(self) -> i32 {
         self.partition_count
     }
 
-    pub(crate) fn note(&mut self, key: &[u8], partition: i32) {
+    #[inline]
+    pub fn note(&mut self, key: &[u8], partition: i32) {
         for (bit, place) in PARTITIONERS.iter().enumerate() {
             let is_in_question = self.partition_count > 1 && self.fitting & (1 << bit) != 0;
             if is_in_question && place(key, self.partition_count) != partition {
@@ -37,7 +38,7 @@ impl Placements {
     }
 
     /// What was found before a topic got more partitions says nothing any more.
-    pub(crate) fn and(mut self, other: Placements) -> Placements {
+    pub fn and(mut self, other: Placements) -> Placements {
         match self.partition_count == other.partition_count {
             true => self.fitting &= other.fitting,
             false => self.fitting = 0,

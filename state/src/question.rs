@@ -19,10 +19,10 @@ pub const VERSION: i16 = 6;
 pub(crate) const QUESTIONS_MAX: usize = 1024;
 pub(crate) const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// Of one page of records.
-pub(crate) const PAGE_RECORDS_MAX: usize = 16 << 10;
-pub(crate) const PAGE_BYTES_MAX: u32 = 2 << 20;
+pub const PAGE_RECORDS_MAX: usize = 16 << 10;
+pub const PAGE_BYTES_MAX: u32 = 2 << 20;
 /// The markers that Apache Kafka writes for one transaction are taken to be no further apart.
-pub(crate) const MARKER_SPREAD_MS: i64 = 15_000;
+pub const MARKER_SPREAD_MS: i64 = 15_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Request {
@@ -261,7 +261,7 @@ pub struct Kept {
 }
 
 impl Bounds {
-    pub(crate) fn kept(&self) -> Kept {
+    pub fn kept(&self) -> Kept {
         self.with_expired.unwrap_or_else(|| Kept {
             readable_from: self.log_start,
             window_offset: self.window_offset.max(self.log_start),
@@ -302,7 +302,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    pub(crate) fn lasts(&self) -> Offsets {
+    pub fn lasts(&self) -> Offsets {
         let mut lasts = self.values.clone();
         lasts |= &self.tombstones;
         lasts
@@ -422,13 +422,13 @@ impl Reply {
     }
 }
 
-pub(crate) fn encode(value: &impl Serialize, about_bytes: usize) -> Bytes {
+pub fn encode(value: &impl Serialize, about_bytes: usize) -> Bytes {
     let mut bytes = Vec::with_capacity(about_bytes + 256);
     rmp_serde::encode::write_named(&mut bytes, value).expect("plain data goes into memory");
     bytes.into()
 }
 
-pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, String> {
+pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, String> {
     let mut reader = rmp_serde::Deserializer::from_read_ref(bytes);
     // Unknown fields are passed over by recursion, and the stacks of a broker are small.
     reader.set_max_depth(32);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ottla_protocol::types::Offset;
 use ottla_replica::partition::Partition;
 use ottla_state::Refusal;
-use ottla_state::partition::Index;
+use ottla_state_engine::partition::Index;
 use ottla_storage::image::{Change, ImageError, ImageHome, ImageStore};
 use parking_lot::{Mutex, RwLock};
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ottla_config::TopicConfig;
 use ottla_protocol::types::TopicId;
 use ottla_state::Refusal;
-use ottla_state::partition::Desk;
+use ottla_state_engine::partition::Desk;
 
 use super::at_desk;
 use super::indexes::{AFTER_FAILURE, Wanted};

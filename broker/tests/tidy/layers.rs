@@ -9,14 +9,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("libs/security", &[]),
     (
         "client",
-        &[
-            "ottla-security",
-            "ottla-storage",
-            "ottla-protocol",
-            "ottla-state",
-        ],
+        &["ottla-security", "ottla-protocol", "ottla-state"],
     ),
-    ("state", &["ottla-protocol", "ottla-storage"]),
+    ("state", &["ottla-protocol"]),
+    (
+        "state/engine",
+        &["ottla-protocol", "ottla-state", "ottla-storage"],
+    ),
     ("services/schema", &[]),
     (
         "services/archive",
@@ -25,6 +24,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-coordinator",
             "ottla-protocol",
             "ottla-storage",
+            "ottla-state-engine",
             "ottla-state",
             "ottla-client",
         ],
@@ -63,6 +63,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "broker",
         &[
             "ottla-security",
+            "ottla-state-engine",
             "ottla-state",
             "ottla-protocol",
             "ottla-client",
@@ -157,6 +158,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("client", &["tokio", "rustix", "socket2", "parking_lot"]),
     ("storage", &["tokio", "socket2", "axum"]),
     ("state", &["tokio", "socket2", "axum", "rustix"]),
+    ("state/engine", &["tokio", "socket2", "axum", "rustix"]),
     (
         "coordinator",
         &["tokio", "socket2", "axum", "rustix", "parking_lot"],
@@ -235,6 +237,7 @@ const LOGIC: &[&str] = &[
     "client/src/proxy.rs",
     "storage/src",
     "state/src",
+    "state/engine/src",
     "services/schema/src",
     "controller/src",
     "libs/config/src",

@@ -30,7 +30,7 @@ mod window;
 mod tests;
 
 pub use expired::Kept;
-pub use format::{Edge, Heritage, Removals, Span};
+pub use ottla_protocol::append_times::{Edge, Heritage, Removals, Span};
 pub use shrink::Shrinking;
 pub use timeline::{Reached, Timeline};
 pub(super) use window::{close_window, compacted_below};

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ottla_state::archive::{ArchivedCut, Lack};
-use ottla_state::partition::{commits, cut_by_stamps};
 use ottla_state::question::Basis;
 use ottla_state::topic::{foreign, torn};
 use ottla_state::{At, Cut, Refusal, StateError, time_text};
+use ottla_state_engine::partition::{commits, cut_by_stamps};
 
 use super::backups::{Backups, deletion, marks};
 use super::log::{Log, among};

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use ottla_client::error::{Error, Reason};
 use ottla_protocol::record::RecordLimits;
 use ottla_protocol::types::TopicId;
-use ottla_state::partition::{Desk, Expiry, Limits, Replica, Snapshots, Source};
 use ottla_state::question::{Answer, Ask, Bounds, Question, Via};
 use ottla_state::{Refusal, StateError};
+use ottla_state_engine::partition::{Desk, Expiry, Limits, Replica, Snapshots, Source};
 use ottla_storage::disk::{Disk, MemoryDisk};
 
 use super::shelf::Shelf;

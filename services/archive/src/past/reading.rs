@@ -6,9 +6,9 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
 
 use ottla_protocol::types::{BrokerId, TopicId};
-use ottla_state::partition::Limits;
 use ottla_state::question::{Answer, Question, Reply, Request, Work};
 use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout};
+use ottla_state_engine::partition::Limits;
 
 use super::log::{self, Log};
 use super::shelf::Shelf;

@@ -6,10 +6,11 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_client::error::{Error, Outcome, Reason};
 use ottla_protocol::types::TopicId;
-use ottla_state::archive::{Archive, Lack};
-use ottla_state::partition::Limits;
+use ottla_state::archive::Lack;
 use ottla_state::question::{Answer, Ask, Question};
 use ottla_state::{At, Refusal, StateError};
+use ottla_state_engine::archive::Archive;
+use ottla_state_engine::partition::Limits;
 
 use super::cut::Cutter;
 use super::shelf::Shelf;

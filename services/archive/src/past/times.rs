@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_state::Refusal;
-use ottla_state::partition::{Source, first_younger};
+use ottla_state_engine::partition::{Source, first_younger};
 use ottla_storage::log::Span;
 
 use super::backups::halve;

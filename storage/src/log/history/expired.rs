@@ -4,9 +4,9 @@
 //! at a time has what the log held then. A reader of a state also pins the start that it reads
 //! from. Any other deletion ends both.
 
+use ottla_protocol::append_times::{Edge, Removals};
 use ottla_protocol::types::Offset;
 
-use super::format::{Edge, Removals};
 use super::timeline::Memory;
 use crate::log::Log;
 

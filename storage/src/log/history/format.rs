@@ -1,57 +1,15 @@
-//! Append times and the window's edges as bytes, in files and on the way to followers. No I/O.
+//! The files of append times and of the window's edges, as bytes. No I/O.
 //!
-//! Numbers are Kafka's varlongs. What is read may be anything: it is checked, and takes memory in
-//! proportion to its length.
+//! This adds frames and checksums to the encoding of [`ottla_protocol::append_times`].
 
-use bytes::{BufMut, Bytes, BytesMut};
-use ottla_protocol::types::Offset;
-use ottla_protocol::wire::{Reader, put_varlong};
+use bytes::{BufMut, BytesMut};
+use ottla_protocol::append_times::{Edge, Span, optional, put_times, read_spans};
+use ottla_protocol::wire::Reader;
 
 /// No frame crosses a multiple of this, so a reader can begin at each.
 pub(super) const PAGE_BYTES: u64 = 1 << 10;
 /// Length and CRC.
 const FRAME_HEAD_BYTES: usize = 6;
-const VARLONG_BYTES_MAX: usize = 10;
-const SPAN_BYTES_MAX: usize = 3 * VARLONG_BYTES_MAX;
-
-/// Offsets that were appended in one millisecond. Without any: the log was so long by then.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Span {
-    pub from: Offset,
-    pub end: Offset,
-    pub time_ms: i64,
-}
-
-/// Where the window begins because records were removed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Edge {
-    /// The removed records lay below.
-    pub below: Offset,
-    /// The least cut that does not miss them, and the least time.
-    pub cut: Offset,
-    pub time_ms: Option<i64>,
-}
-
-/// What goes with batches that are copied from one log to another.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Heritage {
-    pub deletion: Edge,
-    /// The default, unless compaction has been at these batches.
-    pub compaction: Edge,
-    pub marker_skew_ms: Option<i64>,
-    pub spans: Vec<Span>,
-}
-
-/// What a log has removed, as far as a [`Heritage`] does not tell it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Removals {
-    /// The tombstones and markers that compaction has let expire lay below.
-    pub purged_below: Offset,
-    /// The log start at the beginning of the window.
-    pub kept_from: Offset,
-    /// The last deletions before that of the heritage, oldest first.
-    pub earlier: Vec<Edge>,
-}
 
 /// What one write added to a page.
 pub(super) struct Frame {
@@ -61,138 +19,30 @@ pub(super) struct Frame {
     pub(super) spans: Vec<Span>,
 }
 
-impl Edge {
-    pub(super) fn max(self, other: Edge) -> Edge {
-        Edge {
-            below: self.below.max(other.below),
-            cut: self.cut.max(other.cut),
-            time_ms: self.time_ms.max(other.time_ms),
-        }
-    }
-
-    fn put(&self, out: &mut BytesMut) {
-        for number in [self.below.0, self.cut.0, self.time_ms.unwrap_or(-1)] {
-            put_varlong(out, number);
-        }
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Option<Edge> {
-        Some(Edge {
-            below: Offset(optional(reader)??),
-            cut: Offset(optional(reader)??),
-            time_ms: optional(reader)?,
-        })
-    }
-
-    /// A frame with this edge, which is all that release 46b5426 reads. Behind it stand a length of
-    /// 32 bits, a CRC-32C, this edge again and `more`.
-    pub(super) fn encode(&self, more: &[Edge]) -> BytesMut {
-        let (mut body, mut out) = (BytesMut::new(), BytesMut::new());
-        self.put(&mut body);
-        put_frame(&mut out, &body);
-        more.iter().for_each(|edge| edge.put(&mut body));
-        out.put_u32(body.len() as u32);
-        out.put_u32(crc32c::crc32c(&body));
-        out.put_slice(&body);
-        out
-    }
-
-    /// The further edges are missing if release 46b5426 has written the file since.
-    pub(super) fn decode(bytes: &[u8]) -> Option<(Edge, Vec<Edge>)> {
-        let reader = &mut Reader::new(bytes);
-        let edge = Edge::read(&mut frame_body(reader)?)?;
-        let mut more = || {
-            let len = usize::try_from(reader.i32().ok()?).ok()?;
-            let body = &mut checked(reader, len)?;
-            Edge::read(body).filter(|again| *again == edge)?;
-            Edge::read_all(body)
-        };
-        Some((edge, more().unwrap_or_default()))
-    }
-
-    fn read_all(reader: &mut Reader<'_>) -> Option<Vec<Edge>> {
-        std::iter::from_fn(|| (reader.remaining() > 0).then(|| Edge::read(reader))).collect()
-    }
+/// A frame with the first edge, which is all that release 46b5426 reads. Behind it stand a length of
+/// 32 bits, a CRC-32C, the first edge again and `more`.
+pub(super) fn encode_edges(first: &Edge, more: &[Edge]) -> BytesMut {
+    let (mut body, mut out) = (BytesMut::new(), BytesMut::new());
+    first.put(&mut body);
+    put_frame(&mut out, &body);
+    more.iter().for_each(|edge| edge.put(&mut body));
+    out.put_u32(body.len() as u32);
+    out.put_u32(crc32c::crc32c(&body));
+    out.put_slice(&body);
+    out
 }
 
-impl Removals {
-    pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
-        put_varlong(&mut out, self.purged_below.0);
-        put_varlong(&mut out, self.kept_from.0);
-        self.earlier.iter().for_each(|edge| edge.put(&mut out));
-        out.freeze()
-    }
-
-    pub fn decode(bytes: &[u8]) -> Option<Removals> {
-        let reader = &mut Reader::new(bytes);
-        Some(Removals {
-            purged_below: Offset(optional(reader)??),
-            kept_from: Offset(optional(reader)??),
-            earlier: Edge::read_all(reader)?,
-        })
-    }
-}
-
-impl Heritage {
-    pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(64 + 3 * self.spans.len());
-        self.deletion.put(&mut out);
-        self.compaction.put(&mut out);
-        put_times(&mut out, self.marker_skew_ms, &self.spans, usize::MAX);
-        out.freeze()
-    }
-
-    pub fn decode(bytes: &[u8]) -> Option<Heritage> {
-        let reader = &mut Reader::new(bytes);
-        Some(Heritage {
-            deletion: Edge::read(reader)?,
-            compaction: Edge::read(reader)?,
-            marker_skew_ms: optional(reader)?,
-            spans: read_spans(reader)?,
-        })
-    }
-}
-
-/// A negative number stands for none.
-fn optional(reader: &mut Reader<'_>) -> Option<Option<i64>> {
-    let number = reader.varlong().ok()?;
-    Some((number >= 0).then_some(number))
-}
-
-/// As many spans as surely fit `max_bytes`; answers how many.
-fn put_times(out: &mut BytesMut, skew_ms: Option<i64>, spans: &[Span], max_bytes: usize) -> usize {
-    put_varlong(out, skew_ms.unwrap_or(-1));
-    let mut last = Span::default();
-    for (count, span) in spans.iter().enumerate() {
-        if out.len() + SPAN_BYTES_MAX > max_bytes {
-            return count;
-        }
-        if span.from > last.end {
-            put_varlong(out, last.end - span.from);
-        }
-        put_varlong(out, span.end - span.from);
-        put_varlong(out, span.time_ms - last.time_ms);
-        last = *span;
-    }
-    spans.len()
-}
-
-fn read_spans(reader: &mut Reader<'_>) -> Option<Vec<Span>> {
-    let (mut spans, mut last) = (Vec::new(), Span::default());
-    while reader.remaining() > 0 {
-        let (from, count) = match reader.varlong().ok()? {
-            gap @ ..0 => (Offset(last.end.0.checked_sub(gap)?), optional(reader)??),
-            count => (last.end, count),
-        };
-        last = Span {
-            from,
-            end: from.checked_add(count)?,
-            time_ms: last.time_ms.checked_add(optional(reader)??)?,
-        };
-        spans.push(last);
-    }
-    Some(spans)
+/// The further edges are missing if release 46b5426 has written the file since.
+pub(super) fn decode_edges(bytes: &[u8]) -> Option<(Edge, Vec<Edge>)> {
+    let reader = &mut Reader::new(bytes);
+    let edge = Edge::read(&mut frame_body(reader)?)?;
+    let mut more = || {
+        let len = usize::try_from(reader.i32().ok()?).ok()?;
+        let body = &mut checked(reader, len)?;
+        Edge::read(body).filter(|again| *again == edge)?;
+        Edge::read_all(body)
+    };
+    Some((edge, more().unwrap_or_default()))
 }
 
 fn put_frame(out: &mut BytesMut, body: &[u8]) {

@@ -8,9 +8,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use ottla_protocol::append_times::Span;
 use ottla_protocol::types::Offset;
 
-use super::format::{PAGE_BYTES, Span};
+use super::format::PAGE_BYTES;
 use super::timeline::Timeline;
 use super::times_file::{NAME, TimesFile};
 use crate::log::Log;

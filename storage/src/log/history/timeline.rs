@@ -8,12 +8,13 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use ottla_protocol::append_times::{Edge, Heritage, Span};
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::Offset;
 use parking_lot::Mutex;
 
 use super::expired::Pin;
-use super::format::{Edge, Heritage, PAGE_BYTES, Span};
+use super::format::PAGE_BYTES;
 use super::times_file::{NAME, TimesFile};
 use crate::disk::Disk;
 use crate::log::checkpoint::open_or_create;

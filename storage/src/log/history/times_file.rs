@@ -4,8 +4,10 @@
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-use super::format::{Frame, PAGE_BYTES, Span, decode_page, encode_frames};
+use super::format::{Frame, PAGE_BYTES, decode_page, encode_frames};
 use crate::disk::DiskFile;
+
+use ottla_protocol::append_times::Span;
 
 pub(super) const NAME: &str = "append-times";
 

@@ -4,9 +4,10 @@
 
 use std::io::{self, IoSlice};
 
+use ottla_protocol::append_times::Edge;
 use ottla_protocol::types::Offset;
 
-use super::format::Edge;
+use super::format::{decode_edges, encode_edges};
 use super::timeline::{Files, Timeline};
 use crate::disk::{Disk, read_file, write_file_atomically};
 use crate::log::checkpoint::open_or_create;
@@ -26,7 +27,7 @@ pub(in crate::log) fn close_window(disk: &dyn Disk, dir: &str) -> Result<(), Log
 /// How far a log that is not open was compacted; zero if its file does not say.
 pub(in crate::log) fn compacted_below(disk: &dyn Disk, dir: &str) -> Offset {
     let bytes = read_file(disk, &format!("{dir}/{AFTER_COMPACTION}"), FILE_BYTES_MAX);
-    let edges = bytes.ok().and_then(|bytes| Edge::decode(&bytes));
+    let edges = bytes.ok().and_then(|bytes| decode_edges(&bytes));
     edges.map_or(Offset::ZERO, |(edge, _)| edge.below)
 }
 
@@ -41,7 +42,7 @@ impl Timeline {
                 let file = self.disk.open(&files.path(name))?;
                 let mut bytes = vec![0; file.len_bytes()?.min(FILE_BYTES_MAX) as usize];
                 let len = file.read_at(0, &mut bytes)?;
-                Ok(Edge::decode(&bytes[..len]))
+                Ok(decode_edges(&bytes[..len]))
             };
             let (deletion, compaction) = (read(AFTER_DELETION)?, read(AFTER_COMPACTION)?);
             let is_sound = compaction.is_some();
@@ -90,13 +91,13 @@ impl Timeline {
                 ..Edge::default()
             };
             let path = files.path(AFTER_COMPACTION);
-            write_file_atomically(&*self.disk, &path, &compaction.encode(&[purged]))?;
+            write_file_atomically(&*self.disk, &path, &encode_edges(&compaction, &[purged]))?;
             (files.compaction, files.purged_below) = (compaction, purged_below);
         }
         let syncs = syncs || earlier.is_some();
         if deletion != files.deletion || earlier.is_some() || (syncs && files.deletion_unsynced) {
             let file = open_or_create(&*self.disk, &files.path(AFTER_DELETION))?;
-            let bytes = deletion.encode(earlier.as_ref().unwrap_or(&files.earlier));
+            let bytes = encode_edges(&deletion, earlier.as_ref().unwrap_or(&files.earlier));
             file.write_at(0, &[IoSlice::new(&bytes)])?;
             if syncs {
                 file.sync_data()?;

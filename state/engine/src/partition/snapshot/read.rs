@@ -6,14 +6,14 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::record::{RecordLimits, RecordRef};
+use ottla_state::question::Survey;
+use ottla_state::{Digest, Offsets, Refusal};
 use ottla_storage::disk::{DiskFile, read_exact_at};
 
 use super::files::{CONTENTS, Contents, Folder, KEY_BYTES, KEYS, Summary, bad};
 use crate::partition::Replica;
 use crate::partition::source::{Missing, Source, records_at};
 use crate::partition::table::{HashKey, KeyHash};
-use crate::question::Survey;
-use crate::{Digest, Offsets, Refusal};
 
 pub(in crate::partition) struct Snapshot<'a> {
     replica: &'a dyn Replica,

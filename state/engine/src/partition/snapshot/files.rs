@@ -10,6 +10,8 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::sync::Arc;
 
 use ottla_protocol::types::{Offset, TopicId};
+use ottla_state::question::{SnapshotInfo, Survey, decode, encode};
+use ottla_state::{Digest, Refusal};
 use ottla_storage::disk::{Disk, DiskFile, parent, read_file};
 use ottla_storage::layout::SegmentFile;
 use serde::de::DeserializeOwned;
@@ -18,8 +20,6 @@ use serde::{Deserialize, Serialize};
 use crate::partition::Replica;
 use crate::partition::footing::Footing;
 use crate::partition::table::HashKey;
-use crate::question::{SnapshotInfo, Survey, decode, encode};
-use crate::{Digest, Refusal};
 
 pub(super) const SUMMARY: &str = "summary";
 pub(super) const CONTENTS: &str = "contents";

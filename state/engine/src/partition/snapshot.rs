@@ -13,13 +13,13 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_state::Refusal;
+use ottla_state::question::{Basis, SnapshotInfo};
 use parking_lot::Mutex;
 
 use super::footing::Footing;
 use super::table::HashKey;
 use super::{Desk, Replica};
-use crate::Refusal;
-use crate::question::{Basis, SnapshotInfo};
 use files::{CONTENTS, Contents, Folder, SUMMARY, Summary};
 pub(super) use read::Snapshot;
 

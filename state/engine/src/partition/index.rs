@@ -10,6 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::types::Offset;
+use ottla_state::placement::Placements;
+use ottla_state::question::{Basis, decode, encode};
+use ottla_state::{Digest, Offsets, Refusal, Sum};
 use ottla_storage::image::{Change, Image};
 use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
@@ -20,9 +23,6 @@ use super::replay::Replay;
 use super::source::{Missing, records_at};
 use super::table::{HashKey, KeyHash};
 use super::{Desk, Replica};
-use crate::placement::Placements;
-use crate::question::{Basis, decode, encode};
-use crate::{Digest, Offsets, Refusal, Sum};
 
 /// No hash is empty.
 const HEAD: &[u8] = b"";

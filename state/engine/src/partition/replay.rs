@@ -9,11 +9,11 @@ use std::ops::Range;
 use memchr::memmem::Finder;
 use ottla_protocol::batch::{Compression, RecordBatchView};
 use ottla_protocol::record::RecordRef;
+use ottla_state::question::Basis;
+use ottla_state::{Offsets, Refusal};
 use ottla_storage::log::ended_transaction;
 
 use super::source::{self, Source};
-use crate::question::Basis;
-use crate::{Offsets, Refusal};
 
 /// With more places that look like a key, reading the records of a batch is cheaper.
 const CANDIDATES_MAX: usize = 16;

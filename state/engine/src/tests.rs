@@ -5,14 +5,16 @@ mod world;
 
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::TopicId;
+use ottla_state::question::{Ask, Edge, Question, Via, Want, decode, encode};
+use ottla_state::topic::{
+    Entries, Entry, Moment, Verdict, delete_snapshots, snapshots, take_snapshots,
+};
+use ottla_state::{At, Cut, Digest, Refusal, StateError};
 use ottla_storage::disk::memory::Crash;
 use ottla_storage::disk::{Disk, read_file};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::question::{Ask, Edge, Question, Via, Want, decode, encode};
-use crate::topic::{Entries, Entry, Moment, Verdict, delete_snapshots, snapshots, take_snapshots};
-use crate::{At, Cut, Digest, Refusal, StateError};
 use world::{TOPIC, Transaction, World};
 
 fn all(mut entries: Entries, world: &mut World) -> Vec<Entry> {

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use ottla_state::placement::partition_of_key;
+use ottla_state::topic::{Change, Diff, Entry, Moment, State, Verdict, take_snapshots, window};
+use ottla_state::{At, Cut, StateError};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::world::{TOPIC, Transaction, World};
 use super::{all, assert_state};
-use crate::placement::partition_of_key;
-use crate::topic::{Change, Diff, Entry, Moment, State, Verdict, take_snapshots, window};
-use crate::{At, Cut, StateError};
 
 fn key(chance: &mut StdRng) -> String {
     format!("k{}", chance.random_range(0..40))

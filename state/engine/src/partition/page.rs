@@ -3,8 +3,7 @@
 use ottla_protocol::batch::{BATCH_HEADER_BYTES, BatchBuilder};
 use ottla_protocol::record::RecordRef;
 use ottla_protocol::types::Offset;
-
-use crate::Refusal;
+use ottla_state::Refusal;
 
 /// One record of a snapshot costs the reading of its batch.
 const BATCH_BYTES: usize = 16 << 10;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use ottla_protocol::batch::RecordBatchView;
+use ottla_state::question::{Basis, Ending, MARKER_SPREAD_MS};
+use ottla_state::{Offsets, Refusal};
 use ottla_storage::log::ended_transaction;
 
 use super::{Replica, source};
-use crate::question::{Basis, Ending, MARKER_SPREAD_MS};
-use crate::{Offsets, Refusal};
 
 const ENDINGS_MAX: usize = 500_000;
 /// Where a record's timestamp lies far ahead, a search goes on for so many batches without

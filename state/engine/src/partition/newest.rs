@@ -4,14 +4,14 @@
 use std::ops::Range;
 
 use ottla_protocol::batch::RecordBatchView;
+use ottla_state::placement::Placements;
+use ottla_state::question::Basis;
+use ottla_state::{Digest, Refusal};
 
 use super::replay::Replay;
 use super::source::{Source, records};
 use super::survey::{GROUP_KEYS, Surveyor};
 use super::table::{KeyHash, Slot, Table};
-use crate::placement::Placements;
-use crate::question::Basis;
-use crate::{Digest, Refusal};
 
 /// A compressed batch may have millions of records. It is then read once for each so many.
 const SLOTS_MAX: usize = if cfg!(test) { 3 } else { 1 << 19 };

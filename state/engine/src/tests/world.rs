@@ -10,14 +10,14 @@ use bytes::Bytes;
 use ottla_protocol::batch::{BatchBuilder, Compression, RecordBatch};
 use ottla_protocol::record::{Record, RecordLimits, Records};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
+use ottla_state::question::{Answer, Ask, Bounds, Reply, Request, Via, Work};
+use ottla_state::topic::{Entry, Moment};
+use ottla_state::{At, Brokers, Cut, Refusal, Replicas, StateError, TopicLayout};
 use ottla_storage::disk::{Disk, MemoryDisk};
 use ottla_storage::image::{ImageStore, MemoryStore};
 use ottla_storage::log::Marker;
 
 use crate::partition::{Desk, Expiry, Index, Limits, Replica, Snapshots, Source};
-use crate::question::{Answer, Ask, Bounds, Reply, Request, Via, Work};
-use crate::topic::{Entry, Moment};
-use crate::{At, Brokers, Cut, Refusal, Replicas, StateError, TopicLayout};
 
 pub(super) const TOPIC: &str = "accounts";
 pub(super) type Pair<'a> = (Option<&'a str>, Option<&'a str>);

@@ -2,11 +2,11 @@
 
 use std::ops::RangeInclusive;
 
+use ottla_state::Refusal;
+use ottla_state::question::{Basis, Bounds, Commit, Edge, Stand};
 use ottla_storage::log::ended_transaction;
 
 use super::{Replica, cut_by_stamps, source};
-use crate::Refusal;
-use crate::question::{Basis, Bounds, Commit, Edge, Stand};
 
 /// A time that is less far ahead is waited for: the clocks of clients and brokers differ.
 const AHEAD_MAX_MS: i64 = 1000;

@@ -1,6 +1,11 @@
 //! A partition's state at a cut: from the nearest snapshot, if there is one, and the log behind it.
 
 use ottla_protocol::record::RecordRef;
+use ottla_state::placement::Placements;
+use ottla_state::question::{
+    Answer, Basis, Batches, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, Survey, Via, Want,
+};
+use ottla_state::{Digest, Offsets, Refusal};
 
 use super::page::Packer;
 use super::replay::Replay;
@@ -9,11 +14,6 @@ use super::source::{Missing, records_at};
 use super::survey::Surveyor;
 use super::table::KeyHash;
 use super::{Desk, Replica, check_reached, markers, newest};
-use crate::placement::Placements;
-use crate::question::{
-    Answer, Basis, Batches, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, Survey, Via, Want,
-};
-use crate::{Digest, Offsets, Refusal};
 
 pub(super) fn answer(
     desk: &Desk<'_>,

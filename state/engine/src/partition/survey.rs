@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
+use ottla_state::placement::Placements;
+use ottla_state::question::Survey;
+use ottla_state::{Offsets, Refusal};
+
 use super::replay::Replay;
 use super::table::{HashKey, KeyHash, Slot, Table};
-use crate::placement::Placements;
-use crate::question::Survey;
-use crate::{Offsets, Refusal};
 
 pub(super) const GROUP_KEYS: usize = 128;
 const GROUP_BYTES: usize = 64 << 10;

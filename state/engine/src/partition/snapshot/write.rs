@@ -4,6 +4,7 @@ use std::io::IoSlice;
 use std::sync::Arc;
 
 use ottla_protocol::batch::BatchHeader;
+use ottla_state::{Digest, Offsets, Refusal};
 use ottla_storage::disk::DiskFile;
 
 use super::files::{Block, CONTENTS, Contents, Folder, KEYS, SUMMARY, Segment, Summary};
@@ -12,7 +13,6 @@ use crate::partition::page::Packer;
 use crate::partition::replay::Replay;
 use crate::partition::source::{Missing, records_at};
 use crate::partition::{Desk, Replica};
-use crate::{Digest, Offsets, Refusal};
 
 const BLOCK_KEYS: usize = if cfg!(test) { 3 } else { 1024 };
 const WRITE_BYTES: usize = if cfg!(test) { 200 } else { 1 << 20 };

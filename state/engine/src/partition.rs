@@ -18,6 +18,8 @@ mod table;
 use std::sync::Arc;
 
 use ottla_protocol::types::TopicId;
+use ottla_state::Refusal;
+use ottla_state::question::{Answer, Ask, Basis, Bounds, Edge};
 use ottla_storage::disk::Disk;
 
 pub use index::Index;
@@ -26,9 +28,6 @@ pub use snapshot::{Expiry, Snapshots};
 pub use source::{Source, first_younger};
 pub use stand::commits;
 pub use survey::Limits;
-
-use crate::Refusal;
-use crate::question::{Answer, Ask, Basis, Bounds, Edge};
 
 /// One replica, for the time of one question. Everything may wait for the disk.
 pub trait Replica: Source {

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{RecordLimits, RecordRef, Records};
 use ottla_protocol::types::Offset;
-
-use crate::Refusal;
+use ottla_state::Refusal;
 
 /// Reads begin small, for single records, and grow while they are worth it.
 const READ_BYTES: Range<u32> = 8 << 10..512 << 10;

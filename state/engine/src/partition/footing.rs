@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
+use ottla_state::Refusal;
+use ottla_state::question::{Basis, Bounds};
 use serde::{Deserialize, Serialize};
 
 use super::Replica;
-use crate::Refusal;
-use crate::question::{Basis, Bounds};
 
 /// The records of `start..end` that were committed in the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
