@@ -73,7 +73,7 @@ impl Audit {
         }
     }
 
-    pub(crate) fn is_on(&self) -> bool {
+    pub fn is_on(&self) -> bool {
         self.is_on
     }
 
@@ -143,7 +143,7 @@ impl Audit {
     }
 
     /// The lines that wait, and how many events found no room since the last call.
-    pub(crate) fn take(&self, with_repeats: bool) -> (Vec<String>, usize) {
+    pub fn take(&self, with_repeats: bool) -> (Vec<String>, usize) {
         let (mut events, mut lost) = (Vec::new(), 0);
         for room in &self.rooms {
             let mut room = room.lock();

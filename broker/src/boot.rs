@@ -31,8 +31,11 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use uuid::Uuid;
 
-use crate::broker::{Broker, ControllerHandle as _, Seams};
+use crate::broker::{Broker, Seams};
+use crate::certificates::Certificates;
 use crate::controller_driver::{Company, ControllerDriver, Mailbox};
+use crate::controller_handle::ControllerHandle as _;
+use crate::services::Services;
 
 /// Why a broker could not join its cluster.
 #[derive(Debug, thiserror::Error)]
@@ -83,6 +86,14 @@ impl Home {
     }
 }
 
+/// The parts that the process provides to a broker.
+pub struct Environment {
+    pub clock: Arc<dyn Clock>,
+    pub metrics: Arc<Metrics>,
+    pub certificates: Arc<Certificates>,
+    pub services: Services,
+}
+
 /// What the directories have to agree with.
 pub fn wanted(config: &Config) -> Wanted {
     Wanted {
@@ -121,11 +132,12 @@ pub trait Others {
 pub fn boot(
     config: &Arc<Config>,
     home: &Home,
-    (clock, metrics): (Arc<dyn Clock>, Arc<Metrics>),
+    environment: Environment,
     chance: &mut StdRng,
     port_of: impl Fn(&Listener) -> u16,
     joining: Option<Joining<'_>>,
 ) -> Result<(Arc<Broker>, ControllerDriver), BootError> {
+    let clock = &environment.clock;
     let (others, company) = match joining {
         Some(joining) => (Some(joining.others), Some((joining.company, joining.joins))),
         None => (None, None),
@@ -139,7 +151,7 @@ pub fn boot(
             others.wait(&what).map_err(BootError::Unwanted)?;
         }
     }
-    Ok(arrival.assemble(config, home, (clock, metrics), chance))
+    Ok(arrival.assemble(config, home, environment, chance))
 }
 
 /// A broker on its way into its cluster: its controller takes part in the quorum, and it asks to
@@ -259,14 +271,16 @@ impl Arrival {
         self,
         config: &Arc<Config>,
         home: &Home,
-        (clock, metrics): (Arc<dyn Clock>, Arc<Metrics>),
+        environment: Environment,
         chance: &mut StdRng,
     ) -> (Arc<Broker>, ControllerDriver) {
         let broker = Broker::new(Seams {
             last_run: self.last_run(home),
             config: Arc::clone(config),
-            clock,
-            metrics,
+            clock: environment.clock,
+            metrics: environment.metrics,
+            certificates: environment.certificates,
+            services: environment.services,
             image: self.driver.controller().image(),
             controller: Arc::clone(self.driver.mailbox()) as _,
             log_dirs: LogDirs::new(home.log_dirs.clone()),

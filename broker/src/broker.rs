@@ -4,19 +4,16 @@
 //! It knows no tokio, no files and no clocks; whoever builds it hands in the seams. The tokio
 //! glue (`start.rs`, `net/`) and the simulator build the same core.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_config::Config;
-use ottla_controller::raft::History;
-use ottla_controller::version::ClusterVersions;
-use ottla_controller::{Command, CommandReply, ControllerError, MetadataImage, QuorumState};
+use ottla_controller::MetadataImage;
 use ottla_metrics::Metrics;
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock;
 use ottla_replica::cold_reads::ColdReads;
 use ottla_replica::flusher::FlushQueue;
-use ottla_replica::lease::Lease;
 use ottla_replica::listener::PartitionListener;
 use ottla_replica::log_dirs::LogDirs;
 use ottla_replica::manager::{self, ReplicaManager};
@@ -31,15 +28,16 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::audit::Audit;
+use crate::certificates::Certificates;
+use crate::controller_handle::ControllerHandle;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::{GroupRuntime, GroupService};
 use crate::coordinators::runtime::{CoordinatorRuntime, Resources};
 use crate::coordinators::transactions::TransactionService;
 use crate::couriers::Couriers;
 use crate::fetch_session::FetchSessions;
-use crate::links::Links;
+use crate::links::Runner;
 use crate::login::Logins;
-use crate::net::Certificates;
 use crate::observe::clients::Clients;
 use crate::observe::leaders::Leaders;
 use crate::openers::Openers;
@@ -47,35 +45,12 @@ use crate::producer_ids::ProducerIds;
 use crate::request_memory::RequestMemory;
 use crate::schemas::Schemas;
 use crate::seldom::Seldom;
+use crate::services::Services;
 use crate::state::States;
 use crate::strangers::Strangers;
-use crate::suspects::Suspects;
 use crate::telemetry::Subscriptions;
 use crate::traces::Traces;
 use crate::views::Views;
-
-/// Called once with the controller's answer, after the change is durable and visible in the
-/// metadata cache.
-pub type Done = Box<dyn FnOnce(CommandReply) + Send>;
-
-/// Called on the controller's thread, unless the controller has stopped.
-pub type Lent = Box<dyn FnOnce(Result<History, ControllerError>) + Send>;
-
-/// The way to the cluster's controller, wherever it runs.
-pub trait ControllerHandle: Send + Sync {
-    fn submit(&self, command: Command, done: Done);
-    fn quorum(&self) -> QuorumState;
-    /// The finalised `ottla.version`, and the versions of the nodes.
-    fn versions(&self) -> Arc<ClusterVersions>;
-    /// This node's own copy of the metadata log.
-    fn history(&self, lent: Lent);
-    /// For how long this broker is a leader for others.
-    fn lease(&self) -> &Arc<Lease>;
-    /// This node cannot write its metadata log, so its metadata may be stale.
-    fn is_stalled(&self, now: Instant) -> bool;
-    /// Brokers that may be dead.
-    fn suspects(&self) -> &Suspects;
-}
 
 /// What one broker is made of.
 pub struct Broker {
@@ -87,7 +62,7 @@ pub struct Broker {
     pub replicas: Arc<ReplicaManager>,
     pub controller: Arc<dyn ControllerHandle>,
     pub sessions: FetchSessions,
-    pub(crate) views: Arc<Views>,
+    pub views: Arc<Views>,
     pub openers: Openers,
     pub schemas: Schemas,
     pub metrics: Arc<Metrics>,
@@ -97,14 +72,13 @@ pub struct Broker {
     pub states: States,
     pub clients: Clients,
     pub(crate) quota_buckets: Mutex<Buckets>,
-    pub(crate) logins: Logins,
+    pub logins: Logins,
     pub subscriptions: Subscriptions,
     pub traces: Traces,
     pub audit: Audit,
     pub leaders: Leaders,
-    pub links: Links,
-    /// Set by a start with sockets.
-    pub(crate) certificates: OnceLock<Arc<Certificates>>,
+    pub links: Option<Arc<dyn Runner>>,
+    pub certificates: Arc<Certificates>,
     /// What requests that are still arriving may take.
     pub request_memory: Arc<RequestMemory>,
     /// Clients that speak another protocol, so that the log can say so now and then.
@@ -129,7 +103,7 @@ pub struct Topics<'a> {
 /// Configuration of topics and brokers: DescribeConfigs, AlterConfigs, IncrementalAlterConfigs.
 #[derive(Clone, Copy)]
 pub struct Configs<'a> {
-    pub links: &'a Links,
+    pub links: Option<&'a dyn Runner>,
     pub node_id: BrokerId,
     pub config: &'a Arc<Config>,
     pub metadata: &'a MetadataCache,
@@ -195,6 +169,8 @@ pub struct Seams {
     pub images: Option<Arc<dyn ImageHome>>,
     /// The memory that the broker and its page cache may use, or 0 if that is unknown.
     pub memory_bytes: u64,
+    pub certificates: Arc<Certificates>,
+    pub services: Services,
     /// All randomness of the core follows from it.
     pub seed: u64,
 }
@@ -246,11 +222,11 @@ impl Broker {
             controller: seams.controller,
             sessions: FetchSessions::new(config.fetch_session_cache_slots),
             views,
-            schemas: Schemas::default(),
+            schemas: Schemas::new(seams.services.schema_registry),
             openers: Openers::new(Arc::clone(&seams.clock), Arc::clone(&seams.metrics)),
             metrics: seams.metrics,
             producer_ids,
-            states: States::new(seams.images.as_deref()),
+            states: States::new(seams.images.as_deref(), seams.services.archive),
             coordinators,
             couriers,
             clients: Clients::default(),
@@ -261,8 +237,8 @@ impl Broker {
             traces: Traces::new(&config, StdRng::seed_from_u64(!seams.seed).random()),
             audit: Audit::new(&config, Arc::clone(&seams.clock)),
             leaders: Leaders::default(),
-            links: Links::new(),
-            certificates: OnceLock::new(),
+            links: seams.services.links,
+            certificates: seams.certificates,
             strangers: Strangers::default(),
             refused: Seldom::default(),
             request_memory: RequestMemory::new(config.queued_max_request_bytes),
@@ -295,7 +271,7 @@ impl Broker {
 
     pub fn configs(&self) -> Configs<'_> {
         Configs {
-            links: &self.links,
+            links: self.links.as_deref(),
             node_id: self.node_id,
             config: &self.config,
             metadata: &self.metadata,

@@ -1,4 +1,7 @@
 //! What a handler knows about the request it answers, and the one way to wait for the controller.
+//!
+//! The context names the whole `Broker`, so only request handling may import this module. The parts
+//! of a broker, such as the coordinators, take the signal and the time as plain arguments.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,6 +14,7 @@ use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 use parking_lot::Mutex;
 
 use crate::broker::Broker;
+use crate::errors::TimedOut;
 use crate::observe::clients::Client;
 use crate::reply::{Parked, Reply};
 
@@ -32,11 +36,6 @@ pub struct RequestContext<'a> {
     /// To make waiters from.
     pub signal: &'a Arc<ConnectionSignal>,
 }
-
-/// The controller did not answer in the time the client gave; what was asked may still happen.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the controller did not answer in time; the change may still be made")]
-pub struct TimedOut;
 
 impl RequestContext<'_> {
     /// Hands `command` to the controller and answers with what `translate` makes of its reply.

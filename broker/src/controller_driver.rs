@@ -31,7 +31,8 @@ use ottla_replica::lease::Lease;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::broker::{Broker, ControllerHandle, Done, Lent};
+use crate::broker::Broker;
+use crate::controller_handle::{ControllerHandle, Done, Lent};
 use crate::forwarded::Forwarded;
 use crate::peers::heartbeats::{Heartbeats, Office};
 use crate::peers::{Greeting, Standing};

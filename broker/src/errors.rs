@@ -10,6 +10,7 @@ mod partition;
 use std::error::Error;
 
 use ottla_config::alter::AlterError;
+use ottla_config::log_levels::LevelError;
 use ottla_controller::command::{
     AllocateProducerIdsError, AlterConfigsError, AssignmentError, BrokerNotRegistered,
     CreatePartitionsError, CreateTopicError, DeleteTopicError, ElectLeaderError, LimitExceeded,
@@ -21,8 +22,10 @@ use ottla_protocol::topic_name::TopicNameError;
 use ottla_replica::log_dirs::NoRoom;
 use ottla_security::quota::QuotaError;
 
-use crate::context::TimedOut;
-use crate::logging::LevelError;
+/// The controller did not answer in the time the client gave; what was asked may still happen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the controller did not answer in time; the change may still be made")]
+pub struct TimedOut;
 
 /// An error that has an answer in Kafka's protocol.
 pub trait ToErrorCode: Error {

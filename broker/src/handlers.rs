@@ -8,7 +8,7 @@ pub mod records;
 pub mod security;
 pub mod topics;
 pub mod transactions;
-pub(crate) mod wire;
+pub mod wire;
 
 #[cfg(test)]
 pub(crate) mod testing;

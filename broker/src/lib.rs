@@ -1,8 +1,7 @@
-//! The broker as a library: requests, connections, partitions, and the tokio glue around them.
+//! The broker's logic: requests, connections, coordinators and background tasks.
 //!
-//! The core (`broker.rs`, `connection.rs`, `partition.rs`, the handlers) is synchronous and takes
-//! time as an argument; only `net/`, `start.rs` and the clock touch the outside world. The
-//! simulator runs the same core in one thread.
+//! All code here is synchronous and takes the time as an argument. It owns no thread and no
+//! socket: `server/` runs it on threads, and the simulator runs it in one thread.
 #![cfg_attr(
     test,
     allow(
@@ -17,9 +16,11 @@ pub mod audit;
 pub mod authorize;
 pub mod boot;
 pub mod broker;
+pub mod certificates;
 pub mod connection;
 pub mod context;
 pub mod controller_driver;
+pub mod controller_handle;
 pub mod coordinators;
 pub mod couriers;
 pub mod errors;
@@ -31,7 +32,6 @@ pub mod leading;
 pub mod links;
 pub mod logging;
 pub mod login;
-pub mod net;
 pub mod observe;
 pub mod openers;
 pub mod panics;
@@ -45,14 +45,15 @@ mod reassignments;
 #[cfg(test)]
 mod replica_tests;
 pub mod reply;
+mod request_id;
 pub mod request_memory;
 pub mod schemas;
 pub mod seldom;
-pub mod start;
+pub mod services;
 pub mod state;
 mod steady_clock;
 pub mod strangers;
 pub mod suspects;
 pub mod telemetry;
 pub mod traces;
-mod views;
+pub mod views;

@@ -3,7 +3,7 @@
 //! The broker does not know what a link does. It keeps the keys and guards the secret ones.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use ottla_controller::MetadataImage;
 use ottla_controller::record::ConfigResource;
@@ -23,9 +23,6 @@ pub trait Runner: Send + Sync {
     fn counted_ms(&self, topic: &str, partition: i32) -> Option<i64>;
     fn samples(&self) -> Vec<LinkSample>;
 }
-
-/// Set once the broker serves.
-pub type Links = OnceLock<Box<dyn Runner>>;
 
 pub(crate) fn resource(name: &str) -> ConfigResource {
     ConfigResource::Group(format!("{STORED_PREFIX}{name}").into())

@@ -19,14 +19,14 @@ use crate::seldom::Seldom;
 const STRANGERS_BYTES_MAX: u64 = 32 << 20;
 
 /// The keys of one listener's identity provider. No login waits for them to be fetched.
-pub(crate) struct SigningKeys {
+pub struct SigningKeys {
     pub rules: BearerRules,
     pub current: ArcSwapOption<KeySet>,
     /// A token came that none of them has signed: the provider may have new ones.
     pub missed: AtomicBool,
 }
 
-pub(crate) struct Logins {
+pub struct Logins {
     pub keys: BTreeMap<ListenerName, Arc<SigningKeys>>,
     pub memory: Arc<RequestMemory>,
     pub failures: Seldom,

@@ -39,10 +39,7 @@ pub fn observe(broker: &Broker) -> Observation {
             .flat_map(|topic| samples(broker, topic))
             .collect(),
         log_dirs: log_dirs(broker),
-        certificates: broker
-            .certificates
-            .get()
-            .map_or_else(Vec::new, |all| all.samples()),
+        certificates: broker.certificates.samples(),
         brokers: brokers(&image),
         is_active_controller: broker.controller.quorum().leader == Some(broker.node_id),
         quorum: quorum(broker),
@@ -51,7 +48,7 @@ pub fn observe(broker: &Broker) -> Observation {
         fetch_sessions: broker.sessions.len(),
         links: broker
             .links
-            .get()
+            .as_ref()
             .map_or_else(Vec::new, |all| all.samples()),
         state_jobs: broker.states.jobs.count(),
         // Asked for apart: not everybody who looks wants them.

@@ -68,6 +68,3 @@ pub fn catch_async<F: Future>(work: F) -> impl Future<Output = Option<F::Output>
         None => Poll::Ready(None),
     })
 }
-
-#[cfg(test)]
-mod tests;

@@ -15,7 +15,8 @@ use ottla_protocol::types::Offset;
 use ottla_replica::assignments;
 use parking_lot::Mutex;
 
-use crate::broker::{Broker, Done};
+use crate::broker::Broker;
+use crate::controller_handle::Done;
 use crate::observe::changes;
 
 /// So many steps wait for a start to end.
@@ -148,7 +149,7 @@ impl Publisher {
                     let listener = broker.partition_listener();
                     assignments::apply(&broker.replicas, &listener, &image, &delta, now);
                     if !Arc::ptr_eq(&configs, &image.configs)
-                        && let Some(links) = broker.links.get()
+                        && let Some(links) = &broker.links
                     {
                         links.look_again();
                     }

@@ -55,7 +55,7 @@ pub(crate) fn fetch_bytes_max(ctx: &RequestContext<'_>, is_follower: bool) -> u3
 }
 
 /// How long a new connection waits before it is served; `None`: it is closed.
-pub(crate) fn connection_wait(broker: &Broker, ip: IpAddr) -> Option<Duration> {
+pub fn connection_wait(broker: &Broker, ip: IpAddr) -> Option<Duration> {
     let Some(limit) = broker.metadata.image().quotas.of_address(ip) else {
         return Some(Duration::ZERO);
     };

@@ -42,18 +42,21 @@ type Doubt = Box<dyn FnOnce(Result<(), SchemaRefusal>) + Send>;
 
 #[derive(Default)]
 pub struct Schemas {
-    catalog: OnceLock<Arc<dyn Catalog>>,
+    catalog: Option<Arc<dyn Catalog>>,
     doubts: Mutex<Vec<Doubt>>,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl Schemas {
-    pub fn look_up_in(&self, catalog: Arc<dyn Catalog>) {
-        let _has_one = self.catalog.set(catalog);
+    pub(crate) fn new(catalog: Option<Arc<dyn Catalog>>) -> Schemas {
+        Schemas {
+            catalog,
+            ..Schemas::default()
+        }
     }
 
     /// From now on somebody calls [`Schemas::settle_doubts`] after each `wake`.
-    pub(crate) fn on_doubt(&self, wake: impl Fn() + Send + Sync + 'static) {
+    pub fn on_doubt(&self, wake: impl Fn() + Send + Sync + 'static) {
         let _has_one = self.wake.set(Box::new(wake));
     }
 
@@ -129,7 +132,7 @@ impl Schemas {
     }
 
     /// All that wait share one round trip.
-    pub(crate) fn settle_doubts(&self) {
+    pub fn settle_doubts(&self) {
         let doubts = std::mem::take(&mut *self.doubts.lock());
         if !doubts.is_empty() {
             let caught_up = self.catalog().and_then(Catalog::catch_up);
@@ -140,7 +143,7 @@ impl Schemas {
     }
 
     fn catalog(&self) -> Result<&dyn Catalog, String> {
-        let catalog = self.catalog.get().map(Arc::as_ref);
+        let catalog = self.catalog.as_deref();
         catalog.ok_or_else(|| "the broker is starting".to_owned())
     }
 }

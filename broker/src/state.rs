@@ -32,13 +32,12 @@ use replica::{Hosted, Watch};
 use tombstones::TombstoneChecks;
 
 /// The way to all brokers, for as long as the answer is wanted.
-pub(crate) type Reach = for<'a> fn(&'a Broker, Watch<'a>) -> Box<dyn Brokers + 'a>;
+pub type Reach = for<'a> fn(&'a Broker, Watch<'a>) -> Box<dyn Brokers + 'a>;
 
 pub struct States {
     /// Set where ACLs may hide topics from clients.
-    pub(crate) reach: OnceLock<Reach>,
-    /// Set by the server where the cluster has one.
-    pub archive: OnceLock<Box<dyn Archive>>,
+    pub reach: OnceLock<Reach>,
+    pub(crate) archive: Option<Arc<dyn Archive>>,
     /// Held by the one I/O thread that may wait for its store: the others are for the logs.
     pub(crate) archive_turn: Mutex<()>,
     pub jobs: Jobs,
@@ -49,10 +48,10 @@ pub struct States {
 }
 
 impl States {
-    pub(crate) fn new(images: Option<&dyn ImageHome>) -> States {
+    pub(crate) fn new(images: Option<&dyn ImageHome>, archive: Option<Arc<dyn Archive>>) -> States {
         States {
             reach: OnceLock::new(),
-            archive: OnceLock::new(),
+            archive,
             archive_turn: Mutex::default(),
             jobs: Jobs::default(),
             tombstones: TombstoneChecks::default(),
@@ -65,10 +64,10 @@ impl States {
     /// All work ends at its next read.
     pub fn stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
-        self.archive.get().inspect(|archive| archive.stop());
+        self.archive.as_ref().inspect(|archive| archive.stop());
     }
 
-    pub(crate) fn is_stopping(&self) -> bool {
+    pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
     }
 
@@ -111,7 +110,7 @@ fn by_index(
     // Their lanes have no threads then.
     if (matches!(question.ask, Ask::Torn(..) | Ask::Decided(_))
         && broker.states.reach.get().is_none())
-        || (question.ask.is_for_archive() && broker.states.archive.get().is_none())
+        || (question.ask.is_for_archive() && broker.states.archive.as_ref().is_none())
     {
         return Some(Err(Refusal::NoShortcut));
     }
@@ -170,7 +169,7 @@ fn by_log(broker: &Broker, question: &Question, watch: Watch<'_>) -> Result<Answ
                 .map_err(|error| hidden(&topic, &error))
         }
         ask if ask.is_for_archive() => {
-            let archive = broker.states.archive.get().ok_or(Refusal::NoShortcut)?;
+            let archive = broker.states.archive.as_ref().ok_or(Refusal::NoShortcut)?;
             let goes_on = |offset| !broker.states.is_stopping() && watch(offset);
             match archive.answer(&partition.topic, question, limits(broker), &goes_on) {
                 Err(_) if !goes_on(0) => Err(not_now("the broker has ended the work")),

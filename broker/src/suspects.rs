@@ -13,10 +13,9 @@ use std::time::{Duration, Instant};
 
 use ottla_controller::MetadataImage;
 use ottla_protocol::types::BrokerId;
-use ottla_replica::purgatory::Waiter;
+use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 use parking_lot::Mutex;
 
-use crate::context::RequestContext;
 use crate::reply::{Parked, Reply};
 
 /// How long an answer waits for a verdict.
@@ -87,10 +86,11 @@ impl Suspects {
     /// Answers with what `answer` makes when there is a verdict.
     pub fn wait<T: Send + 'static>(
         &self,
-        ctx: &RequestContext<'_>,
+        signal: &Arc<ConnectionSignal>,
+        now: Instant,
         answer: impl FnOnce() -> T + Send + 'static,
     ) -> Reply<T> {
-        let waiter = Waiter::new(ctx.signal);
+        let waiter = Waiter::new(signal);
         let mut state = self.0.lock();
         match state.nodes.is_empty() {
             true => waiter.fire(),
@@ -99,7 +99,7 @@ impl Suspects {
         drop(state);
         Reply::Parked(Box::new(AwaitVerdict {
             waiter,
-            deadline: ctx.now + WAIT_MAX,
+            deadline: now + WAIT_MAX,
             answer: Some(answer),
         }))
     }

@@ -6,9 +6,8 @@
 //! collector that is slow or gone costs spans and nothing else.
 
 mod links;
-pub(crate) mod otlp;
+pub mod otlp;
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -17,10 +16,10 @@ use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::error::ErrorCode;
 use ottla_replica::partition::Partition;
 use parking_lot::Mutex;
-use twox_hash::XxHash3_128;
 
 use crate::broker::Broker;
 use crate::context::RequestContext;
+use crate::request_id::{RequestId, SpanIds};
 use otlp::{Attribute, number, text};
 
 /// Spans that wait for the collector; what comes beyond is dropped.
@@ -28,55 +27,7 @@ const QUEUE_MAX: usize = 8192;
 /// Of a request with more partitions, the first so many are shown.
 const PARTITIONS_MAX: usize = 32;
 
-thread_local! {
-    static CURRENT: Cell<Option<RequestId>> = const { Cell::new(None) };
-}
-
-/// Which request of which connection.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct RequestId {
-    salt: u64,
-    pub(crate) connection: u64,
-    number: u64,
-}
-
-impl RequestId {
-    /// The request that this thread works on.
-    pub(crate) fn current() -> Option<RequestId> {
-        CURRENT.get()
-    }
-
-    /// This thread works on it until the result is dropped.
-    pub(crate) fn enter(self) -> Entered {
-        Entered(CURRENT.replace(Some(self)))
-    }
-
-    /// Of the span of the whole request.
-    pub(crate) fn ids(self) -> SpanIds {
-        let place = u128::from(self.connection) << 64 | u128::from(self.number);
-        let trace = XxHash3_128::oneshot_with_seed(self.salt, &place.to_be_bytes());
-        // Never zero, and with room for those of its children behind it.
-        let span = (trace >> 65) as u64 + 1;
-        SpanIds { trace, span }
-    }
-}
-
-/// Has the request that the thread worked on before.
-pub(crate) struct Entered(Option<RequestId>);
-
-impl Drop for Entered {
-    fn drop(&mut self) {
-        CURRENT.set(self.0);
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SpanIds {
-    pub(crate) trace: u128,
-    pub(crate) span: u64,
-}
-
-pub(crate) struct Span {
+pub struct Span {
     name: &'static str,
     ids: SpanIds,
     parent: Option<u64>,
@@ -118,7 +69,7 @@ impl Traces {
         }
     }
 
-    pub(crate) fn take(&self) -> Vec<Span> {
+    pub fn take(&self) -> Vec<Span> {
         std::mem::take(&mut self.queue.lock())
     }
 

@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use crate::coordinators::groups::{ResolvedTopic, TopicResolver};
 use crate::reply::Reply;
 pub(crate) use page::Page;
-pub(crate) use view::{NOT_YET, REFUSED, View};
+pub use view::{NOT_YET, REFUSED, View};
 
 /// Names are remembered in two generations of this size: some thousands each.
 const GENERATION_BYTES: usize = 2 << 20;
@@ -37,22 +37,22 @@ const STATES_MAX: usize = 32;
 const CHECK_WAIT: Duration = Duration::from_secs(3);
 
 /// What a client means by a name or an id: a topic, or a view of it.
-pub(crate) struct Named<'a> {
+pub struct Named<'a> {
     /// Whose partitions, leaders and rights it has.
-    pub(crate) topic: &'a TopicImage,
-    pub(crate) view: Option<Arc<View>>,
+    pub topic: &'a TopicImage,
+    pub view: Option<Arc<View>>,
 }
 
 impl<'a> Named<'a> {
-    pub(crate) fn topic(topic: &'a Arc<TopicImage>) -> Named<'a> {
+    pub fn topic(topic: &'a Arc<TopicImage>) -> Named<'a> {
         Named { topic, view: None }
     }
 
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.view.as_ref().map_or(&self.topic.name, |v| &v.name)
     }
 
-    pub(crate) fn id(&self) -> TopicId {
+    pub fn id(&self) -> TopicId {
         self.view.as_ref().map_or(self.topic.id, |view| view.id)
     }
 
@@ -69,7 +69,7 @@ impl<'a> Named<'a> {
 }
 
 /// For a thread of its own.
-pub(crate) enum Work {
+pub enum Work {
     /// Finds the cuts of views as long as there are any to check.
     Check(Checker),
     /// Builds the state of a view, and keeps it while it is read.
@@ -77,7 +77,7 @@ pub(crate) enum Work {
 }
 
 #[derive(Default)]
-pub(crate) struct Views {
+pub struct Views {
     heard: Mutex<Heard>,
     busy: Arc<Mutex<Busy>>,
     start: OnceLock<Box<dyn Fn(Work) + Send + Sync>>,
@@ -117,18 +117,18 @@ struct Busy {
 
 impl Views {
     /// `start` must not block. Only the first call counts.
-    pub(crate) fn work_by(&self, start: impl Fn(Work) + Send + Sync + 'static) {
+    pub fn work_by(&self, start: impl Fn(Work) + Send + Sync + 'static) {
         let _ = self.start.set(Box::new(start));
     }
 
-    pub(crate) fn named<'a>(&self, image: &'a MetadataImage, key: &TopicKey) -> Option<Named<'a>> {
+    pub fn named<'a>(&self, image: &'a MetadataImage, key: &TopicKey) -> Option<Named<'a>> {
         match key {
             TopicKey::Name(name) => self.by_name(image, name),
             TopicKey::Id(id) => self.by_id(image, *id),
         }
     }
 
-    pub(crate) fn by_name<'a>(&self, image: &'a MetadataImage, name: &str) -> Option<Named<'a>> {
+    pub fn by_name<'a>(&self, image: &'a MetadataImage, name: &str) -> Option<Named<'a>> {
         let Some(topic) = view_name::topic_of(name) else {
             return image.topics.by_name(name).map(Named::topic);
         };
@@ -141,7 +141,7 @@ impl Views {
         Some(Named { topic, view })
     }
 
-    pub(crate) fn by_id<'a>(&self, image: &'a MetadataImage, id: TopicId) -> Option<Named<'a>> {
+    pub fn by_id<'a>(&self, image: &'a MetadataImage, id: TopicId) -> Option<Named<'a>> {
         image.topics.by_id(id).map(Named::topic).or_else(|| {
             let view = self.heard.lock().get(id)?;
             Some(Named {
@@ -153,7 +153,7 @@ impl Views {
 
     /// Has the other brokers told the name, and the cut found and held against the window, unless
     /// that was done a moment ago.
-    pub(crate) fn check(&self, view: &Arc<View>, now: Instant) {
+    pub fn check(&self, view: &Arc<View>, now: Instant) {
         let mut busy = self.busy.lock();
         if busy.to_check.len() < CHECKS_WAITING_MAX && view.begin_check(now) {
             busy.to_check.push_back(Arc::downgrade(view));
@@ -166,7 +166,7 @@ impl Views {
     }
 
     /// Ready when the cut of each view is known or refused, or that takes too long.
-    pub(crate) fn when_checked(
+    pub fn when_checked(
         &self,
         views: Vec<Arc<View>>,
         signal: &Arc<ConnectionSignal>,
@@ -186,7 +186,7 @@ impl Views {
     }
 
     /// `None` while it is built, or waits for its turn.
-    pub(crate) fn state(&self, view: &Arc<View>, now: Instant) -> Option<Arc<State>> {
+    pub fn state(&self, view: &Arc<View>, now: Instant) -> Option<Arc<State>> {
         let state = view.ask_for_state(now);
         let mut busy = self.busy.lock();
         if busy.keepers < STATES_MAX && view.begin_keeping() {
@@ -216,7 +216,7 @@ impl TopicResolver for Views {
 }
 
 /// One of the places of those who check; it is given back with the last view, or when dropped.
-pub(crate) struct Checker(Option<Arc<Mutex<Busy>>>);
+pub struct Checker(Option<Arc<Mutex<Busy>>>);
 
 impl Iterator for Checker {
     type Item = Arc<View>;
@@ -242,14 +242,14 @@ impl Drop for Checker {
 }
 
 /// One of the places for a state; the state goes when it is dropped.
-pub(crate) struct Keeper {
-    pub(crate) view: Arc<View>,
+pub struct Keeper {
+    pub view: Arc<View>,
     busy: Arc<Mutex<Busy>>,
 }
 
 impl Keeper {
     /// Readers of other views may be waiting for this place.
-    pub(crate) fn is_crowded(&self) -> bool {
+    pub fn is_crowded(&self) -> bool {
         self.busy.lock().keepers == STATES_MAX
     }
 }

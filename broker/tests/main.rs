@@ -6,8 +6,5 @@
 )]
 
 mod apis_like_kafka;
-mod boot;
-mod client;
 mod docs;
-mod log_dirs;
 mod tidy;

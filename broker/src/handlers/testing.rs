@@ -33,9 +33,11 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use crate::api::{Caller, dispatch};
-use crate::broker::{Broker, ControllerHandle, Done, Lent, Seams};
+use crate::broker::{Broker, Seams};
+use crate::controller_handle::{ControllerHandle, Done, Lent};
 use crate::observe::clients::Client;
 use crate::reply::{Answer, Parked, Reply};
+use crate::services::Services;
 use crate::suspects::Suspects;
 use ottla_replica::lease::Lease;
 
@@ -131,8 +133,21 @@ impl TestBroker {
 
     /// Log directories `/data`, `/data1`, ...; the first has the metadata log.
     pub(crate) fn with_disks(count: usize, pairs: &[(&str, &str)]) -> TestBroker {
-        let disks = testing::disks(count);
-        let test = TestBroker::on(disks, testing::config(pairs), MetadataImage::empty().into());
+        TestBroker::with_services(count, pairs, Services::default())
+    }
+
+    pub(crate) fn with_services(
+        count: usize,
+        pairs: &[(&str, &str)],
+        services: Services,
+    ) -> TestBroker {
+        let image = Arc::new(MetadataImage::empty());
+        let test = TestBroker::on(
+            testing::disks(count),
+            testing::config(pairs),
+            image,
+            services,
+        );
         test.found_cluster();
         test
     }
@@ -141,6 +156,7 @@ impl TestBroker {
         disks: Vec<Arc<MemoryDisk>>,
         config: Arc<Config>,
         image: Arc<MetadataImage>,
+        services: Services,
     ) -> TestBroker {
         let controller = Arc::new(InlineController {
             broker: OnceLock::new(),
@@ -160,6 +176,8 @@ impl TestBroker {
             log_dirs: testing::log_dirs(&disks),
             images: Some(Arc::new(images.clone())),
             memory_bytes: 0,
+            certificates: Arc::default(),
+            services,
             seed: 7,
         });
         controller.broker.set(Arc::downgrade(&broker)).unwrap();
@@ -190,7 +208,12 @@ impl TestBroker {
         disks: &[Arc<MemoryDisk>],
         image: Arc<MetadataImage>,
     ) -> (TestBroker, Recovery) {
-        let test = TestBroker::on(disks.to_vec(), testing::config(&[]), Arc::clone(&image));
+        let test = TestBroker::on(
+            disks.to_vec(),
+            testing::config(&[]),
+            Arc::clone(&image),
+            Services::default(),
+        );
         let recovery = Recovery::begin(
             &test.replicas,
             test.broker.partition_listener(),

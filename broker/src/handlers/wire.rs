@@ -40,7 +40,7 @@ pub(crate) fn text(text: impl ToString) -> StrBytes {
     StrBytes::from_string(text.to_string())
 }
 
-pub(crate) fn wire_name(name: &str) -> TopicName {
+pub fn wire_name(name: &str) -> TopicName {
     TopicName(text(name))
 }
 

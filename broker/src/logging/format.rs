@@ -16,7 +16,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 use super::recent;
 use super::repeats::Repeats;
-use crate::traces::{RequestId, SpanIds};
+use crate::request_id::{RequestId, SpanIds};
 
 pub(super) struct JsonLines {
     pub(super) node_id: Option<i32>,

@@ -17,16 +17,16 @@ use super::unread::{BatchTimes, Unread};
 use crate::broker::Broker;
 
 /// The first version of ListOffsets with tagged fields.
-pub(crate) const VERSION: i16 = 6;
+pub const VERSION: i16 = 6;
 /// Of one question.
 const POSITIONS_MAX: usize = 1000;
 /// Enough for so many positions with the longest names.
 const QUESTION_BYTES_MAX: usize = POSITIONS_MAX * 320;
 
 /// Topic, partition, and the offset that is committed there.
-pub(crate) type Position = (String, i32, i64);
+pub type Position = (String, i32, i64);
 /// A position whose leader did not answer is missing.
-pub(crate) type Answers = BTreeMap<Position, Unread>;
+pub type Answers = BTreeMap<Position, Unread>;
 type Ask = dyn Fn(BTreeMap<BrokerId, Vec<Question>>) -> Answers + Send + Sync;
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub struct Leaders {
 }
 
 impl Leaders {
-    pub(crate) fn reach_by(
+    pub fn reach_by(
         &self,
         ask: impl Fn(BTreeMap<BrokerId, Vec<Question>>) -> Answers + Send + Sync + 'static,
     ) {
@@ -81,16 +81,16 @@ fn here(broker: &Broker, (topic, index, committed): &Position) -> Option<Unread>
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Question {
+pub struct Question {
     positions: Vec<Position>,
 }
 
 impl Question {
-    pub(crate) fn request(&self) -> ListOffsetsRequest {
+    pub fn request(&self) -> ListOffsetsRequest {
         ListOffsetsRequest::default().with_unknown_tagged_field(LAG_TAG, json(self))
     }
 
-    pub(crate) fn answered(self, response: &ListOffsetsResponse) -> Answers {
+    pub fn answered(self, response: &ListOffsetsResponse) -> Answers {
         let told = response.unknown_tagged_fields.get(&LAG_TAG);
         let told = told.and_then(|json| serde_json::from_slice::<Vec<Option<Unread>>>(json).ok());
         let pairs = self.positions.into_iter().zip(told.unwrap_or_default());

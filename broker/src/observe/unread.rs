@@ -28,7 +28,7 @@ const TIMES_MAX: usize = 100_000;
 
 /// What lies behind a committed offset.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Unread {
+pub struct Unread {
     pub(super) lag: i64,
     written_ms: Option<i64>,
 }

@@ -57,7 +57,7 @@ pub struct Greeting {
 
 impl Greeting {
     /// A node that lacks the finalised level must neither vote nor lead. The error is sent to it.
-    pub(super) fn check_level(&self, finalized: Level) -> Result<(), String> {
+    pub fn check_level(&self, finalized: Level) -> Result<(), String> {
         let Version { release, min, max } = &self.version;
         if self.version.supports(finalized) {
             return Ok(());
@@ -119,7 +119,7 @@ impl Word {
     }
 }
 
-pub(super) fn raft_frame(message: &[u8]) -> Bytes {
+pub fn raft_frame(message: &[u8]) -> Bytes {
     frame(RAFT, message)
 }
 

@@ -10,7 +10,8 @@ use ottla_protocol::messages::{
 use ottla_security::quota::Kind;
 
 use super::{limit_of, spend};
-use crate::context::{RequestContext, TimedOut};
+use crate::context::RequestContext;
+use crate::errors::TimedOut;
 use crate::reply::Reply;
 
 /// Of the APIs that mutate, the first version whose clients know THROTTLING_QUOTA_EXCEEDED. Older

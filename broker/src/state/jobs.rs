@@ -165,12 +165,7 @@ impl Jobs {
     }
 
     /// The ticket of the job; `waiter` fires when it is done.
-    pub(crate) fn enter(
-        &self,
-        broker: &Broker,
-        work: Work,
-        waiter: Arc<Waiter>,
-    ) -> Result<u64, Refusal> {
+    pub fn enter(&self, broker: &Broker, work: Work, waiter: Arc<Waiter>) -> Result<u64, Refusal> {
         let ring = self
             .on_work
             .get()
@@ -211,7 +206,7 @@ impl Jobs {
     }
 
     /// Answers are given once.
-    pub(crate) fn look(&self, ticket: u64) -> question::Reply {
+    pub fn look(&self, ticket: u64) -> question::Reply {
         let mut inner = self.inner.lock();
         if let Some(job) = inner.by_ticket.get(&ticket).filter(|job| !job.is_done()) {
             return question::Reply::Working {

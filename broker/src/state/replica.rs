@@ -106,7 +106,7 @@ impl Replica for Hosted<'_> {
             .map_err(refusal)?;
         let kept = self.partition.kept(history.now_ms).map_err(refusal)?;
         let is_mirror = marks.leader_epoch.is_of_mirror();
-        let links = self.broker.links.get().filter(|_| is_mirror);
+        let links = self.broker.links.as_ref().filter(|_| is_mirror);
         let config = self.partition.config();
         Ok(Bounds {
             log_start: marks.log_start_offset.0,
@@ -136,7 +136,7 @@ impl Replica for Hosted<'_> {
                 exact_from: kept.exact_from.0,
             }),
             keeps_expired: config.cleanup_policy.delete && config.state_window_ms > 0,
-            has_archive: self.broker.states.archive.get().is_some(),
+            has_archive: self.broker.states.archive.is_some(),
         })
     }
 

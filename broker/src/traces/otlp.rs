@@ -11,7 +11,7 @@ const KIND_INTERNAL: i32 = 1;
 const KIND_SERVER: i32 = 2;
 const STATUS_ERROR: i32 = 2;
 
-pub(crate) fn text(key: &str, value: impl ToString) -> Attribute {
+pub fn text(key: &str, value: impl ToString) -> Attribute {
     let value = Value {
         text: Some(value.to_string()),
         number: None,
@@ -34,7 +34,7 @@ pub(super) fn number(key: &str, value: i64) -> Attribute {
 }
 
 /// `attributes` say whose spans these are; `unix_nanos` tells the wall time of a moment.
-pub(crate) fn encode(
+pub fn encode(
     attributes: Vec<Attribute>,
     spans: Vec<Span>,
     unix_nanos: impl Fn(Instant) -> u64,
@@ -133,7 +133,7 @@ struct Status {
 }
 
 #[derive(Message)]
-pub(crate) struct Attribute {
+pub struct Attribute {
     #[prost(string, tag = "1")]
     key: String,
     #[prost(message, required, tag = "2")]

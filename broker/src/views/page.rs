@@ -71,7 +71,7 @@ impl Page {
         // alone name another state once retention has been at them.
         if matches!((&found, &turn), (Err(Refusal::Removed), None))
             && self.state.moment.time_ms.is_some()
-            && broker.states.archive.get().is_some()
+            && broker.states.archive.is_some()
         {
             self.view.forget_state();
             return Ok(Page::nothing(self.marks, from.offset));

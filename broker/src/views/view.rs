@@ -14,18 +14,18 @@ use parking_lot::Mutex;
 
 /// Clients hand this error to their application. After OFFSET_OUT_OF_RANGE they would go on
 /// somewhere else, and a part of the state would look like all of it.
-pub(crate) const REFUSED: ErrorCode = ErrorCode::INVALID_TOPIC_EXCEPTION;
+pub const REFUSED: ErrorCode = ErrorCode::INVALID_TOPIC_EXCEPTION;
 /// While the cut is not known: the one error after which every client asks again.
-pub(crate) const NOT_YET: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+pub const NOT_YET: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
 /// A cut in the future becomes a good one, and a good one leaves the window.
 const CHECK_AGAIN: Duration = Duration::from_secs(1);
 
-pub(crate) struct View {
-    pub(crate) name: Arc<str>,
-    pub(crate) id: TopicId,
-    pub(crate) topic: Arc<str>,
-    pub(crate) topic_id: TopicId,
-    pub(crate) at: At,
+pub struct View {
+    pub name: Arc<str>,
+    pub id: TopicId,
+    pub topic: Arc<str>,
+    pub topic_id: TopicId,
+    pub at: At,
     /// About what it takes without its state.
     pub(super) size_bytes: usize,
     standing: Mutex<Standing>,
@@ -65,7 +65,7 @@ impl View {
     }
 
     /// Where a partition ends, or [`NOT_YET`] or [`REFUSED`]. One that came later is empty.
-    pub(crate) fn end(&self, partition: i32) -> Result<Offset, ErrorCode> {
+    pub fn end(&self, partition: i32) -> Result<Offset, ErrorCode> {
         match &self.standing.lock().verdict {
             Verdict::Unknown => Err(NOT_YET),
             Verdict::Refused => Err(REFUSED),
@@ -76,7 +76,7 @@ impl View {
         }
     }
 
-    pub(crate) fn is_refused(&self) -> bool {
+    pub fn is_refused(&self) -> bool {
         self.standing.lock().verdict == Verdict::Refused
     }
 
@@ -86,12 +86,12 @@ impl View {
     }
 
     /// Counts what a waiting request could care about.
-    pub(crate) fn changes(&self) -> u64 {
+    pub fn changes(&self) -> u64 {
         self.standing.lock().changes
     }
 
     /// `waiter` is fired at every change as long as it lives.
-    pub(crate) fn watch(&self, waiter: &Arc<Waiter>) {
+    pub fn watch(&self, waiter: &Arc<Waiter>) {
         let waiter = Arc::downgrade(waiter);
         let waiters = &mut self.standing.lock().waiters;
         waiters.retain(|other| other.strong_count() > 0 && !other.ptr_eq(&waiter));
@@ -122,7 +122,7 @@ impl View {
         true
     }
 
-    pub(crate) fn end_check(&self, found: Result<Cut, StateError>, now: Instant) {
+    pub fn end_check(&self, found: Result<Cut, StateError>, now: Instant) {
         let cut = found.map_err(|error| self.fail(&error, now));
         self.change(|standing| {
             (standing.is_checking, standing.checked_at) = (false, Some(now));
@@ -133,7 +133,7 @@ impl View {
     }
 
     /// Kafka's answers have no room for the cause, so the log tells it. Gives what clients hear.
-    pub(crate) fn fail(&self, error: &StateError, now: Instant) -> ErrorCode {
+    pub fn fail(&self, error: &StateError, now: Instant) -> ErrorCode {
         if let StateError::GivenUp
         | StateError::Unreachable(_)
         | StateError::Refused {
@@ -159,7 +159,7 @@ impl View {
     }
 
     /// Whether a request waits, or one has asked for the state within that time.
-    pub(crate) fn is_wanted(&self, within: Duration, now: Instant) -> bool {
+    pub fn is_wanted(&self, within: Duration, now: Instant) -> bool {
         let standing = self.standing.lock();
         let mut waiters = standing.waiters.iter();
         standing.asked_at.is_some_and(|at| now < at + within)
@@ -171,7 +171,7 @@ impl View {
         !std::mem::replace(&mut self.standing.lock().is_kept, true)
     }
 
-    pub(crate) fn built(&self, state: State) {
+    pub fn built(&self, state: State) {
         self.change(|standing| standing.state = Some(Arc::new(state)));
     }
 
@@ -180,7 +180,7 @@ impl View {
         self.standing.lock().state = None;
     }
 
-    pub(crate) fn has_state(&self) -> bool {
+    pub fn has_state(&self) -> bool {
         self.standing.lock().state.is_some()
     }
 

@@ -92,6 +92,25 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "server",
+        &[
+            "ottla-protocol",
+            "ottla-security",
+            "ottla-state",
+            "ottla-storage",
+            "ottla-controller",
+            "ottla-config",
+            "ottla-metrics",
+            "ottla-replica",
+            "ottla-client",
+            "ottla-broker",
+            "ottla-archive",
+            "ottla-link",
+            "ottla-schema",
+            "ottla-http",
+        ],
+    ),
+    (
         "cli",
         &[
             "ottla-archive",
@@ -107,8 +126,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-coordinator",
             "ottla-controller",
             "ottla-config",
-            "ottla-broker",
-            "ottla-bench",
+            "ottla-server",
         ],
     ),
     (
@@ -166,6 +184,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("controller", &["tokio", "socket2", "axum", "rustix"]),
     ("libs/config", &["tokio", "socket2", "axum", "parking_lot"]),
     ("libs/metrics", &["tokio", "socket2", "axum", "rustix"]),
+    ("broker", &["tokio", "socket2", "axum", "rustix", "ureq"]),
     ("replica", &["tokio", "socket2", "axum"]),
 ];
 
@@ -252,11 +271,6 @@ const EDGES: &[&str] = &[
     "testing/sim/src/clock.rs",
     "storage/src/disk",
     "storage/src/image/rocks.rs",
-    "broker/src/net",
-    "broker/src/peers.rs",
-    "broker/src/peers/entry.rs",
-    "broker/src/peers/link.rs",
-    "broker/src/start",
     "replica/src/clock.rs",
     "broker/src/logging",
     "libs/config/src/load",
@@ -299,7 +313,7 @@ pub(crate) const NAMES: &[NameRule] = &[
         reason: "a log stores batches and knows no requests",
     },
     NameRule {
-        word: "ottla_broker",
+        word: "ottla_server",
         below: &["cli/src"],
         home: &["cli/src/commands/server", "cli/src/commands/dev.rs"],
         reason: "online commands speak the protocol, offline ones open the storage",

@@ -7,12 +7,13 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
-use ottla_broker::logging::Output;
-use ottla_broker::start::Storage;
 use ottla_config::load::Sources;
-use ottla_http::REGISTRY_KEY;
+use ottla_server::REGISTRY_KEY;
+use ottla_server::logging::Output;
+use ottla_server::node::{Node, log_dirs};
+use ottla_server::start::Storage;
 
-use super::server::{Node, PortFlags, Stop, data_of, refused, start};
+use super::server::{PortFlags, refused, run_until_stopped, signals, start};
 use crate::fault::Outcome;
 use crate::output::say;
 use crate::profiles;
@@ -120,18 +121,18 @@ pub(crate) fn run(args: &DevArgs) -> Outcome {
     };
     let loaded = sources.load().map_err(|error| refused(&error))?;
     let node = start(loaded, storage, Output::Stderr, &FLAGS)?;
-    let stop = Stop::listen()?;
+    let signals = signals()?;
     match args.member {
         true => cluster::tell_ready(node.http.registry_urls()),
         false => greet(&node, storage, began.elapsed().as_millis()),
     }
-    stop.wait(node)
+    run_until_stopped(node, signals)
 }
 
 /// Where the broker is, and what to type next.
 fn greet(Node { running, http, .. }: &Node, storage: Storage, ready_ms: u128) {
     let kept = match storage {
-        Storage::Disk => format!("data in {} (kept)", data_of(&running.broker().config)),
+        Storage::Disk => format!("data in {} (kept)", log_dirs(&running.broker().config)),
         Storage::Memory => "data in memory (gone at the end)".to_owned(),
     };
     say(&format!(

@@ -39,3 +39,4 @@ mod transport;
 mod visit;
 
 pub use server::{Http, HttpError, REGISTRY_KEY};
+pub use state::NodeParts;

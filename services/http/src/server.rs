@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use axum::Router;
 use ottla_broker::broker::Broker;
-use ottla_broker::start::Starting;
+use ottla_broker::schemas::Catalog;
 use ottla_config::{Config, HttpListener, ListenerName};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::app::App;
 use crate::connections::{Bounded, Peer};
-use crate::state::{LOGGER, Node};
+use crate::state::{LOGGER, Node, NodeParts};
+use crate::transport::Tls;
 use crate::{registry, router};
 
 /// How long a stop waits for answers on their way. In tests it is long enough to tell a stop that
@@ -50,8 +51,8 @@ pub struct Http {
 }
 
 impl Http {
-    pub fn start(starting: &Starting) -> Result<Http, HttpError> {
-        let (config, node) = (&starting.config, Node::new(starting));
+    pub fn start(parts: &NodeParts) -> Result<Http, HttpError> {
+        let (config, node) = (&parts.config, Node::new(parts));
         let app = App::new(Arc::clone(&node));
         let mut http = Http {
             app: app.clone(),
@@ -82,10 +83,7 @@ impl Http {
             false => own.iter().map(Bound::url).collect(),
         };
         let has_tls = general.iter().chain(&own).any(|one| one.tls);
-        let tls = has_tls
-            .then(|| starting.tls_for(&ListenerName::new("HTTPS")))
-            .transpose();
-        let tls = tls.map_err(|error| HttpError::Tls(error.to_string()))?;
+        let tls = has_tls.then(|| current_tls(parts)).transpose()?;
         let general = general.into_iter().map(|one| (one, router::router(&app)));
         let own = own.into_iter().map(|one| (one, registry::router(&app)));
         let bounded = |(one, routes): (Bound, Router)| {
@@ -102,6 +100,11 @@ impl Http {
         let thread = std::thread::Builder::new().name("http".to_owned());
         http.thread = Some((stop, thread.spawn(run)?));
         Ok(http)
+    }
+
+    /// The schema registry, as the broker needs it to validate records.
+    pub fn schema_catalog(&self) -> Arc<dyn Catalog> {
+        self.app.node.schema_catalog()
     }
 
     /// From now on the routes tell of this broker, for as long as it is there.
@@ -135,6 +138,18 @@ impl Drop for Http {
             }
         }
     }
+}
+
+/// Returns a function that gives the current certificate, for each new connection.
+fn current_tls(parts: &NodeParts) -> Result<Tls, HttpError> {
+    let certificates = Arc::clone(&parts.certificates);
+    let listener = ListenerName::new("HTTPS");
+    let first = certificates.server(&listener);
+    let first = first.ok_or_else(|| HttpError::Tls("no listener is configured".to_owned()))?;
+    Ok(Arc::new(move || {
+        let current = certificates.server(&listener);
+        Arc::clone(&current.as_ref().unwrap_or(&first).config)
+    }))
 }
 
 fn warn_of_open_passwords(config: &Config) {

@@ -2,16 +2,17 @@
 
 mod registry;
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use ottla_broker::broker::Broker;
+use ottla_broker::certificates::Certificates;
 use ottla_broker::observe::observe;
 use ottla_broker::panics;
-use ottla_broker::start::{Starting, access};
+use ottla_broker::schemas::Catalog;
 use ottla_broker::strangers::Strangers;
 use ottla_client::cluster::{Access, ClientOptions, Cluster};
 use ottla_config::Config;
@@ -41,6 +42,16 @@ const SCHEMA_TURNS_MAX: usize = 8;
 /// How a route that is open to all gets the node.
 pub(crate) type This = State<Arc<Node>>;
 
+/// The parts of a node that exist before its broker does.
+pub struct NodeParts {
+    pub config: Arc<Config>,
+    pub readiness: Arc<Readiness>,
+    pub metrics: Arc<Metrics>,
+    pub certificates: Arc<Certificates>,
+    /// The address of the inter-broker listener. A node that is only a controller has none.
+    pub kafka: Option<SocketAddr>,
+}
+
 pub(crate) struct Node {
     pub(crate) config: Arc<Config>,
     pub(crate) readiness: Arc<Readiness>,
@@ -59,14 +70,11 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn new(starting: &Starting) -> Arc<Node> {
-        let replication = &starting.config.replication;
-        let mut listeners = starting.kafka_addresses().into_iter();
-        let kafka = listeners.find(|(name, _)| Some(name) == replication.listener.as_ref());
+    pub(crate) fn new(parts: &NodeParts) -> Arc<Node> {
         Arc::new_cyclic(|node| Node {
-            config: Arc::clone(&starting.config),
-            readiness: Arc::clone(&starting.readiness),
-            metrics: Arc::clone(&starting.metrics),
+            config: Arc::clone(&parts.config),
+            readiness: Arc::clone(&parts.readiness),
+            metrics: Arc::clone(&parts.metrics),
             strangers: Strangers::default(),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
@@ -76,14 +84,16 @@ impl Node {
             schema_reads: Arc::new(Semaphore::new(SCHEMA_TURNS_MAX)),
             schema_writes: Arc::new(Semaphore::new(SCHEMA_TURNS_MAX)),
             broker: OnceLock::new(),
-            kafka: kafka.map(|(_, address)| reachable(address)),
+            kafka: parts.kafka,
         })
+    }
+
+    pub(crate) fn schema_catalog(&self) -> Arc<dyn Catalog> {
+        Arc::new(ForBroker(Arc::clone(&self.registry)))
     }
 
     pub(crate) fn show(&self, broker: &Arc<Broker>) {
         let _shown_already = self.broker.set(Arc::downgrade(broker));
-        let catalog = ForBroker(Arc::clone(&self.registry));
-        broker.schemas.look_up_in(Arc::new(catalog));
     }
 
     /// Where this node answers Kafka requests, if it does now.
@@ -142,8 +152,12 @@ impl Node {
             client_id: client_id.to_owned(),
             timeout,
             access: Access {
+                tls: self
+                    .broker()?
+                    .certificates
+                    .inter_broker_client(&self.config),
+                login: self.config.sasl.between_brokers.clone(),
                 speaks_for: user,
-                ..access(&*self.broker()?)
             },
             say: |remark| tracing::debug!(target: LOGGER, "{remark}"),
         };
@@ -171,14 +185,4 @@ fn not_ready() -> Problem {
         "the broker starts or stops",
         "try again, or ask another broker; GET /ready tells how far it is",
     )
-}
-
-/// A listener on all interfaces is reached on loopback.
-fn reachable(mut address: SocketAddr) -> SocketAddr {
-    match address {
-        _ if !address.ip().is_unspecified() => {}
-        SocketAddr::V4(_) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
-        SocketAddr::V6(_) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
-    }
-    address
 }

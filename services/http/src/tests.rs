@@ -4,7 +4,6 @@
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
-use ottla_broker::start::Starting;
 use ottla_config::load::Sources;
 use ottla_replica::readiness::Phase;
 use serde_json::Value;
@@ -13,7 +12,7 @@ use crate::guard::{Access, admit_address};
 use crate::limits::CONNECTIONS_MAX;
 use crate::server::STOP_PATIENCE;
 use crate::table::{ANSWERS_OF_ALL, ROUTES};
-use crate::{Http, document};
+use crate::{Http, NodeParts, document};
 
 struct Answer {
     status: u16,
@@ -49,7 +48,7 @@ fn get(server: &Http, path: &str) -> Answer {
     )
 }
 
-fn starting(default: &str, overrides: &[&str]) -> Starting {
+fn starting(default: &str, overrides: &[&str]) -> NodeParts {
     let mut sources = Sources {
         defaults: vec![("ottla.http.listeners".to_owned(), default.to_owned())],
         overrides: vec!["listeners=PLAINTEXT://127.0.0.1:0".to_owned()],
@@ -58,10 +57,16 @@ fn starting(default: &str, overrides: &[&str]) -> Starting {
     sources
         .overrides
         .extend(overrides.iter().map(ToString::to_string));
-    Starting::bind(sources.load().unwrap().config).unwrap()
+    NodeParts {
+        config: sources.load().unwrap().config.into(),
+        readiness: Default::default(),
+        metrics: Default::default(),
+        certificates: Default::default(),
+        kafka: Some(([127, 0, 0, 1], 0).into()),
+    }
 }
 
-fn start() -> (Http, Starting) {
+fn start() -> (Http, NodeParts) {
     let starting = starting(
         "http://127.0.0.1:0",
         &["ottla.http.hosts=Proxy.example.org"],

@@ -31,7 +31,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::broker::ControllerHandle as _;
+use ottla_broker::controller_handle::ControllerHandle as _;
 use ottla_broker::couriers::Kind;
 use ottla_config::Config;
 use ottla_controller::command::{CreateTopics, NewTopic, TopicDefaults};

@@ -79,7 +79,12 @@ impl Node {
         let (broker, driver) = boot::boot(
             config,
             &home,
-            (clock, seams.metrics),
+            boot::Environment {
+                clock,
+                metrics: seams.metrics,
+                certificates: Arc::default(),
+                services: Default::default(),
+            },
             rng,
             |listener| listener.port,
             None,

@@ -8,7 +8,7 @@ use super::*;
 const TOPIC: i8 = 2;
 const HOUR_MS: i64 = 3_600_000;
 
-pub(super) fn wire_of_topic(keys: &[(&str, &str)]) -> Wire {
+fn wire_of_topic(keys: &[(&str, &str)]) -> Wire {
     let wire = wire("memory");
     for (key, value) in keys {
         wire.world.set_config(TOPIC, "t", key, value);

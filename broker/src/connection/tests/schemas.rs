@@ -8,7 +8,8 @@ use ottla_protocol::private_tags::EXPECTED_END_TAG;
 use ottla_protocol::schema_id::SchemaId;
 use ottla_protocol::types::ProducerId;
 
-use super::opening::{result, wire_of_topic};
+use super::opening::result;
+const TOPIC: i8 = 2;
 use super::*;
 use crate::schemas::Catalog;
 
@@ -50,11 +51,23 @@ fn validating() -> (Wire, Arc<Behind>) {
         "confluent.key.schema.validation",
         "confluent.value.schema.validation",
     ];
-    let (wire, catalog) = (
-        wire_of_topic(&keys.map(|key| (key, "true"))),
-        Arc::<Behind>::default(),
-    );
-    wire.world.broker.schemas.look_up_in(catalog.clone());
+    with_registry(&keys.map(|key| (key, "true")))
+}
+
+/// A connection to a broker that has a schema registry, and a topic with these keys.
+fn with_registry(keys: &[(&str, &str)]) -> (Wire, Arc<Behind>) {
+    let catalog = Arc::<Behind>::default();
+    let services = crate::services::Services {
+        schema_registry: Some(catalog.clone()),
+        ..Default::default()
+    };
+    let config = [("ottla.durability", "memory")];
+    let world = Arc::new(TestBroker::with_services(1, &config, services));
+    world.create_topic("t", 2);
+    for (key, value) in keys {
+        world.set_config(TOPIC, "t", key, value);
+    }
+    let wire = wire_to(&world, ConnectionSignal::new(|| {}));
     (wire, catalog)
 }
 
@@ -94,14 +107,10 @@ fn records_without_a_schema_of_their_subject_are_named_in_every_codec() {
 #[test]
 fn a_subject_that_is_named_by_record_is_looked_up_where_schemas_may_be_parsed() {
     let strategy = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
-    let mut wire = wire_of_topic(&[
+    let (mut wire, _) = with_registry(&[
         ("confluent.value.schema.validation", "true"),
         ("confluent.value.subject.name.strategy", strategy),
     ]);
-    wire.world
-        .broker
-        .schemas
-        .look_up_in(Arc::<Behind>::default());
     assert_eq!(wire.produce(0, &batch(&[OF_VALUES])), (0, 0));
     let (refusal, _) = wire.produce(0, &batch(&[OF_KEYS]));
     assert_eq!(ErrorCode(refusal), ErrorCode::INVALID_RECORD);

@@ -12,7 +12,8 @@ use ottla_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use ottla_protocol::types::TopicId;
 
 use crate::broker::Topics;
-use crate::context::{RequestContext, TimedOut};
+use crate::context::RequestContext;
+use crate::errors::TimedOut;
 use crate::errors::ToErrorCode;
 use crate::handlers::wire::{owned, text, wire_name};
 use crate::reply::Reply;

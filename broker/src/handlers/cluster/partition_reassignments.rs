@@ -18,8 +18,9 @@ use ottla_protocol::messages::{
 };
 
 use crate::broker::Topics;
-use crate::context::{RequestContext, TimedOut};
+use crate::context::RequestContext;
 use crate::errors::Failure;
+use crate::errors::TimedOut;
 use crate::handlers::wire::{broker_ids, our_broker_ids, wire_name};
 use crate::reply::Reply;
 

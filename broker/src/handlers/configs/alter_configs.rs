@@ -23,8 +23,9 @@ use ottla_protocol::messages::{
 use ottla_protocol::mirror::MIRROR_OF;
 
 use crate::broker::Configs;
-use crate::context::{RequestContext, TimedOut};
+use crate::context::RequestContext;
 use crate::errors::Failure;
+use crate::errors::TimedOut;
 use crate::handlers::configs::links;
 use crate::handlers::configs::loggers::{self, LoggerChange};
 use crate::handlers::configs::resource::Resource;

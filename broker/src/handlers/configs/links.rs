@@ -27,7 +27,7 @@ pub(super) fn rows(configs: &Configs<'_>, image: &MetadataImage, name: &str) -> 
         .into_iter()
         .flatten()
         .filter(|(key, _)| !key.starts_with(CLIENT_PREFIX));
-    let report = configs.links.get().map(|runner| runner.report(name));
+    let report = configs.links.map(|runner| runner.report(name));
     let report = report.iter().flatten().map(|line| row(REPORT, line));
     public
         .map(|(key, value)| row(key, value))

@@ -49,7 +49,7 @@ pub fn handle(
         let suspects = topics.controller.suspects();
         if suspects.include(|| leaders(&broker, topic)) {
             let answer = move || response(&broker, &listener, version, &request);
-            return suspects.wait(ctx, answer);
+            return suspects.wait(ctx.signal, ctx.now, answer);
         }
         return Reply::Now(response(&broker, &listener, version, &request));
     }

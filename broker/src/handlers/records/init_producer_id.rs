@@ -14,8 +14,9 @@ use ottla_protocol::types::ProducerId;
 use ottla_replica::purgatory::Waiter;
 
 use crate::broker::Producers;
-use crate::context::{RequestContext, TimedOut};
+use crate::context::RequestContext;
 use crate::coordinators::transactions::command::Until;
+use crate::errors::TimedOut;
 use crate::errors::ToErrorCode;
 use crate::reply::Reply;
 

@@ -40,8 +40,9 @@ use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_internal;
 use crate::reply::{Answer, CloseReason, Reply};
+use crate::request_id::RequestId;
 use crate::schemas::SchemaRefusal;
-use crate::traces::{RequestId, Trace};
+use crate::traces::Trace;
 use opening::{Opening, ParkedProduce};
 use transaction::Beginning;
 

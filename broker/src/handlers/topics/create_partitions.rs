@@ -12,8 +12,9 @@ use ottla_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use ottla_replica::log_dirs::NoRoom;
 
 use crate::broker::Topics;
-use crate::context::{RequestContext, TimedOut};
+use crate::context::RequestContext;
 use crate::errors::Failure;
+use crate::errors::TimedOut;
 use crate::handlers::wire::{our_broker_ids, owned, unexpected, wire_name};
 use crate::reply::Reply;
 

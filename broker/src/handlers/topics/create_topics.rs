@@ -16,8 +16,9 @@ use ottla_protocol::messages::create_topics_response::{
 use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
 use crate::broker::{Broker, Topics};
-use crate::context::{RequestContext, TimedOut};
+use crate::context::RequestContext;
 use crate::errors::Failure;
+use crate::errors::TimedOut;
 use crate::handlers::configs::describe_configs::topic_entries;
 use crate::handlers::topics::metadata::default_shape;
 use crate::handlers::wire::{

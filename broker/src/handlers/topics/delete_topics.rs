@@ -12,8 +12,9 @@ use ottla_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use ottla_protocol::types::TopicId;
 
 use crate::broker::Topics;
-use crate::context::{RequestContext, TimedOut};
+use crate::context::RequestContext;
 use crate::errors::Failure;
+use crate::errors::TimedOut;
 use crate::handlers::wire::{owned, text, unexpected, wire_name};
 use crate::reply::Reply;
 

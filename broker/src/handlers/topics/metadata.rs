@@ -28,7 +28,8 @@ use ottla_state::view_name;
 
 use crate::authorize::{self, Asker};
 use crate::broker::{Broker, Topics};
-use crate::context::{RequestContext, TimedOut};
+use crate::context::RequestContext;
+use crate::errors::TimedOut;
 use crate::errors::ToErrorCode;
 use crate::handlers::wire::{
     ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, OPERATIONS_NOT_ASKED, address, broker_id,
@@ -100,7 +101,7 @@ pub fn handle(
         let reasons = move |outcome| reasons(outcome, &asked);
         ctx.submit(creation(&topics, missing), CREATION_WAIT_MS, reasons)
     } else if suspects.include(|| leaders(&ctx.broker.views, &image, &asked)) {
-        suspects.wait(ctx, BTreeMap::new)
+        suspects.wait(ctx.signal, ctx.now, BTreeMap::new)
     } else {
         Reply::Now(BTreeMap::new())
     };
@@ -207,7 +208,7 @@ fn creatable(topics: &Topics<'_>, asked: &Asked, image: &MetadataImage) -> Vec<A
         .collect()
 }
 
-pub(crate) fn creation(topics: &Topics<'_>, names: Vec<Arc<str>>) -> Command {
+pub fn creation(topics: &Topics<'_>, names: Vec<Arc<str>>) -> Command {
     let new_topic = |name| NewTopic {
         name,
         partitions: -1,

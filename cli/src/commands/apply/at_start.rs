@@ -4,7 +4,7 @@
 //! broker runs: its data is needed more than the change. A topic that wants more brokers than there
 //! are waits for them and holds up no other.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use ottla_client::cluster::{Access, ClientOptions, Cluster};
@@ -51,13 +51,7 @@ impl TopicsFile {
     }
 
     /// Through the listener at `address`. A single broker has tried every topic when this returns.
-    pub(crate) fn make_true(mut self, mut address: SocketAddr, access: Access) {
-        if address.ip().is_unspecified() {
-            address.set_ip(match address {
-                SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-                SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-            });
-        }
+    pub(crate) fn make_true(mut self, address: SocketAddr, access: Access) {
         let connected = Cluster::connect_inside(
             self.node_id,
             ClientOptions {

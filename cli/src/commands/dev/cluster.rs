@@ -1,6 +1,7 @@
 //! `ottla dev --brokers 3`: a cluster to look at, and to kill brokers of. Each broker is a process
 //! of its own; one that dies is started again after a moment, as a supervisor would.
 
+use ottla_server::signals::Signals;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
@@ -12,7 +13,7 @@ use ottla_config::load::read_properties;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
 use super::{DevArgs, name_registry};
-use crate::commands::server::Stop;
+use crate::commands::server::signals;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 use crate::tips::program;
@@ -193,7 +194,7 @@ pub(super) fn run(args: &DevArgs, brokers: u16) -> Outcome {
         http: args.http_port.unwrap_or(HTTP_PORT),
         ready,
     };
-    let mut stop = Stop::listen()?;
+    let mut stop = signals()?;
     let mut members = Vec::new();
     let started = (1..=brokers).try_for_each(|number| {
         members.push(plan.start(number)?);
@@ -202,7 +203,7 @@ pub(super) fn run(args: &DevArgs, brokers: u16) -> Outcome {
     let outcome = started.and_then(|()| wait_ready(&told, brokers, &mut stop));
     if let Ok(registries) = &outcome {
         greet(&plan, &members, registries, began.elapsed().as_millis());
-        while !stop.is_asked(LOOK) {
+        while !stop.wait_for(LOOK) {
             members.iter_mut().for_each(|member| plan.revive(member));
         }
     }
@@ -213,7 +214,7 @@ pub(super) fn run(args: &DevArgs, brokers: u16) -> Outcome {
 fn wait_ready(
     told: &Receiver<(u16, Option<String>)>,
     brokers: u16,
-    stop: &mut Stop,
+    stop: &mut Signals,
 ) -> Outcome<Vec<String>> {
     #[allow(clippy::disallowed_methods)] // a program that waits, not the broker's logic
     let give_up_at = Instant::now() + READY_MAX;
@@ -228,7 +229,7 @@ fn wait_ready(
             }
             #[allow(clippy::disallowed_methods)]
             Err(RecvTimeoutError::Timeout) if Instant::now() < give_up_at => {
-                if stop.is_asked(Duration::ZERO) {
+                if stop.wait_for(Duration::ZERO) {
                     return Err(Fault::new(
                         "E1410",
                         Exit::Failed,

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
 
-use ottla_broker::start::{Running, Starting, Storage};
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::Outcome;
 use ottla_client::producer::Producer;
@@ -15,6 +14,7 @@ use ottla_client::{record::Record, topics};
 use ottla_config::load::Sources;
 use ottla_registry::bodies::Deleted;
 use ottla_registry::{MAX_SCHEMA_BYTES, Options, Registry, TOPIC};
+use ottla_server::start::{Running, Starting, Storage};
 use parking_lot::Mutex;
 
 use super::*;
@@ -85,7 +85,7 @@ impl World {
         .config;
         let broker = Starting::bind(config)
             .unwrap()
-            .start(Storage::Memory, None, |_| {})
+            .start(Storage::Memory, None, Default::default(), |_| {})
             .unwrap();
         let (listener, relay) = (
             TcpListener::bind("127.0.0.1:0").unwrap(),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ottla_broker::broker::ControllerHandle as _;
+use ottla_broker::controller_handle::ControllerHandle as _;
 use ottla_broker::peers::{Greeting, heartbeats};
 use ottla_replica::clock::Clock as _;
 

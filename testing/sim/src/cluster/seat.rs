@@ -6,8 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ottla_broker::boot::{self, Arrival, Home};
-use ottla_broker::broker::{Broker, ControllerHandle as _};
+use ottla_broker::broker::Broker;
 use ottla_broker::controller_driver::{Company, Mailbox, News};
+use ottla_broker::controller_handle::ControllerHandle as _;
 use ottla_broker::leading;
 use ottla_broker::peers::formation::{self, Beginning};
 use ottla_broker::peers::{Greeting, Standing};
@@ -306,7 +307,12 @@ impl Seat {
     fn serve(&self, arrival: Arrival, home: &Home, rng: &mut StdRng) -> Result<Up, String> {
         let clock = Arc::clone(&self.clock) as _;
         let mailbox = Arc::clone(arrival.mailbox());
-        let seams = (clock, Arc::clone(&self.metrics));
+        let seams = boot::Environment {
+            clock,
+            metrics: Arc::clone(&self.metrics),
+            certificates: Arc::default(),
+            services: Default::default(),
+        };
         let (broker, driver) = arrival.assemble(&self.config, home, seams, rng);
         Ok(Up {
             node: Node::open(broker, driver, 1_000)?,

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use ottla_broker::broker::ControllerHandle as _;
+use ottla_broker::controller_handle::ControllerHandle as _;
 use ottla_broker::peers::Greeting;
 use ottla_controller::Command;
 use ottla_controller::command::{FeatureUpdate, FeatureUpdateMode};

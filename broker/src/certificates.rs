@@ -1,0 +1,143 @@
+//! The keys and certificates in force for each listener. They are replaced whole when their files
+//! or keys have changed and are sound; connections keep what they began with.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+
+use arc_swap::ArcSwap;
+use ottla_config::{Config, ListenerName};
+use ottla_metrics::CertificateSample;
+use ottla_security::tls::{Material, Server, Settings, TlsError, explain};
+use parking_lot::Mutex;
+use rustls::ClientConfig;
+
+use crate::seldom::Seldom;
+
+/// See the module documentation.
+#[derive(Default)]
+pub struct Certificates {
+    listeners: BTreeMap<ListenerName, OfListener>,
+    refused: Seldom,
+}
+
+struct OfListener {
+    sides: ArcSwap<Sides>,
+    /// What was read last, and whether it was of use.
+    last: Mutex<(Result<Material, TlsError>, bool)>,
+}
+
+struct Sides {
+    server: Option<Arc<Server>>,
+    client: Option<Arc<ClientConfig>>,
+}
+
+impl Sides {
+    fn new(material: &Material, (accepts, connects): (bool, bool)) -> Result<Sides, TlsError> {
+        Ok(Sides {
+            server: accepts
+                .then(|| material.server())
+                .transpose()?
+                .map(Arc::new),
+            client: connects.then(|| material.broker_as_client()).transpose()?,
+        })
+    }
+}
+
+/// Whether this node accepts connections on a listener, and whether it makes them.
+fn uses(config: &Config, name: &ListenerName) -> (bool, bool) {
+    let replication = &config.replication;
+    let reached = replication.controller_listener.as_ref();
+    let reached = reached.is_some_and(|(reached, _)| reached == name);
+    let mut of_controller = config.controller_listeners.iter();
+    match of_controller.position(|one| one.name == *name) {
+        None if !reached => (true, replication.listener.as_ref() == Some(name)),
+        _ if !config.has_company() => (false, false),
+        place => (place == Some(0), reached),
+    }
+}
+
+impl Certificates {
+    pub fn load(config: &Config) -> Result<Certificates, (ListenerName, TlsError)> {
+        let mut listeners = BTreeMap::new();
+        for (name, settings) in &config.tls.listeners {
+            let uses = uses(config, name);
+            if uses == (false, false) {
+                continue;
+            }
+            let failed = |error| (name.clone(), error);
+            let material = ottla_config::tls::read(settings).map_err(failed)?;
+            let sides = ArcSwap::from_pointee(Sides::new(&material, uses).map_err(failed)?);
+            let last = Mutex::new((Ok(material), true));
+            listeners.insert(name.clone(), OfListener { sides, last });
+        }
+        let refused = Seldom::default();
+        Ok(Certificates { listeners, refused })
+    }
+
+    /// Reads the files, so it may wait for a disk.
+    pub fn reload(&self, config: &Config) {
+        for (name, settings) in &config.tls.listeners {
+            if let Some(listener) = self.listeners.get(name) {
+                listener.reload(name, settings, uses(config, name));
+            }
+        }
+    }
+
+    /// `None`: the listener has no TLS.
+    pub fn server(&self, listener: &ListenerName) -> Option<Arc<Server>> {
+        self.listeners.get(listener)?.sides.load().server.clone()
+    }
+
+    pub fn client(&self, listener: &ListenerName) -> Option<Arc<ClientConfig>> {
+        self.listeners.get(listener)?.sides.load().client.clone()
+    }
+
+    /// The TLS configuration for connections to the inter-broker listener of any broker.
+    pub fn inter_broker_client(&self, config: &Config) -> Option<Arc<ClientConfig>> {
+        self.client(config.replication.listener.as_ref()?)
+    }
+
+    pub(crate) fn samples(&self) -> Vec<CertificateSample> {
+        let sample = |(name, listener): (&ListenerName, &OfListener)| {
+            Some(CertificateSample {
+                listener: Arc::clone(&name.0),
+                expires: self.server(name)?.expires,
+                is_stale: !listener.last.lock().1,
+            })
+        };
+        self.listeners.iter().filter_map(sample).collect()
+    }
+
+    /// Logs now and then why a connection was not secured; false if it only broke, as that of
+    /// whoever probes a port.
+    pub fn note_refusal(&self, peer: &str, error: &io::Error, now: Instant) -> bool {
+        use io::ErrorKind::{InvalidData, PermissionDenied};
+        let is_refusal = matches!(error.kind(), InvalidData | PermissionDenied);
+        if is_refusal && let Some(left_out) = self.refused.admit(now) {
+            tracing::warn!(peer, left_out, "no secure connection: {}", explain(error));
+        }
+        is_refusal
+    }
+}
+
+impl OfListener {
+    fn reload(&self, listener: &ListenerName, settings: &Settings, uses: (bool, bool)) {
+        let read = ottla_config::tls::read(settings);
+        if self.last.lock().0 == read {
+            return;
+        }
+        let material = read.as_ref().map_err(TlsError::clone);
+        let sides = material.and_then(|material| Sides::new(material, uses));
+        let is_sound = sides.is_ok();
+        match sides {
+            Ok(sides) => {
+                self.sides.store(Arc::new(sides));
+                tracing::info!(%listener, "new certificates are in force");
+            }
+            Err(error) => tracing::warn!(%listener, "the old certificates stay in force: {error}"),
+        }
+        *self.last.lock() = (read, is_sound);
+    }
+}

@@ -1,0 +1,19 @@
+//! The optional services of a node that a broker calls. The server passes them to the broker's
+//! constructor; the simulator and unit tests have none.
+
+use std::sync::Arc;
+
+use ottla_state_engine::archive::Archive;
+
+use crate::links::Runner;
+use crate::schemas::Catalog;
+
+#[derive(Clone, Default)]
+pub struct Services {
+    /// Produce validates schema ids against this registry.
+    pub schema_registry: Option<Arc<dyn Catalog>>,
+    /// States that are older than the local log are read from this archive.
+    pub archive: Option<Arc<dyn Archive>>,
+    /// The links that copy topics from other clusters.
+    pub links: Option<Arc<dyn Runner>>,
+}

@@ -1,0 +1,126 @@
+//! Continuous archiving in a node: what the keeper sees of its broker.
+
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use crate::start::{Running, access};
+use ottla_archive::format::Topic;
+use ottla_archive::keeper::{Host, Keeper, LocalLog, Placement, View};
+use ottla_archive::store::Store;
+use ottla_broker::broker::Broker;
+use ottla_client::cluster::{ClientOptions, Cluster};
+use ottla_client::error::{Error, ErrorKind, Reason};
+use ottla_protocol::types::{BrokerId, Offset};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) fn keep(store: Option<Store>, running: &Running) -> std::io::Result<Option<Keeper>> {
+    let Some((store, address)) = store.zip(running.inter_broker_address()) else {
+        return Ok(None);
+    };
+    let broker = Arc::downgrade(running.broker());
+    Keeper::start(store, Inside { broker, address }).map(Some)
+}
+
+struct Inside {
+    /// A thread that hangs in the store must not keep a stopped broker's files open.
+    broker: Weak<Broker>,
+    address: SocketAddr,
+}
+
+impl Host for Inside {
+    fn connect(&self) -> Result<Cluster, Error> {
+        let stopped = || {
+            Error::new(
+                Reason::ConnectFailed,
+                ErrorKind::Unavailable,
+                "the broker has stopped",
+            )
+        };
+        let broker = self.broker.upgrade().ok_or_else(stopped)?;
+        let options = ClientOptions {
+            bootstrap: vec![self.address.to_string()],
+            client_id: "ottla-archive".to_owned(),
+            timeout: TIMEOUT,
+            access: access(&broker),
+            say: |remark| tracing::debug!("{remark}"),
+        };
+        Cluster::connect_inside(broker.node_id.0, options)
+    }
+
+    fn view(&self) -> Option<View> {
+        let broker = self.broker.upgrade()?;
+        let (image, config) = (broker.metadata.image(), broker.live_config());
+        let is_alive = |id: &BrokerId| image.brokers.is_alive(*id);
+        if broker.replicas.opening.load(Ordering::Acquire) || !is_alive(&broker.node_id) {
+            return None;
+        }
+        let (archive, mut partitions) = (&config.archive, Vec::new());
+        for topic in image
+            .topics
+            .iter()
+            .filter(|one| archive.includes(&one.name))
+        {
+            partitions.extend((0..).zip(&topic.partitions).map(|(partition, one)| {
+                let follows = |id: &&_| **id != one.leader && one.isr.contains(id) && is_alive(id);
+                Placement {
+                    topic: Arc::clone(&topic.name),
+                    topic_id: topic.id,
+                    partition,
+                    leader: is_alive(&one.leader).then_some(one.leader.0),
+                    followers: one.replicas.iter().filter(follows).map(|id| id.0).collect(),
+                }
+            }));
+        }
+        Some(View {
+            node_id: broker.node_id.0,
+            cluster_id: Arc::clone(&image.cluster_id),
+            scribe: image.brokers.alive().map(|one| one.id.0).min()?,
+            archive_id: archive.id.clone(),
+            interval: archive.interval,
+            keep: archive.keep,
+            max_bytes_per_second: archive.max_bytes_per_second,
+            partitions,
+        })
+    }
+
+    fn log(&self, one: &Placement) -> Option<LocalLog> {
+        let replicas = &self.broker.upgrade()?.replicas;
+        let topic = replicas.partitions.topic_by_id(one.topic_id)?;
+        let partition = topic.partition(one.partition)?;
+        // This look gives up on a disk that hangs; the next would not.
+        let high_watermark = partition.marks().ok()?.high_watermark.0;
+        let marks = partition.checkpoint_marks()?;
+        Some(LocalLog {
+            log_start_offset: marks.log_start_offset.0,
+            compacted_to: marks.compacted_to.0,
+            high_watermark,
+            size_bytes: partition.size_bytes(),
+            archived_end: replicas.hold.archived_end(partition).map(|end| end.0),
+        })
+    }
+
+    fn release(&self, archived: &[Topic]) {
+        if let Some(broker) = self.broker.upgrade() {
+            broker.replicas.hold.release(archived.iter().map(|topic| {
+                let ends = topic.partitions.iter().map(|marks| Offset(marks.end));
+                (topic.id, topic.until_ms, ends.collect())
+            }));
+        }
+    }
+
+    fn count_copied(&self, size_bytes: u64) {
+        if let Some(broker) = self.broker.upgrade() {
+            let hold = &broker.replicas.hold;
+            hold.count(|counted| counted.copied_bytes += size_bytes);
+        }
+    }
+
+    fn count_failure(&self) {
+        if let Some(broker) = self.broker.upgrade() {
+            broker.replicas.hold.count(|counted| counted.failures += 1);
+        }
+    }
+}

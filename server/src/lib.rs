@@ -1,0 +1,15 @@
+//! The running server: the only crate that assembles a node and owns its threads and sockets.
+//!
+//! [`node`] starts and stops a whole node: the broker ([`start`]) and the services around it.
+
+mod archive;
+pub mod links;
+pub mod net;
+pub mod node;
+mod peers;
+pub mod signals;
+pub mod start;
+pub mod systemd;
+
+pub use ottla_broker::logging;
+pub use ottla_http::{HttpError, REGISTRY_KEY};

@@ -1,0 +1,182 @@
+//! Joins a running broker and its links, which know nothing of each other.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use crate::start::{self, Starting};
+use ottla_broker::broker::Broker;
+use ottla_broker::links::{self, LinkSample, Runner};
+use ottla_client::cluster::{ClientOptions, Cluster};
+use ottla_client::error::Error;
+use ottla_client::mirror::MIRROR_OF;
+use ottla_config::Config;
+use ottla_config::alter::check_new_topic;
+use ottla_controller::record::ConfigResource;
+use ottla_link::definition::{Keys, Link, link_of};
+use ottla_link::layout::LocalTopic;
+use ottla_link::report::Progress;
+use ottla_link::run::{Links, Node};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Turns the client properties of a link into the options for connecting to its source.
+pub type SourceOptions = fn(&Link, Duration) -> Result<ClientOptions, Error>;
+
+/// The links of this node. They are idle until [`LinkService::start`].
+pub(crate) struct LinkService {
+    host: Arc<Host>,
+    links: Links,
+}
+
+impl LinkService {
+    pub(crate) fn new(starting: &Starting, source_options: SourceOptions) -> Arc<LinkService> {
+        let host = Arc::new(Host {
+            broker: OnceLock::new(),
+            config: Arc::clone(&starting.config),
+            id: starting.config.node_id,
+            address: starting.inter_broker_address(),
+            source_options,
+        });
+        let links = Links::new(Arc::clone(&host) as _);
+        Arc::new(LinkService { host, links })
+    }
+
+    /// Starts the links, once `broker` is ready. A node that is only a controller runs none.
+    pub(crate) fn start(&self, broker: &Arc<Broker>) {
+        if self.host.address.is_some() {
+            self.host.broker.get_or_init(|| Arc::downgrade(broker));
+            self.links.look_again();
+        }
+    }
+
+    pub(crate) fn stop(&self) {
+        self.links.stop();
+    }
+}
+
+struct Host {
+    broker: OnceLock<Weak<Broker>>,
+    config: Arc<Config>,
+    id: i32,
+    address: Option<SocketAddr>,
+    source_options: SourceOptions,
+}
+
+impl Host {
+    fn broker(&self) -> Option<Arc<Broker>> {
+        self.broker.get()?.upgrade()
+    }
+
+    /// Reads the metadata. Returns the default before the broker is ready and after it has stopped.
+    fn read<T: Default>(&self, read: impl FnOnce(&ottla_controller::MetadataImage) -> T) -> T {
+        let result = self.broker().map(|broker| read(&broker.metadata.image()));
+        result.unwrap_or_default()
+    }
+}
+
+fn owned(keys: &BTreeMap<Arc<str>, Arc<str>>) -> Keys {
+    keys.iter()
+        .map(|(key, value)| (key.to_string(), value.to_string()))
+        .collect()
+}
+
+impl Node for Host {
+    fn id(&self) -> i32 {
+        self.id
+    }
+
+    fn is_steward(&self) -> bool {
+        self.read(|image| {
+            image
+                .brokers
+                .alive()
+                .next()
+                .is_some_and(|first| first.id.0 == self.id)
+        })
+    }
+
+    fn link_names(&self) -> Vec<String> {
+        self.read(|image| links::names(image).map(str::to_owned).collect())
+    }
+
+    fn link(&self, name: &str) -> Option<Link> {
+        self.read(|image| Some(Link::from_keys(name, &owned(links::keys(image, name)?))))
+    }
+
+    fn copies(&self, link: &str) -> Vec<LocalTopic> {
+        self.read(|image| {
+            let mirrors = image.topics.iter().filter_map(|topic| {
+                let set = image
+                    .configs
+                    .of(&ConfigResource::Topic(Arc::clone(&topic.name)));
+                (link_of(set.get(MIRROR_OF)?)? == link).then(|| LocalTopic {
+                    name: topic.name.to_string(),
+                    id: topic.id,
+                    settings: owned(set),
+                    leaders: topic.partitions.iter().map(|one| one.leader.0).collect(),
+                })
+            });
+            mirrors.collect()
+        })
+    }
+
+    fn has_topic(&self, name: &str) -> bool {
+        self.read(|image| image.topics.by_name(name).is_some())
+    }
+
+    fn takes(&self, key: &str, value: &str) -> bool {
+        check_new_topic([(key, Some(value))], &self.config).is_ok_and(|set| set.contains_key(key))
+    }
+
+    fn connect(&self) -> Result<Cluster, Error> {
+        let broker = self.broker();
+        let options = ClientOptions {
+            bootstrap: self.address.iter().map(SocketAddr::to_string).collect(),
+            client_id: "ottla-link".to_owned(),
+            timeout: TIMEOUT,
+            access: broker
+                .map(|broker| start::access(&broker))
+                .unwrap_or_default(),
+            say: |remark| tracing::info!("{remark}"),
+        };
+        Cluster::connect_inside(self.id, options)
+    }
+
+    fn way_to_source(&self, link: &Link) -> Result<ClientOptions, Error> {
+        (self.source_options)(link, TIMEOUT)
+    }
+}
+
+impl Runner for LinkService {
+    fn look_again(&self) {
+        self.links.look_again();
+    }
+
+    fn report(&self, link: &str) -> Vec<String> {
+        self.links.report(link)
+    }
+
+    fn copied_ms(&self, topic: &str, partition: i32) -> Option<i64> {
+        self.links.copied_ms(&(topic.to_owned(), partition))
+    }
+
+    fn counted_ms(&self, topic: &str, partition: i32) -> Option<i64> {
+        self.links.counted_ms(&(topic.to_owned(), partition))
+    }
+
+    fn samples(&self) -> Vec<LinkSample> {
+        let mut samples = Vec::new();
+        for (link, partitions) in self.links.progress() {
+            let topics = partitions.chunk_by(|one, next| one.at.0 == next.at.0);
+            samples.extend(topics.map(|topic| LinkSample {
+                link: link.clone(),
+                topic: topic[0].at.0.clone(),
+                lag_records: topic.iter().filter_map(Progress::lag_records).sum(),
+                lag_ms: topic.iter().map(|one| one.lag_ms).max().unwrap_or(0),
+            }));
+        }
+        samples
+    }
+}

@@ -1,0 +1,274 @@
+//! One connection's task: reads into the machine's buffer, lets it work, sends its output, keeps
+//! its deadlines. A panic in a handler ends this connection and no other.
+
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+use std::time::{Duration, Instant};
+
+use ottla_config::ListenerName;
+use ottla_protocol::frame::Piece;
+use ottla_replica::purgatory::ConnectionSignal;
+use ottla_security::tls::Server;
+use ottla_security::{Identity, Principal};
+use ottla_storage::disk::RecordData;
+use tokio::io::{AsyncReadExt, Interest};
+use tokio::net::TcpStream;
+use tokio::net::tcp::ReadHalf;
+use tokio::sync::{Notify, watch};
+use tokio::time::Sleep;
+
+use super::Certificates;
+use super::outbox::{Outbox, Sent};
+use super::tls::{Tls, certified, handshake};
+use ottla_broker::broker::Broker;
+use ottla_broker::connection::{Connection, OUTPUT_BYTES_MAX};
+use ottla_broker::reply::CloseReason;
+
+/// Requests begun before a shutdown may finish for this long.
+const DRAIN_MAX: Duration = Duration::from_secs(1);
+/// A connection that receives nothing for this long gives its read buffer back. At every pause
+/// between two requests it would cost an allocation and cold memory a request.
+const BUFFERS_KEPT: Duration = Duration::from_secs(1);
+/// For a client to read why its login failed.
+const REFUSAL_READ_MAX: Duration = Duration::from_millis(300);
+/// Stands for "no deadline".
+const FAR: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Serves one client until one of both sides ends it; says why.
+pub(super) async fn serve(
+    broker: Arc<Broker>,
+    socket: TcpStream,
+    peer: SocketAddr,
+    (listener, certificates): (ListenerName, Arc<Certificates>),
+    mut shutdown: watch::Receiver<bool>,
+) -> CloseReason {
+    let secured = match certificates.server(&listener) {
+        None => Ok((socket, None, None)),
+        // Boxed, or the task of every connection would have the size of a handshake.
+        Some(server) => tokio::select! {
+            secured = Box::pin(secure(&broker, &listener, &server, socket)) => secured,
+            _ = shutdown.wait_for(|stop| *stop) => return CloseReason::Shutdown,
+        },
+    };
+    let (mut socket, mut tls, principal) = match secured {
+        Ok(secured) => secured,
+        Err(error) => {
+            if certificates.note_refusal(&peer.to_string(), &error, broker.clock.now()) {
+                let nobody = Identity::new(Principal::anonymous(), peer.ip());
+                broker.audit.login(&nobody, "SSL", false);
+            }
+            return CloseReason::TlsHandshake;
+        }
+    };
+    let notify = Arc::new(Notify::new());
+    let raised = Arc::clone(&notify);
+    let signal = ConnectionSignal::new(move || raised.notify_one());
+    let mut connection = Connection::new(Arc::clone(&broker), peer, listener, signal);
+    if let Some(principal) = principal {
+        let identity = Identity::new(principal, peer.ip());
+        broker.audit.login(&identity, "SSL", true);
+        connection.certified(identity.principal);
+    }
+    let session = Session {
+        connection,
+        outbox: Outbox::default(),
+        taken: Vec::new(),
+        drain_until: None,
+        broker,
+    };
+    let reason = session.run(&mut socket, &mut tls, &notify, shutdown).await;
+    if reason == CloseReason::LoginFailed {
+        // kafka-python drops an answer that it reads together with the end of the connection.
+        let _ = tokio::time::timeout(REFUSAL_READ_MAX, client_ended(&socket)).await;
+    }
+    if let Some(tls) = &mut tls {
+        tls.say_goodbye(&socket);
+    }
+    reason
+}
+
+/// The handshake, and the user that a certificate names where no login will.
+async fn secure(
+    broker: &Broker,
+    listener: &ListenerName,
+    server: &Server,
+    socket: TcpStream,
+) -> io::Result<(TcpStream, Option<Box<Tls>>, Option<Principal>)> {
+    let (socket, records) = handshake(server, socket).await?.into_inner();
+    let principal = match broker.config.sasl.offer(listener) {
+        Some(_) => None,
+        None => certified(server, &records)?,
+    };
+    Ok((socket, Some(Tls::new(records)), principal))
+}
+
+struct Session {
+    broker: Arc<Broker>,
+    connection: Connection,
+    outbox: Outbox,
+    /// Reused between turns.
+    taken: Vec<Piece<RecordData>>,
+    drain_until: Option<Instant>,
+}
+
+enum Event {
+    Received,
+    Ended,
+    Writable,
+    Signal,
+    Deadline,
+    Shutdown,
+    ColdPart,
+    Failed,
+}
+
+impl Event {
+    fn if_ok(self, result: io::Result<()>) -> Event {
+        result.map_or(Event::Failed, |()| self)
+    }
+}
+
+impl Session {
+    async fn run(
+        mut self,
+        socket: &mut TcpStream,
+        tls: &mut Option<Box<Tls>>,
+        notify: &Notify,
+        mut shutdown: watch::Receiver<bool>,
+    ) -> CloseReason {
+        let (mut reader, writer) = socket.split();
+        let writer: &TcpStream = writer.as_ref();
+        let mut sleep = pin!(tokio::time::sleep(FAR));
+        let mut stop = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
+        loop {
+            let now = self.broker.clock.now();
+            let again = self.process(now);
+            let Ok(sent) = self.send(writer, tls.as_deref_mut(), now) else {
+                return CloseReason::Network;
+            };
+            if let Some(reason) = self.finished(now, sent) {
+                return reason;
+            }
+            if again || sent == Sent::Turn {
+                tokio::task::yield_now().await;
+                continue;
+            }
+            if now >= self.connection.last_received() + BUFFERS_KEPT {
+                self.connection.release_buffers();
+            }
+            set_deadline(sleep.as_mut(), self.deadline(now));
+            let draining = self.drain_until.is_some();
+            let reads = self.connection.wants_read() && !draining;
+            let event = tokio::select! {
+                biased;
+                () = notify.notified() => Event::Signal,
+                read = receive(&mut reader, tls, &mut self.connection), if reads => match read {
+                    Ok(0) => Event::Ended,
+                    Ok(_) => Event::Received,
+                    Err(_) => Event::Failed,
+                },
+                end = client_ended(writer), if self.connection.is_full() => Event::Ended.if_ok(end),
+                ready = writer.writable(), if sent == Sent::Blocked => Event::Writable.if_ok(ready),
+                read = self.outbox.cold_part(), if sent == Sent::Cold => {
+                    Event::ColdPart.if_ok(read)
+                }
+                () = sleep.as_mut() => Event::Deadline,
+                () = stop.as_mut(), if !draining => Event::Shutdown,
+            };
+            match event {
+                Event::Received => self.connection.note_received(self.broker.clock.now()),
+                Event::Ended => return CloseReason::ClientClosed,
+                Event::Failed => return CloseReason::Network,
+                Event::Shutdown => self.drain_until = Some(self.broker.clock.now() + DRAIN_MAX),
+                Event::Writable | Event::Signal | Event::Deadline | Event::ColdPart => {}
+            }
+        }
+    }
+
+    /// Answers what has arrived, unless too much waits to be sent; true when there is more to do.
+    fn process(&mut self, now: Instant) -> bool {
+        if self.outbox.pending_bytes() >= OUTPUT_BYTES_MAX {
+            return false;
+        }
+        let again = self.connection.process(now);
+        self.connection.take_output(&mut self.taken);
+        self.outbox.push_all(&mut self.taken);
+        again
+    }
+
+    fn send(
+        &mut self,
+        socket: &TcpStream,
+        tls: Option<&mut Tls>,
+        now: Instant,
+    ) -> io::Result<Sent> {
+        let before = self.outbox.sent_bytes();
+        let sent = self.outbox.send(socket, tls)?;
+        let progressed = self.outbox.sent_bytes() > before;
+        let (unsent, blocked) = (self.outbox.pending_bytes(), sent == Sent::Blocked);
+        self.connection.note_sent(now, progressed, unsent, blocked);
+        self.connection.watch_client(now);
+        Ok(sent)
+    }
+
+    /// Why the connection ends now, if it does.
+    fn finished(&self, now: Instant, sent: Sent) -> Option<CloseReason> {
+        if let Some(reason) = self.connection.close_reason()
+            && (sent == Sent::All || sent == Sent::Blocked)
+        {
+            return Some(reason);
+        }
+        let until = self.drain_until?;
+        let drained = self.connection.in_flight() == 0 && sent == Sent::All;
+        (now >= until || drained).then_some(CloseReason::Shutdown)
+    }
+
+    fn deadline(&self, now: Instant) -> Instant {
+        let connection = self.connection.next_deadline();
+        let received = self.connection.last_received();
+        let buffers = (self.connection.holds_buffers()).then(|| received + BUFFERS_KEPT);
+        let all = [connection, buffers, self.drain_until];
+        all.into_iter().flatten().min().unwrap_or(now + FAR)
+    }
+}
+
+/// Moves the timer only when it would ring too late: for every request it would cost more than a
+/// wake-up that finds nothing to do.
+fn set_deadline(sleep: std::pin::Pin<&mut Sleep>, deadline: Instant) {
+    let deadline = tokio::time::Instant::from_std(deadline);
+    if sleep.deadline() > deadline || sleep.is_elapsed() {
+        sleep.reset(deadline);
+    }
+}
+
+/// The client has gone, though what it sent before is not read: while a disk hangs, its requests
+/// may wait for as long, and who gives up and connects again would leave a connection each time.
+async fn client_ended(socket: &TcpStream) -> io::Result<()> {
+    // No priority data is ever asked for, and this interest is told of the end as well.
+    socket.ready(Interest::PRIORITY).await.map(drop)
+}
+
+/// Waits for bytes before it asks for a buffer: an idle connection holds none. Cancel safe.
+async fn receive(
+    reader: &mut ReadHalf<'_>,
+    tls: &mut Option<Box<Tls>>,
+    connection: &mut Connection,
+) -> io::Result<usize> {
+    poll_fn(|cx| {
+        let stream: &TcpStream = reader.as_ref();
+        if !tls.as_deref().is_some_and(Tls::has_input) {
+            ready!(stream.poll_read_ready(cx))?;
+        }
+        if let Some(tls) = tls {
+            return tls.poll_read(cx, reader, connection.read_buffer());
+        }
+        let read = pin!(reader.read_buf(connection.read_buffer()));
+        let read = ready!(read.poll(cx));
+        Poll::Ready(read)
+    })
+    .await
+}

@@ -1,0 +1,171 @@
+//! Starts and stops a whole node: the broker, and the HTTP server, archiver and links around it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_archive::keeper::Keeper;
+use ottla_archive::past::Served;
+use ottla_archive::store::Store;
+use ottla_broker::logging::{self, LoggingError, Output};
+use ottla_broker::services::Services;
+use ottla_client::error::Error;
+use ottla_config::Config;
+use ottla_config::load::Loaded;
+use ottla_http::{Http, HttpError, NodeParts};
+use ottla_replica::shutdown::StopError;
+use ottla_storage::image::{ImageHome, RocksHome};
+use ottla_storage::layout;
+
+use crate::archive;
+use crate::links::{LinkService, SourceOptions};
+use crate::signals::Signals;
+use crate::start::{EndError, Running, StartError, Starting, Storage};
+
+/// The reason why a node did not start.
+#[derive(Debug)]
+pub enum NodeError {
+    /// Apache Kafka reads a path as Latin-1, so it kept the data of `configured` in `actual`.
+    MisreadLogDir {
+        configured: PathBuf,
+        actual: PathBuf,
+    },
+    ArchiveOptions,
+    Archive(Error),
+    ArchiveThread(io::Error),
+    Http(HttpError),
+    Broker(StartError),
+}
+
+/// The reason why a node did not shut down cleanly.
+#[derive(Debug)]
+pub enum ShutdownError {
+    /// The broker stopped by itself, after a fatal error.
+    Fatal(Arc<EndError>),
+    Unclean(StopError),
+}
+
+/// A running node.
+pub struct Node {
+    pub running: Running,
+    pub http: Http,
+    links: Arc<LinkService>,
+    archiver: Option<Keeper>,
+}
+
+/// Sets up the logging and the panic hook of the process, and logs the notices about the
+/// configuration.
+pub fn init_process(loaded: Loaded, output: Output) -> Result<Config, LoggingError> {
+    let Loaded { config, notices } = loaded;
+    let node_id = Some(config.node_id);
+    logging::init(config.log_format, &config.log_level, node_id, output)?;
+    ottla_broker::panics::install_hook(ottla_schema::is_catching_panics);
+    for notice in &notices {
+        if notice.is_warning() {
+            tracing::warn!("{notice}");
+        } else {
+            tracing::info!("{notice}");
+        }
+    }
+    Ok(config)
+}
+
+/// The log directories, as `log.dirs` lists them.
+pub fn log_dirs(config: &Config) -> String {
+    let dirs = config.log_dirs.iter().map(|dir| dir.display().to_string());
+    dirs.collect::<Vec<_>>().join(",")
+}
+
+impl Node {
+    /// Returns when the broker is ready. HTTP answers earlier, so that a start can be watched.
+    pub fn start(
+        config: Config,
+        storage: Storage,
+        source_options: SourceOptions,
+    ) -> Result<Node, NodeError> {
+        let mut state_store = None;
+        if storage == Storage::Disk {
+            for dir in &config.log_dirs {
+                check_not_misread(dir)?;
+            }
+            tracing::info!(
+                version = %env!("CARGO_PKG_VERSION"),
+                log_dirs = %log_dirs(&config),
+                "the broker starts"
+            );
+            let home = |dir: &PathBuf| RocksHome::new(dir.join(layout::IMAGES_DIR));
+            state_store = config
+                .metadata_dir()
+                .map(|dir| Arc::new(home(dir)) as Arc<dyn ImageHome>);
+        }
+        let store = open_archive(&config)?;
+        let archive_reader = open_archive(&config)?.map(Served::new);
+        let starting = Starting::bind(config).map_err(NodeError::Broker)?;
+        let parts = NodeParts {
+            config: Arc::clone(&starting.config),
+            readiness: Arc::clone(&starting.readiness),
+            metrics: Arc::clone(&starting.metrics),
+            certificates: Arc::clone(&starting.certificates),
+            kafka: starting.inter_broker_address(),
+        };
+        let http = Http::start(&parts).map_err(NodeError::Http)?;
+        let links = LinkService::new(&starting, source_options);
+        let services = Services {
+            schema_registry: Some(http.schema_catalog()),
+            archive: archive_reader.map(|reader| Arc::new(reader) as _),
+            links: Some(Arc::clone(&links) as _),
+        };
+        let running = starting.start(storage, state_store, services, |broker| http.show(broker));
+        let running = running.map_err(NodeError::Broker)?;
+        let archiver = archive::keep(store, &running).map_err(NodeError::ArchiveThread)?;
+        links.start(running.broker());
+        Ok(Node {
+            running,
+            http,
+            links,
+            archiver,
+        })
+    }
+
+    /// Waits for a signal or a fatal error, and then shuts the node down.
+    pub fn run_until_stopped(self, mut signals: Signals) -> Result<(), ShutdownError> {
+        let failure = signals.wait_or(self.running.failure());
+        tracing::info!("the broker stops");
+        drop(self.archiver);
+        self.links.stop();
+        self.http.drain();
+        let stopped = self.running.stop();
+        drop(self.http);
+        if let Some(error) = failure {
+            return Err(ShutdownError::Fatal(error));
+        }
+        stopped.map_err(ShutdownError::Unclean)?;
+        tracing::info!("the broker has stopped");
+        Ok(())
+    }
+}
+
+/// Sends no request to the store: an unreachable store must not keep a broker from starting.
+fn open_archive(config: &Config) -> Result<Option<Store>, NodeError> {
+    let url = config.archive.url.as_deref();
+    let Some(url) = url.filter(|_| config.replication.is_broker) else {
+        return Ok(None);
+    };
+    let options = config.archive.store_options();
+    let store = Store::open(url, &options.ok_or(NodeError::ArchiveOptions)?);
+    store.map(Some).map_err(NodeError::Archive)
+}
+
+/// Kafka reads a path as Latin-1, whatever the encoding of the file. If the path is not ASCII,
+/// Kafka's data is in a folder with another name, and this broker would start empty beside it.
+fn check_not_misread(dir: &Path) -> Result<(), NodeError> {
+    let Some(name) = dir.to_str().filter(|name| !name.is_ascii()) else {
+        return Ok(());
+    };
+    let actual = PathBuf::from(name.bytes().map(char::from).collect::<String>());
+    if layout::is_somebodys(dir) || !layout::is_somebodys(&actual) {
+        return Ok(());
+    }
+    let configured = dir.to_owned();
+    Err(NodeError::MisreadLogDir { configured, actual })
+}

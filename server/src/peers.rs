@@ -1,0 +1,499 @@
+//! The way to the other nodes of the cluster: raft's messages, commands for the leader of the
+//! metadata quorum, and what nodes say of themselves.
+//!
+//! Every node connects to the voters, and whoever has a connection uses it in both directions. On a
+//! connection go frames, `[length u32][kind u8][body]`: a message of raft as it is, or a [`Word`]
+//! as JSON. A node greets first and again four times a second, with its heartbeat. Who belongs
+//! to another cluster, uses a node id that somebody else has, or does not support the finalised
+//! `ottla.version`, is told so.
+//!
+//! All of it runs on a thread of its own: neither clients nor disks delay an election.
+
+mod entry;
+mod link;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use ottla_config::Address;
+use ottla_controller::version::Version;
+use ottla_controller::{Command, CommandReply, Refusal};
+use ottla_protocol::types::{BrokerId, Offset};
+use parking_lot::{Condvar, Mutex};
+use tokio::sync::{mpsc, watch};
+use uuid::Uuid;
+
+pub(crate) use entry::Entry;
+use ottla_broker::controller_driver::{Mailbox, News, Passed, Peers};
+use ottla_broker::controller_handle::ControllerHandle as _;
+use ottla_broker::peers::{Greeting, Standing, Unknown, Word, raft_frame};
+
+type PassedOn = Box<dyn FnOnce(Passed) + Send>;
+
+/// One live connection with a peer.
+struct Route {
+    link: u64,
+    incarnation: Uuid,
+    frames: mpsc::Sender<Bytes>,
+}
+
+#[derive(Default)]
+struct Known {
+    routes: BTreeMap<BrokerId, Vec<Route>>,
+    greetings: BTreeMap<BrokerId, Greeting>,
+    /// Why a peer does not want this node.
+    refusal: Option<String>,
+}
+
+/// A controller's address, and its node as far as that is known: from the configuration, or from
+/// whoever answers there.
+struct Place {
+    address: Address,
+    node: OnceLock<BrokerId>,
+}
+
+/// See the module documentation.
+pub(crate) struct Network {
+    entry: Arc<Entry>,
+    node: BrokerId,
+    pub(crate) incarnation: Uuid,
+    session: Duration,
+    answers_at: Option<(String, u16)>,
+    /// It may vote on the metadata.
+    votes: bool,
+    /// Where the controllers are.
+    places: Vec<Place>,
+    /// Before there is a controller that could tell.
+    standing: Mutex<(Standing, Option<String>)>,
+    mailbox: OnceLock<Arc<Mailbox>>,
+    known: Mutex<Known>,
+    changed: Condvar,
+    asked: Mutex<BTreeMap<u64, (u64, PassedOn)>>,
+    numbers: AtomicU64,
+    /// Has every link greet at once.
+    hurry: watch::Sender<()>,
+}
+
+/// The thread of the network; it ends when this is dropped.
+pub(crate) struct NetworkThread {
+    stop: Option<tokio::sync::oneshot::Sender<()>>,
+    thread: Option<std::thread::JoinHandle<()>>,
+}
+
+impl Network {
+    pub(crate) fn new(entry: &Arc<Entry>, incarnation: Uuid) -> Arc<Network> {
+        let config = &entry.config;
+        let replication = &config.replication;
+        let named = replication.voters.iter().map(|voter| Place {
+            address: Address {
+                host: voter.host.clone(),
+                port: voter.port,
+            },
+            node: OnceLock::from(voter.id),
+        });
+        let unnamed = replication.bootstrap.iter().map(|address| Place {
+            address: address.clone(),
+            node: OnceLock::new(),
+        });
+        let node = BrokerId(config.node_id);
+        Arc::new(Network {
+            entry: Arc::clone(entry),
+            session: Duration::from_millis(replication.session_timeout_ms),
+            answers_at: config
+                .advertised_listeners
+                .first()
+                .filter(|listener| listener.port != 0)
+                .map(|listener| (listener.host.clone(), listener.port)),
+            votes: config.replication.is_controller,
+            places: named.chain(unnamed).collect(),
+            node,
+            incarnation,
+            standing: Mutex::new((Standing::Starting, None)),
+            mailbox: OnceLock::new(),
+            known: Mutex::default(),
+            changed: Condvar::new(),
+            asked: Mutex::default(),
+            numbers: AtomicU64::new(0),
+            hurry: watch::Sender::new(()),
+        })
+    }
+
+    /// Accepts and makes connections from now on; `listener` is bound, and missing where this node
+    /// has no vote.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        listener: Option<std::net::TcpListener>,
+    ) -> io::Result<NetworkThread> {
+        let (stop, stopped) = tokio::sync::oneshot::channel();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let network = Arc::clone(self);
+        let builder = std::thread::Builder::new().name("peers".to_owned());
+        let thread = builder.spawn(move || {
+            runtime.block_on(async {
+                tokio::select! {
+                    _ = stopped => {}
+                    () = link::run(network, listener) => {}
+                }
+            });
+        })?;
+        Ok(NetworkThread {
+            stop: Some(stop),
+            thread: Some(thread),
+        })
+    }
+
+    /// What this node is, as long as its controller is not there.
+    pub(crate) fn set_standing(&self, standing: Standing, cluster_id: Option<String>) {
+        *self.standing.lock() = (standing, cluster_id);
+    }
+
+    /// From now on the controller hears what others say.
+    pub(crate) fn serve(&self, mailbox: &Arc<Mailbox>) {
+        if self.mailbox.set(Arc::clone(mailbox)).is_ok() {
+            let known = self.known.lock();
+            for greeting in known.greetings.values() {
+                mailbox.tell(News::Greeted(Box::new(greeting.clone())));
+            }
+        }
+    }
+
+    /// What others have said of themselves, or why they do not want this node.
+    pub(crate) fn greetings(&self) -> Result<BTreeMap<BrokerId, Greeting>, String> {
+        let known = self.known.lock();
+        match &known.refusal {
+            Some(why) => Err(why.clone()),
+            None => Ok(known.greetings.clone()),
+        }
+    }
+
+    /// Controllers that this node has no connection with.
+    pub(crate) fn missing(&self) -> Vec<String> {
+        let known = self.known.lock();
+        let is_there = |node: &BrokerId| *node == self.node || known.greetings.contains_key(node);
+        let missing = self
+            .places
+            .iter()
+            .filter(|place| !place.node.get().is_some_and(is_there));
+        let missing = missing.map(|place| {
+            let Address { host, port } = &place.address;
+            match place.node.get() {
+                Some(node) => format!("{node}@{host}:{port}"),
+                None => format!("{host}:{port}"),
+            }
+        });
+        missing.collect()
+    }
+
+    /// The nodes of all controllers; `None` while one of them is not known yet.
+    pub(crate) fn controllers(&self) -> Option<Vec<BrokerId>> {
+        let mut nodes = Vec::new();
+        for place in &self.places {
+            let node = *place.node.get()?;
+            if !nodes.contains(&node) {
+                nodes.push(node);
+            }
+        }
+        Some(nodes)
+    }
+
+    /// Whoever was reached at a controller's address has said who it is.
+    fn answers_at(&self, place: usize, greeting: &Greeting) {
+        if let Some(place) = self.places.get(place).filter(|_| greeting.votes) {
+            let _ = place.node.set(greeting.node);
+        }
+    }
+
+    /// Waits for news of others, but no longer than this.
+    pub(crate) fn wait(&self, at_most: Duration) {
+        let mut known = self.known.lock();
+        self.changed.wait_for(&mut known, at_most);
+    }
+
+    /// For the other end of a link.
+    fn greeting(&self, link: u64, now: Instant) -> Bytes {
+        let (mut standing, cluster_id) = self.standing.lock().clone();
+        let (mut quorum, mut heartbeat) = (None, None);
+        let mailbox = self.mailbox.get();
+        if let Some(mailbox) = mailbox {
+            standing = mailbox.standing();
+            quorum = Some(mailbox.quorum()).filter(|quorum| quorum.leader == Some(self.node));
+            heartbeat = Some(mailbox.heartbeats.heartbeat(self.node_at(link), now));
+        }
+        let greeting = Greeting {
+            node: self.node,
+            incarnation: self.incarnation,
+            cluster_id,
+            standing,
+            votes: self.votes,
+            quorum,
+            answers_at: self.answers_at.clone(),
+            heartbeat,
+            log_end: mailbox.map(|mailbox| mailbox.log_end()),
+            version: Version::current(),
+        };
+        Word::Greeting(Box::new(greeting)).frame()
+    }
+
+    fn node_at(&self, link: u64) -> Option<BrokerId> {
+        let known = self.known.lock();
+        let mut nodes = known.routes.iter();
+        let found = nodes.find(|(_, routes)| routes.iter().any(|route| route.link == link));
+        found.map(|(node, _)| *node)
+    }
+
+    fn next_number(&self) -> u64 {
+        self.numbers.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// A peer greets on a link. An error is told to it. Only a repeated greeting ends a refusal:
+    /// the peer sends its first one before it has judged this node.
+    fn greeted(
+        &self,
+        link: u64,
+        greeting: Greeting,
+        frames: &mpsc::Sender<Bytes>,
+        now: Instant,
+    ) -> Result<(), String> {
+        let cluster_id = self.standing.lock().1.clone();
+        if greeting.node == self.node {
+            return Err(format!(
+                "node id {} is used by another node of this cluster: give each its own node.id",
+                self.node
+            ));
+        }
+        if let (Some(ours), Some(theirs)) = (&cluster_id, &greeting.cluster_id)
+            && ours != theirs
+        {
+            return Err(format!(
+                "node {} belongs to cluster {ours}, node {} to cluster {theirs}: the data directory \
+                 or controller.quorum.voters of one of them is that of another cluster",
+                self.node, greeting.node
+            ));
+        }
+        if let Some(mailbox) = self.mailbox.get() {
+            greeting.check_level(mailbox.versions().finalized)?;
+        }
+        let mut known = self.known.lock();
+        let routes = known.routes.entry(greeting.node).or_default();
+        if routes
+            .iter()
+            .any(|known| known.incarnation != greeting.incarnation)
+        {
+            return Err(format!(
+                "node id {} is in use by a process that runs: give each node its own node.id",
+                greeting.node
+            ));
+        }
+        let is_repeated = routes.iter().any(|known| known.link == link);
+        if !is_repeated {
+            routes.push(Route {
+                link,
+                incarnation: greeting.incarnation,
+                frames: frames.clone(),
+            });
+        }
+        if is_repeated {
+            known.refusal = None;
+        }
+        known.greetings.insert(greeting.node, greeting.clone());
+        drop(known);
+        self.changed.notify_all();
+        if let Some(mailbox) = self.mailbox.get() {
+            mailbox.suspects().clear(greeting.node);
+            mailbox.seen_by_leader(greeting.quorum.clone());
+            if mailbox.greeted(greeting, now) {
+                let _ = frames.try_send(self.greeting(link, now));
+            }
+        }
+        Ok(())
+    }
+
+    /// A peer does not want this node.
+    fn refused(&self, why: String) {
+        let mut known = self.known.lock();
+        if known.refusal.as_ref() != Some(&why) {
+            tracing::error!("another node refuses this one: {why}");
+        }
+        known.refusal = Some(why);
+        drop(known);
+        self.changed.notify_all();
+    }
+
+    /// Returns the nodes that this was the last link to.
+    fn closed(&self, link: u64) -> Vec<Greeting> {
+        let mut known = self.known.lock();
+        let (known, mut lost_nodes) = (&mut *known, Vec::new());
+        known.routes.retain(|node, routes| {
+            routes.retain(|route| route.link != link);
+            if routes.is_empty() {
+                lost_nodes.extend(known.greetings.remove(node));
+            }
+            !routes.is_empty()
+        });
+        if let Some(mailbox) = self.mailbox.get() {
+            let suspects = mailbox.suspects();
+            lost_nodes.iter().for_each(|lost| suspects.add(lost.node));
+        }
+        let mut asked = self.asked.lock();
+        let (lost, others) = std::mem::take(&mut *asked)
+            .into_iter()
+            .partition(|(_, (on, _))| *on == link);
+        *asked = others;
+        drop(asked);
+        let lost: BTreeMap<u64, (u64, PassedOn)> = lost;
+        lost.into_values().for_each(|(_, done)| done(Passed::Lost));
+        lost_nodes
+    }
+
+    fn is_connected(&self, node: BrokerId) -> bool {
+        self.known.lock().routes.contains_key(&node)
+    }
+
+    /// Nobody listens where a voter should.
+    fn is_not_there(&self, node: BrokerId) {
+        if self.known.lock().routes.contains_key(&node) {
+            return;
+        }
+        if let Some(mailbox) = self.mailbox.get() {
+            mailbox.tell(News::Ended(node));
+        }
+    }
+
+    /// A peer of a later release sent something that this one cannot read. The connection stays,
+    /// because it also carries raft.
+    fn heard_unknown(&self, from: BrokerId, unknown: &Unknown, frames: &mpsc::Sender<Bytes>) {
+        tracing::debug!(%from, ?unknown, "a peer sent a message that this release does not know");
+        match *unknown {
+            Unknown::Command { ticket } => {
+                let answer = Word::Answer {
+                    ticket,
+                    position: Offset(0),
+                    reply: CommandReply::Refused(Refusal::UnknownCommand),
+                };
+                let _ = frames.try_send(answer.frame());
+            }
+            Unknown::Answer { ticket } => {
+                let asked = self.asked.lock().remove(&ticket);
+                if let Some((_, done)) = asked {
+                    done(Passed::Lost);
+                }
+            }
+            Unknown::Other => {}
+        }
+    }
+
+    fn heard(&self, from: BrokerId, link: u64, word: Word, frames: &mpsc::Sender<Bytes>) {
+        match word {
+            Word::Greeting(_) | Word::Refused { .. } => {}
+            Word::Command { ticket, command } => {
+                let Some(mailbox) = self.mailbox.get().cloned() else {
+                    return;
+                };
+                let (answers, applied) = (frames.clone(), Arc::clone(&mailbox));
+                let done = move |reply| {
+                    let position = applied.applied();
+                    let answer = Word::Answer {
+                        ticket,
+                        position,
+                        reply,
+                    };
+                    // Whoever is gone asks again.
+                    let _ = answers.try_send(answer.frame());
+                };
+                mailbox.submit_foreign(command, Box::new(done));
+            }
+            Word::Answer {
+                ticket,
+                position,
+                reply,
+            } => {
+                let asked = self.asked.lock().remove(&ticket);
+                match asked {
+                    Some((on, done)) if on == link => done(Passed::Answered(position, reply)),
+                    _ => tracing::debug!(%from, ticket, "an answer that nobody waits for"),
+                }
+            }
+        }
+    }
+}
+
+impl Peers for Network {
+    fn greet(&self) {
+        self.hurry.send_replace(());
+    }
+
+    fn send(&self, to: BrokerId, message: Vec<u8>) {
+        let known = self.known.lock();
+        let route = known.routes.get(&to).and_then(|routes| routes.last());
+        if let Some(route) = route {
+            // Raft sends again what is lost.
+            let _ = route.frames.try_send(raft_frame(&message));
+        }
+    }
+
+    fn pass_on(&self, to: BrokerId, command: &Command, done: PassedOn) {
+        let ticket = self.next_number();
+        let frame = Word::Command {
+            ticket,
+            command: command.clone(),
+        }
+        .frame();
+        let known = self.known.lock();
+        let route = known.routes.get(&to).and_then(|routes| routes.last());
+        let Some((link, frames)) = route.map(|route| (route.link, route.frames.clone())) else {
+            drop(known);
+            done(Passed::NotSent);
+            return;
+        };
+        // Before the lock goes: the end of the link must find it.
+        self.asked.lock().insert(ticket, (link, done));
+        drop(known);
+        if frames.try_send(frame).is_err()
+            && let Some((_, done)) = self.asked.lock().remove(&ticket)
+        {
+            done(Passed::NotSent);
+        }
+    }
+}
+
+impl Drop for NetworkThread {
+    fn drop(&mut self) {
+        drop(self.stop.take());
+        if self
+            .thread
+            .take()
+            .is_some_and(|thread| thread.join().is_err())
+        {
+            tracing::error!("the thread of the peers ended by a defect");
+        }
+    }
+}
+
+/// When somebody who waits should be told that it takes long.
+pub(crate) struct Reminder {
+    next: Instant,
+}
+
+const REMIND_EVERY: Duration = Duration::from_secs(5);
+
+impl Reminder {
+    pub(crate) fn new(now: Instant) -> Reminder {
+        Reminder {
+            next: now + REMIND_EVERY,
+        }
+    }
+
+    pub(crate) fn is_due(&mut self, now: Instant) -> bool {
+        let due = now >= self.next;
+        if due {
+            self.next = now + REMIND_EVERY;
+        }
+        due
+    }
+}

@@ -1,0 +1,186 @@
+//! What comes before the first greeting on a connection between nodes, as far as the controller's
+//! listener asks for it: TLS, a login, and the right CLUSTER_ACTION of whoever connects.
+//!
+//! A login is the name of its mechanism and then the messages of SASL, each behind its length.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use ottla_config::{Config, ListenerName, SecurityProtocol};
+use ottla_security::acl::{CLUSTER, Operation, ResourceType};
+use ottla_security::sasl::{Attempt, Known, Login};
+use ottla_security::{Identity, Principal};
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use crate::net::{Certificates, tls};
+use ottla_broker::authorize;
+use ottla_broker::broker::Broker;
+
+const MESSAGE_BYTES_MAX: u32 = 16 << 10;
+/// In the place of a length.
+const REFUSED: u32 = u32::MAX;
+
+pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
+pub(super) type Stream = Box<dyn Socket>;
+
+/// See the module documentation.
+pub(crate) struct Entry {
+    pub(crate) config: Arc<Config>,
+    pub(super) certificates: Arc<Certificates>,
+    broker: OnceLock<Weak<Broker>>,
+}
+
+impl Entry {
+    pub(crate) fn new(config: &Arc<Config>, certificates: &Arc<Certificates>) -> Arc<Entry> {
+        Arc::new(Entry {
+            config: Arc::clone(config),
+            certificates: Arc::clone(certificates),
+            broker: OnceLock::new(),
+        })
+    }
+
+    /// From now on the access control lists are known.
+    pub(crate) fn serve(&self, broker: &Arc<Broker>) {
+        let _ = self.broker.set(Arc::downgrade(broker));
+    }
+
+    fn broker(&self) -> Option<Arc<Broker>> {
+        self.broker.get()?.upgrade()
+    }
+
+    /// On a connection that this node has made to `host`.
+    pub(super) async fn enter(&self, socket: TcpStream, host: &str) -> io::Result<Stream> {
+        let _ = socket.set_nodelay(true);
+        let listener = self.config.replication.controller_listener.as_ref();
+        let mut stream: Stream = match listener.and_then(|one| self.certificates.client(&one.0)) {
+            Some(config) => {
+                let name = ServerName::try_from(host.to_owned()).map_err(refusal)?;
+                Box::new(TlsConnector::from(config).connect(name, socket).await?)
+            }
+            None => Box::new(socket),
+        };
+        if let Some(login) = &self.config.sasl.to_controllers {
+            log_in(&mut stream, login).await?;
+        }
+        Ok(stream)
+    }
+
+    /// On a connection that this node has accepted.
+    pub(super) async fn admit(&self, socket: TcpStream, peer: SocketAddr) -> io::Result<Stream> {
+        let _ = socket.set_nodelay(true);
+        let listener = self.config.controller_listeners.first();
+        let listener = listener.ok_or(io::ErrorKind::NotFound)?;
+        let mut principal = None;
+        let mut stream: Stream = match self.certificates.server(&listener.name) {
+            Some(server) => {
+                let stream = tls::handshake(&server, socket).await?;
+                if listener.protocol == SecurityProtocol::Ssl {
+                    principal = tls::certified(&server, stream.get_ref().1)?;
+                }
+                Box::new(stream)
+            }
+            None => Box::new(socket),
+        };
+        if listener.protocol.has_sasl() {
+            let user = self.hear_login(&mut stream, &listener.name, peer).await;
+            if user.is_err() {
+                tokio::time::sleep(Duration::from_millis(self.config.sasl.failure_delay_ms)).await;
+                let _ = send(&mut stream, &REFUSED.to_be_bytes()).await;
+            }
+            principal = Some(user?);
+        }
+        let principal = principal.unwrap_or_else(Principal::anonymous);
+        self.authorize(&Identity::new(principal, peer.ip()))?;
+        Ok(stream)
+    }
+
+    /// Only users of the configuration: the stored ones come over these very connections.
+    async fn hear_login(
+        &self,
+        stream: &mut Stream,
+        listener: &ListenerName,
+        peer: SocketAddr,
+    ) -> io::Result<Principal> {
+        let unknown = || refusal("it does not log in with a mechanism of the controller listener");
+        let offer = self.config.sasl.offer(listener).ok_or_else(unknown)?;
+        let mechanism = String::from_utf8(read(stream).await?).map_err(|_| unknown())?;
+        let mut exchange = offer.begin(&mechanism).ok_or_else(unknown)?;
+        let audit = |principal: &Principal, succeeded| {
+            if let Some(broker) = self.broker() {
+                let identity = Identity::new(principal.clone(), peer.ip());
+                broker.audit.login(&identity, &mechanism, succeeded);
+            }
+        };
+        loop {
+            let message = read(stream).await?;
+            let step = exchange.step(&message, &Known::configured(offer));
+            let step = step.map_err(|refused| {
+                audit(&refused.claimed, false);
+                refusal(format!("its login is refused: {}", refused.why))
+            })?;
+            write(stream, &step.answer).await?;
+            if let Some(user) = step.user {
+                audit(&user.principal, true);
+                return Ok(user.principal);
+            }
+        }
+    }
+
+    fn authorize(&self, who: &Identity) -> io::Result<()> {
+        let (operation, cluster) = (Operation::ClusterAction, ResourceType::Cluster);
+        let rights = &self.config.rights;
+        let is_allowed = match self.broker() {
+            Some(broker) => authorize::allows(&broker, who, operation, cluster, CLUSTER),
+            None => !rights.has_authorizer || rights.policy.super_users.contains(&who.principal),
+        };
+        let name = &who.principal.0;
+        let why = || format!("{name:?} is no node: it lacks CLUSTER_ACTION; add it to super.users");
+        is_allowed.then_some(()).ok_or_else(|| refusal(why()))
+    }
+}
+
+async fn log_in(stream: &mut Stream, login: &Login) -> io::Result<()> {
+    write(stream, login.mechanism.name().as_bytes()).await?;
+    let (mut attempt, first) = Attempt::begin(login).map_err(refusal)?;
+    let mut next = Some(first);
+    while let Some(message) = next {
+        write(stream, &message).await?;
+        next = attempt.step(&read(stream).await?).map_err(refusal)?;
+    }
+    Ok(())
+}
+
+fn refusal(why: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, why.to_string())
+}
+
+async fn read(stream: &mut Stream) -> io::Result<Vec<u8>> {
+    let mut message = match stream.read_u32().await? {
+        length @ ..=MESSAGE_BYTES_MAX => vec![0; length as usize],
+        REFUSED => return Err(refusal("it refuses this node's login; see its log")),
+        _ => {
+            return Err(refusal(
+                "compare listener.security.protocol.map of both nodes",
+            ));
+        }
+    };
+    stream.read_exact(&mut message).await?;
+    Ok(message)
+}
+
+async fn write(stream: &mut Stream, message: &[u8]) -> io::Result<()> {
+    let length = (message.len() as u32).to_be_bytes();
+    send(stream, &[&length, message].concat()).await
+}
+
+/// TLS holds back what is not flushed.
+pub(super) async fn send(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    stream.write_all(bytes).await?;
+    stream.flush().await
+}

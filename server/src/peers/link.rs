@@ -1,0 +1,271 @@
+//! The sockets between nodes: one task for each connection's reading and one for its writing, and
+//! one for each voter that keeps a connection to it.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use ottla_protocol::types::BrokerId;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, WriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+use super::Network;
+use super::entry::{Stream, send};
+use ottla_broker::controller_driver::News;
+use ottla_broker::peers::{Frame, FrameError, Greeting, Word, heartbeats, next_frame};
+
+/// After a refusal; a connection that ends sooner may have been one.
+const REFUSED_PAUSE: Duration = Duration::from_millis(500);
+/// A peer that says nothing for so long is not there.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// Between attempts to reach a voter.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Connections that have not proved who they are. The oldest gives way: nodes are quick.
+const ENTERING_MAX: usize = 128;
+const BRIEF_MAX: u64 = 10;
+const LOOKS_MAX: u32 = 20;
+/// Frames that wait for a socket; raft's are dropped beyond, and sent again by raft.
+const FRAMES_MAX: usize = 4_096;
+
+/// Why a conversation ended.
+#[derive(Debug, thiserror::Error)]
+enum End {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    #[error("it was silent for too long")]
+    Silent,
+    #[error("{0}")]
+    Unwanted(String),
+    #[error("it does not want this node")]
+    Refused,
+    #[error("the address is this node's own")]
+    Itself,
+}
+
+pub(super) async fn run(network: Arc<Network>, listener: Option<std::net::TcpListener>) {
+    for place in 0..network.places.len() {
+        tokio::spawn(keep(Arc::clone(&network), place));
+    }
+    let Some(listener) = listener else {
+        return std::future::pending().await;
+    };
+    let listener = match TcpListener::from_std(listener) {
+        Ok(listener) => listener,
+        Err(error) => {
+            tracing::error!(%error, "other nodes cannot connect to this one");
+            return std::future::pending().await;
+        }
+    };
+    let mut entering = Vec::<JoinHandle<()>>::new();
+    loop {
+        match listener.accept().await {
+            Ok((socket, peer)) => {
+                entering.retain(|task| !task.is_finished());
+                if entering.len() == ENTERING_MAX {
+                    entering.remove(0).abort();
+                }
+                entering.push(tokio::spawn(admit(Arc::clone(&network), socket, peer)));
+                // Handshakes take turns with the heartbeats of this thread.
+                tokio::task::yield_now().await;
+            }
+            Err(error) => {
+                tracing::warn!(%error, "a connection of another node could not be accepted");
+                sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn admit(network: Arc<Network>, socket: TcpStream, peer: SocketAddr) {
+    let entry = &network.entry;
+    match timeout(SILENCE_MAX, entry.admit(socket, peer)).await {
+        Ok(Ok(stream)) => {
+            tokio::spawn(async move {
+                let end = converse(&network, stream, None).await;
+                tracing::debug!(%peer, why = %end, "a connection of another node ended");
+            });
+        }
+        Ok(Err(error)) => {
+            entry
+                .certificates
+                .note_refusal(&peer.to_string(), &error, Instant::now());
+        }
+        Err(_) => {}
+    }
+}
+
+/// Keeps a connection to a controller, and tells when nobody listens there.
+async fn keep(network: Arc<Network>, number: usize) {
+    let place = &network.places[number];
+    let address = (place.address.host.as_str(), place.address.port);
+    let (entry, peer) = (&network.entry, format!("{}:{}", address.0, address.1));
+    let mut brief = 0;
+    while place.node.get() != Some(&network.node) {
+        match timeout(CONNECT_MAX, TcpStream::connect(address)).await {
+            Ok(Ok(socket)) => {
+                let began = Instant::now();
+                let why = match timeout(SILENCE_MAX, entry.enter(socket, address.0)).await {
+                    Ok(Ok(stream)) => converse(&network, stream, Some(number)).await,
+                    Ok(Err(error)) => End::Io(error),
+                    Err(_) => End::Silent,
+                };
+                tracing::debug!(?address, %why, "the connection to another node ended");
+                let is_refused = match &why {
+                    End::Io(error) => entry
+                        .certificates
+                        .note_refusal(&peer, error, Instant::now()),
+                    why => matches!(why, End::Unwanted(_) | End::Refused),
+                };
+                // Whoever hangs up at once again and again does not want this node either.
+                brief = if began.elapsed() < REFUSED_PAUSE {
+                    brief + 1
+                } else {
+                    0
+                };
+                if is_refused || brief > BRIEF_MAX {
+                    sleep(REFUSED_PAUSE).await;
+                }
+                // A process that has ended is known at the next attempt.
+                continue;
+            }
+            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                if let Some(node) = place.node.get() {
+                    network.is_not_there(*node);
+                }
+            }
+            Ok(Err(error)) => tracing::trace!(?address, %error, "cannot connect"),
+            Err(_) => {}
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// The connection to a node is lost. A controller comes back by itself or is refused; of a broker
+/// only its clients' port can tell whether its process has ended.
+async fn look_for(network: Arc<Network>, lost: Greeting) {
+    let Some((host, port)) = lost.answers_at.filter(|_| !lost.votes) else {
+        return;
+    };
+    for _ in 0..LOOKS_MAX {
+        if network.is_connected(lost.node) {
+            return;
+        }
+        let connected = timeout(CONNECT_MAX, TcpStream::connect((host.as_str(), port))).await;
+        match connected {
+            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                network.is_not_there(lost.node);
+                return;
+            }
+            // A process that ends closes one socket after another.
+            _ => sleep(PAUSE).await,
+        }
+    }
+}
+
+/// `place`: of the controller that this node has connected to.
+async fn converse(network: &Arc<Network>, stream: Stream, place: Option<usize>) -> End {
+    let link = network.next_number();
+    let (mut reader, writer) = tokio::io::split(stream);
+    let (frames, queue) = mpsc::channel(FRAMES_MAX);
+    let mut writing = tokio::spawn(write(Arc::clone(network), link, writer, queue));
+    let mut input = BytesMut::new();
+    let mut from = None;
+    let end = loop {
+        match hear(network, (link, place), &mut input, &mut from, &frames) {
+            Ok(()) => {}
+            Err(end) => break end,
+        }
+        match timeout(SILENCE_MAX, reader.read_buf(&mut input)).await {
+            Ok(Ok(0)) => break io::Error::from(io::ErrorKind::UnexpectedEof).into(),
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => break error.into(),
+            Err(_) => break End::Silent,
+        }
+    };
+    for lost in network.closed(link) {
+        tokio::spawn(look_for(Arc::clone(network), lost));
+    }
+    if let End::Unwanted(why) = &end {
+        let _ = frames.try_send(Word::Refused { why: why.clone() }.frame());
+    }
+    // What is queued is still written, but nobody waits for a peer that does not read.
+    drop(frames);
+    let _ = timeout(CONNECT_MAX, &mut writing).await;
+    writing.abort();
+    end
+}
+
+/// Every whole frame that has come.
+fn hear(
+    network: &Arc<Network>,
+    (link, place): (u64, Option<usize>),
+    input: &mut BytesMut,
+    from: &mut Option<BrokerId>,
+    frames: &mpsc::Sender<Bytes>,
+) -> Result<(), End> {
+    while let Some(frame) = next_frame(input, from.is_some())? {
+        match (frame, *from) {
+            (Frame::Word(Word::Greeting(greeting)), _) => {
+                *from = Some(greeting.node);
+                if let Some(place) = place {
+                    network.answers_at(place, &greeting);
+                }
+                if greeting.incarnation == network.incarnation {
+                    return Err(End::Itself);
+                }
+                network
+                    .greeted(link, *greeting, frames, Instant::now())
+                    .map_err(End::Unwanted)?;
+            }
+            (Frame::Word(Word::Refused { why }), _) => {
+                network.refused(why);
+                return Err(End::Refused);
+            }
+            (Frame::Raft(message), Some(from)) => {
+                if let Some(mailbox) = network.mailbox.get() {
+                    mailbox.tell(News::Raft { from, message });
+                }
+            }
+            (Frame::Word(word), Some(from)) => network.heard(from, link, word, frames),
+            (Frame::Unknown(unknown), Some(from)) => network.heard_unknown(from, &unknown, frames),
+            (_, None) => return Err(FrameError::Stranger.into()),
+        }
+    }
+    Ok(())
+}
+
+/// Greets first and now and then, and sends what is queued; ends when nobody can queue any more.
+async fn write(
+    network: Arc<Network>,
+    link: u64,
+    mut writer: WriteHalf<Stream>,
+    mut queue: mpsc::Receiver<Bytes>,
+) -> io::Result<()> {
+    let mut greet = interval(heartbeats::interval(network.session));
+    let mut hurry = network.hurry.subscribe();
+    greet.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            biased;
+            _ = greet.tick() => send(&mut writer, &network.greeting(link, Instant::now())).await?,
+            _ = hurry.changed() => {
+                send(&mut writer, &network.greeting(link, Instant::now())).await?;
+            }
+            frame = queue.recv() => match frame {
+                Some(frame) => send(&mut writer, &frame).await?,
+                None => return writer.shutdown().await,
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

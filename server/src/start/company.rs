@@ -1,0 +1,217 @@
+//! A start among other nodes: they are found first, because an empty directory must not begin a
+//! cluster of its own where there is one; and a stop, which leaves the others nothing to wait for.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_controller::{Command, Controller};
+use ottla_protocol::types::BrokerId;
+use ottla_replica::clock::Clock;
+use ottla_storage::layout::is_somebodys;
+use parking_lot::Mutex;
+use rand::Rng as _;
+use rand::rngs::StdRng;
+
+use super::threads::{Bell, wait_until};
+use super::{StartError, Storage};
+use crate::net;
+use crate::peers::{Entry, Network, NetworkThread, Reminder};
+use ottla_broker::boot::{BootError, Home, Joining, Others};
+use ottla_broker::broker::Broker;
+use ottla_broker::controller_driver::{Company, Mailbox, News};
+use ottla_broker::controller_handle::ControllerHandle as _;
+use ottla_broker::peers::formation::{self, Beginning};
+use ottla_broker::peers::{Greeting, Standing};
+
+/// How often a start that waits for others looks around.
+const LOOK: Duration = Duration::from_millis(2);
+/// A refusal that lasts so long is meant.
+const REFUSED_MAX: Duration = Duration::from_secs(10);
+/// How long a stop waits until others lead.
+const LEAVE_MAX: Duration = Duration::from_secs(3);
+
+/// The other nodes of a broker that is not alone.
+pub(super) struct Neighbours {
+    node: BrokerId,
+    /// As configured; `None`: whoever answers at the configured addresses.
+    voters: Option<Vec<BrokerId>>,
+    session: Duration,
+    clock: Arc<dyn Clock>,
+    network: Arc<Network>,
+    beginning: Option<Beginning>,
+    reminder: Mutex<Reminder>,
+    refused_since: Mutex<Option<Instant>>,
+    _thread: NetworkThread,
+}
+
+impl Neighbours {
+    /// Connects to the others, if there are any. A node without data finds out whose cluster it
+    /// belongs to.
+    pub(super) fn meet(
+        entry: &Arc<Entry>,
+        storage: Storage,
+        chance: &mut StdRng,
+        clock: &Arc<dyn Clock>,
+    ) -> Result<Option<Neighbours>, StartError> {
+        let config = &entry.config;
+        if !config.has_company() {
+            return Ok(None);
+        }
+        let node = BrokerId(config.node_id);
+        let incarnation = uuid::Builder::from_random_bytes(chance.random()).into_uuid();
+        let network = Network::new(entry, incarnation);
+        let listener = match config.controller_listeners.first() {
+            Some(listener) => match net::bind(listener, config) {
+                Ok(bound) => Some(bound.socket),
+                // A broker of today's kind lives without.
+                Err(error) if config.replication.is_open => {
+                    tracing::warn!(%error, "no other node can join this one");
+                    None
+                }
+                Err(error) => return Err(error.into()),
+            },
+            None => None,
+        };
+        let thread = network.start(listener).map_err(StartError::Threads)?;
+        let mut neighbours = Neighbours {
+            node,
+            voters: config.replication.bootstrap.is_empty().then(|| {
+                let voters = config.replication.voters.iter();
+                voters.map(|voter| voter.id).collect()
+            }),
+            session: Duration::from_millis(config.replication.session_timeout_ms),
+            clock: Arc::clone(clock),
+            network,
+            beginning: None,
+            reminder: Mutex::new(Reminder::new(clock.now())),
+            refused_since: Mutex::default(),
+            _thread: thread,
+        };
+        let metadata = config.metadata_dir().filter(|_| storage == Storage::Disk);
+        if !metadata.is_some_and(|path| is_somebodys(path)) {
+            neighbours.begin(config.cluster_id.clone())?;
+        }
+        Ok(Some(neighbours))
+    }
+
+    /// The cluster that a new directory belongs to.
+    pub(super) fn cluster_id(&self) -> Option<String> {
+        match self.beginning.as_ref()? {
+            Beginning::Found(cluster_id) => cluster_id.clone(),
+            Beginning::Join(cluster_id) => Some(cluster_id.clone()),
+        }
+    }
+
+    /// The directories are there. Metadata may still be missing, if the last start did not get far.
+    pub(super) fn agree(&mut self, home: &Home) -> Result<(), StartError> {
+        let has_begun = Controller::has_begun(&*home.metadata).map_err(BootError::from)?;
+        if !has_begun && self.beginning.is_none() {
+            self.begin(Some(home.cluster_id.clone()))?;
+        }
+        let standing = match self.beginning {
+            Some(Beginning::Found(_)) => Standing::Founded,
+            Some(Beginning::Join(_)) => Standing::Empty,
+            None => Standing::Starting,
+        };
+        self.network
+            .set_standing(standing, Some(home.cluster_id.clone()));
+        Ok(())
+    }
+
+    pub(super) fn joining(&self) -> Joining<'_> {
+        let founders = matches!(self.beginning, Some(Beginning::Found(_)));
+        let known = self.voters.clone();
+        let found = || self.network.controllers().filter(|_| founders);
+        Joining {
+            company: Company {
+                peers: Arc::clone(&self.network) as _,
+                voters: known.or_else(found).unwrap_or_default(),
+                session: self.session,
+                incarnation: self.network.incarnation,
+            },
+            joins: matches!(self.beginning, Some(Beginning::Join(_))),
+            others: self,
+        }
+    }
+
+    /// Waits until it is known whether to found a cluster or to join one.
+    fn begin(&mut self, cluster_id: Option<String>) -> Result<(), StartError> {
+        self.network.set_standing(Standing::Empty, cluster_id);
+        loop {
+            if let Some(greetings) = self.greetings().map_err(BootError::Unwanted)? {
+                // Until all are known nobody founds anything.
+                let voters = self.voters.clone().or_else(|| self.network.controllers());
+                let voters = voters.unwrap_or_default();
+                self.beginning = formation::begin(self.node, &voters, &greetings);
+                if self.beginning.is_some() {
+                    return Ok(());
+                }
+            }
+            self.remind("the other voters, to begin a cluster with them");
+            self.network.wait(LOOK * 10);
+        }
+    }
+
+    /// What others say of themselves. They may refuse this node for a moment, for example because
+    /// they have not noticed yet that its last process has ended; the error is a lasting refusal.
+    fn greetings(&self) -> Result<Option<BTreeMap<BrokerId, Greeting>>, String> {
+        let (now, mut refused_since) = (self.clock.now(), self.refused_since.lock());
+        match self.network.greetings() {
+            Ok(greetings) => {
+                *refused_since = None;
+                Ok(Some(greetings))
+            }
+            Err(why) => {
+                let since = *refused_since.get_or_insert(now);
+                let lasts = now.saturating_duration_since(since) > REFUSED_MAX;
+                if lasts { Err(why) } else { Ok(None) }
+            }
+        }
+    }
+
+    fn remind(&self, what: &str) {
+        if !self.reminder.lock().is_due(self.clock.now()) {
+            return;
+        }
+        let missing = self.network.missing().join(", ");
+        tracing::warn!(missing, "the start waits for {what}");
+    }
+}
+
+impl Others for Neighbours {
+    fn tell(&self, mailbox: &Arc<Mailbox>) {
+        self.network.serve(mailbox);
+    }
+
+    fn wait(&self, what: &str) -> Result<(), String> {
+        self.remind(what);
+        self.network.wait(LOOK);
+        self.greetings().map(drop)
+    }
+}
+
+/// Others lead from now on what this broker led, as far as there are others.
+pub(super) fn leave(broker: &Arc<Broker>, mailbox: &Arc<Mailbox>) {
+    mailbox.set_stopping();
+    let image = broker.metadata.image();
+    let until = broker.clock.now() + LEAVE_MAX;
+    if let Some(own) = image.brokers.get(broker.node_id) {
+        let others = image.brokers.alive().any(|other| other.id != own.id);
+        if !others || own.fenced {
+            return;
+        }
+        let done = Arc::new(Bell::default());
+        let told = Arc::clone(&done);
+        let fence = Command::FenceBroker {
+            broker_id: own.id,
+            broker_epoch: own.epoch,
+        };
+        mailbox.submit(fence, Box::new(move |_| told.ring()));
+        done.wait_until(until);
+    }
+    mailbox.tell(News::Leaves);
+    let leads = || mailbox.quorum().leader == Some(broker.node_id);
+    let may_hand_over = mailbox.quorum().voters.len() > 1;
+    wait_until(until, || !may_hand_over || !leads());
+}

@@ -1,0 +1,117 @@
+//! Keeps the keys of identity providers fresh, on a thread for each listener with OAUTHBEARER.
+//! While a provider cannot be reached its last keys stay, and the broker starts without any.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use ottla_replica::clock::{Clock as _, RealClock};
+use ottla_security::sasl::{KeySet, Place, Unusable};
+
+use super::StartError;
+use super::threads::Crew;
+use ottla_broker::broker::Broker;
+use ottla_broker::login::SigningKeys;
+
+const KEY: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const UNUSABLE_LOGGED_MAX: usize = 20;
+/// So often a file is read.
+const STEP: Duration = Duration::from_secs(1);
+/// However many tokens name unknown keys, a provider is left alone for so long.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// They end when this is dropped, without waiting for a provider that does not answer.
+pub(super) struct KeyThreads(Crew);
+
+impl KeyThreads {
+    pub(super) fn start(broker: &Broker) -> Result<KeyThreads, StartError> {
+        let mut threads = KeyThreads(Crew::new());
+        for keys in broker.logins.keys.values() {
+            let mut keeper = Keeper {
+                keys: Arc::clone(keys),
+                asked: RealClock.now(),
+                is_failing: false,
+            };
+            match (keeper.fetch(), &keys.rules.keys) {
+                (Err(error), Place::File(path)) => {
+                    return Err(StartError::SigningKeys(path.clone(), error));
+                }
+                (fetched, _) => keeper.note(&fetched),
+            }
+            let added = threads.0.add("signing-keys", move || {
+                if keeper.is_due() {
+                    keeper.note(&keeper.fetch());
+                }
+                Some(RealClock.now() + STEP)
+            });
+            added.map_err(StartError::Threads)?;
+        }
+        Ok(threads)
+    }
+}
+
+impl Drop for KeyThreads {
+    fn drop(&mut self) {
+        self.0.stop_until(RealClock.now());
+    }
+}
+
+struct Keeper {
+    keys: Arc<SigningKeys>,
+    asked: Instant,
+    is_failing: bool,
+}
+
+impl Keeper {
+    fn is_due(&self) -> bool {
+        let age = RealClock.now().saturating_duration_since(self.asked);
+        let is_wanted = self.is_failing || self.keys.missed.load(Ordering::Relaxed);
+        matches!(self.keys.rules.keys, Place::File(_))
+            || age >= Duration::from_millis(self.keys.rules.refresh_ms)
+            || (is_wanted && age >= PAUSE)
+    }
+
+    fn fetch(&self) -> io::Result<()> {
+        self.keys.missed.store(false, Ordering::Relaxed);
+        let json = ottla_client::provider::read(&self.keys.rules.keys)?;
+        let json = ottla_config::text::as_utf8(json).unwrap_or_default();
+        let keys = KeySet::parse(&json).map_err(io::Error::other)?;
+        let before = self.keys.current.load_full();
+        self.log_unusable(&keys, before.as_deref());
+        self.keys.current.store(Some(Arc::new(keys)));
+        Ok(())
+    }
+
+    /// Only what is new: a file is read every second.
+    fn log_unusable(&self, keys: &KeySet, before: Option<&KeySet>) {
+        let place = &self.keys.rules.keys;
+        let is_new = |key: &&Unusable| before.is_none_or(|set| !set.unusable.contains(key));
+        for key in keys
+            .unusable
+            .iter()
+            .take(UNUSABLE_LOGGED_MAX)
+            .filter(is_new)
+        {
+            let line = format!("{KEY}: in {place}, {key}; tokens signed with it are refused");
+            match key.is_ordinary() {
+                true => tracing::info!("{line}"),
+                false => tracing::warn!("{line}"),
+            }
+        }
+        if keys.is_empty() && before.is_none_or(|set| !set.is_empty()) {
+            tracing::warn!("{KEY}: {place} has no usable signing key; every token is refused");
+        }
+    }
+
+    fn note(&mut self, fetched: &io::Result<()>) {
+        if let (Err(error), false) = (fetched, self.is_failing) {
+            tracing::warn!(
+                "{KEY}: no keys from {}: {error}; until it has some, only tokens signed with keys \
+                 read before are accepted",
+                self.keys.rules.keys
+            );
+        }
+        (self.asked, self.is_failing) = (RealClock.now(), fetched.is_err());
+    }
+}

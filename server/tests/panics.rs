@@ -1,0 +1,79 @@
+//! Panics under the server's hook. The hook ends its process, so each case runs in a child process:
+//! this test program again, with the name of the case in its environment.
+
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::Command;
+
+use ottla_config::LogFormat;
+use rustix::process::{Resource, Rlimit, Signal, setrlimit};
+
+use ottla_broker::logging::{self, Output};
+use ottla_broker::panics::{catch, catch_async, install_hook};
+
+const CASE: &str = "OTTLA_TEST_PANIC";
+const TEST: &str = "panics::a_panic_ends_the_process_unless_it_belongs_to_one_client";
+
+fn injected() {
+    panic!("injected");
+}
+
+fn run_case(case: &str) {
+    let no_core_file = Rlimit {
+        current: Some(0),
+        maximum: Some(0),
+    };
+    setrlimit(Resource::Core, no_core_file).unwrap();
+    logging::init(LogFormat::Json, "off", None, Output::Stderr).unwrap();
+    install_hook(|| std::thread::current().name() == Some("library"));
+    let runtime = tokio::runtime::Builder::new_multi_thread().build().unwrap();
+    let on_thread = |name: &str, work: fn()| {
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        drop(thread.spawn(work).unwrap().join());
+    };
+    let later = || async {
+        tokio::task::yield_now().await;
+        injected();
+    };
+    match case {
+        "thread" => on_thread("isr", injected),
+        "task" => drop(runtime.block_on(runtime.spawn(later()))),
+        "blocking task" => drop(runtime.block_on(runtime.spawn_blocking(injected))),
+        "thread after a request" => on_thread("net", || {
+            catch(injected);
+            injected();
+        }),
+        "library" => on_thread("library", injected),
+        "request" => {
+            let nested = || catch(|| ()).map(|()| injected());
+            assert_eq!(catch(nested), None);
+        }
+        "connection" => {
+            let ended = runtime.block_on(runtime.spawn(catch_async(later())));
+            assert_eq!(ended.unwrap(), None);
+        }
+        other => unreachable!("{other}"),
+    }
+}
+
+#[test]
+fn a_panic_ends_the_process_unless_it_belongs_to_one_client() {
+    if let Ok(case) = std::env::var(CASE) {
+        return run_case(&case);
+    }
+    let fatal = ["thread", "task", "blocking task", "thread after a request"];
+    for case in fatal.iter().chain(&["library", "request", "connection"]) {
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.args(["--exact", TEST]).env(CASE, case);
+        let output = child.output().unwrap();
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert!(log.contains("panic: injected"), "{case}: {log}");
+        let is_fatal = fatal.contains(case);
+        assert_eq!(log.contains("fatal error"), is_fatal, "{case}: {log}");
+        let expected = match is_fatal {
+            true => (None, Some(Signal::ABORT.as_raw())),
+            false => (Some(0), None),
+        };
+        let status = (output.status.code(), output.status.signal());
+        assert_eq!(status, expected, "{case}: {log}");
+    }
+}
