@@ -20,7 +20,7 @@ use ottla_protocol::produce_view::PRODUCE_KEY;
 use ottla_protocol::{api as wire, messages::decode_request_lossy, messages::encode_response};
 use ottla_replica::purgatory::ConnectionSignal;
 
-use crate::authorize::{self, Guarded, Right, table};
+use crate::authorize::{self, Guarded, Right, right};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::handlers::records::produce::gather::Gather;
@@ -137,7 +137,7 @@ pub const APIS: &[Api] = &[
         0,
         "Produce",
         Versions::new(3, 13),
-        &table::PRODUCE,
+        &right::PRODUCE,
         records::produce::handle,
     )
     .advertise(Versions::new(0, 13)),
@@ -145,7 +145,7 @@ pub const APIS: &[Api] = &[
         1,
         "Fetch",
         Versions::new(4, 18),
-        &table::FETCH,
+        &right::FETCH,
         records::fetch::handle,
     ),
     row!(ListOffsetsRequest, 1 - 11, logs => records::list_offsets::handle),
@@ -153,7 +153,7 @@ pub const APIS: &[Api] = &[
         3,
         "Metadata",
         Versions::new(0, 13),
-        &table::METADATA,
+        &right::METADATA,
         metadata,
     ),
     row!(OffsetCommitRequest, 2 - 10, groups => groups::offset_commit::handle),

@@ -1,5 +1,5 @@
 //! The audit log before it is written: logins and decisions wait here, in bounded memory, for the
-//! threads of `start/audit.rs`.
+//! threads of `server/src/tasks/audit.rs`.
 //!
 //! An allowed change always has a line of its own. Anything else has one when it first happens, and
 //! one with the count of its repeats when the minute ends.
@@ -15,7 +15,7 @@ use ottla_state::time_text;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::authorize::Right;
+use crate::authorize::right::Right;
 
 /// Of each [`Kind`]: lines that wait, and events whose repeats are counted.
 const EVENTS_MAX: usize = 10_000;

@@ -8,16 +8,16 @@
 mod cluster;
 pub(crate) mod groups;
 pub(crate) mod records;
+pub(crate) mod right;
 pub(crate) mod table;
 pub(crate) mod topics;
 mod transactions;
 
-use std::fmt;
 use std::sync::Arc;
 
 use ottla_controller::MetadataImage;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::{Request, StrBytes};
+use ottla_protocol::messages::Request;
 use ottla_protocol::types::TopicId;
 use ottla_replica::metadata::TopicKey;
 use ottla_security::Identity;
@@ -26,8 +26,9 @@ use ottla_state::view_name;
 
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::handlers::wire::{OPERATIONS_NOT_ASKED, text};
+use crate::handlers::wire::OPERATIONS_NOT_ASKED;
 use crate::reply::Reply;
+pub(crate) use right::Right;
 
 /// For what HTTP answers without a Kafka request. The decision goes into the audit log.
 pub fn allows(
@@ -61,39 +62,6 @@ fn decide(
     policy
         .decide(&image.acls, who, operation, resource_type, name)
         .is_allowed()
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Right(pub(crate) Operation, pub(crate) ResourceType);
-
-impl Right {
-    /// What is told to who lacks it.
-    fn error(self) -> ErrorCode {
-        match self.1 {
-            ResourceType::Topic => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-            ResourceType::Group => ErrorCode::GROUP_AUTHORIZATION_FAILED,
-            ResourceType::Cluster => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-            ResourceType::TransactionalId => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-            ResourceType::DelegationToken | ResourceType::User => {
-                ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED
-            }
-        }
-    }
-
-    fn code(self) -> i16 {
-        self.error().0
-    }
-
-    fn message(self) -> StrBytes {
-        text(format_args!("not authorized: this needs {self}"))
-    }
-}
-
-impl fmt::Display for Right {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let resource = self.1.name().to_lowercase().replace('_', " ");
-        write!(f, "{} on the {resource}", self.0.name())
-    }
 }
 
 /// The sender of one request, under the ACLs of the moment when it came.

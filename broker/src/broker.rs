@@ -5,7 +5,6 @@
 //! glue (`start.rs`, `net/`) and the simulator build the same core.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use ottla_config::Config;
 use ottla_controller::MetadataImage;
@@ -34,12 +33,12 @@ use crate::coordinators::Coordinators;
 use crate::coordinators::groups::{GroupRuntime, GroupService};
 use crate::coordinators::runtime::{CoordinatorRuntime, Resources};
 use crate::coordinators::transactions::TransactionService;
-use crate::couriers::Couriers;
 use crate::fetch_session::FetchSessions;
+use crate::inter_broker::InterBroker;
 use crate::links::Runner;
-use crate::login::Logins;
+use crate::login::logins::Logins;
 use crate::observe::clients::Clients;
-use crate::observe::leaders::Leaders;
+use crate::observe::unread::BatchTimes;
 use crate::openers::Openers;
 use crate::producer_ids::ProducerIds;
 use crate::request_memory::RequestMemory;
@@ -63,20 +62,20 @@ pub struct Broker {
     pub controller: Arc<dyn ControllerHandle>,
     pub sessions: FetchSessions,
     pub views: Arc<Views>,
-    pub openers: Openers,
-    pub schemas: Schemas,
+    pub openers: Arc<Openers>,
+    pub schemas: Arc<Schemas>,
     pub metrics: Arc<Metrics>,
     pub producer_ids: Arc<ProducerIds>,
     pub coordinators: Coordinators,
-    pub couriers: Arc<Couriers>,
-    pub states: States,
+    pub inter_broker: Arc<InterBroker>,
+    pub states: Arc<States>,
     pub clients: Clients,
     pub(crate) quota_buckets: Mutex<Buckets>,
     pub logins: Logins,
     pub subscriptions: Subscriptions,
-    pub traces: Traces,
-    pub audit: Audit,
-    pub leaders: Leaders,
+    pub traces: Arc<Traces>,
+    pub audit: Arc<Audit>,
+    pub(crate) batch_times: BatchTimes,
     pub links: Option<Arc<dyn Runner>>,
     pub certificates: Arc<Certificates>,
     /// What requests that are still arriving may take.
@@ -194,7 +193,11 @@ impl Broker {
         let views = Arc::new(Views::default());
         let rng = Arc::new(Mutex::new(chance));
         let producer_ids = Arc::new(ProducerIds::default());
-        let couriers = Arc::new(Couriers::default());
+        let inter_broker = Arc::new(InterBroker::new(
+            replicas.node_id,
+            Arc::clone(&seams.clock),
+            Arc::clone(&replicas.metadata),
+        ));
         let resources = Resources {
             clock: Arc::clone(&seams.clock),
             config: Arc::clone(&replicas.live_config),
@@ -209,34 +212,48 @@ impl Broker {
         let transactions = TransactionService {
             node_id: replicas.node_id,
             producer_ids: Arc::clone(&producer_ids),
-            couriers: Arc::clone(&couriers),
+            inter_broker: Arc::clone(&inter_broker),
             groups: Arc::clone(&groups),
         };
         let coordinators = Coordinators {
             groups,
             transactions: CoordinatorRuntime::new(transactions, resources, None),
         };
+        let states = States::new(
+            &replicas,
+            Arc::clone(&coordinators.transactions),
+            Arc::clone(&inter_broker),
+            &seams.services,
+            seams.images.as_deref(),
+            StdRng::seed_from_u64(seams.seed.rotate_left(32)),
+        );
         Arc::new(Broker {
             node_id: replicas.node_id,
             metadata: Arc::clone(&replicas.metadata),
             controller: seams.controller,
             sessions: FetchSessions::new(config.fetch_session_cache_slots),
             views,
-            schemas: Schemas::new(seams.services.schema_registry),
-            openers: Openers::new(Arc::clone(&seams.clock), Arc::clone(&seams.metrics)),
+            schemas: Arc::new(Schemas::new(seams.services.schema_registry)),
+            openers: Arc::new(Openers::new(
+                Arc::clone(&seams.clock),
+                Arc::clone(&seams.metrics),
+            )),
             metrics: seams.metrics,
             producer_ids,
-            states: States::new(seams.images.as_deref(), seams.services.archive),
+            states: Arc::new(states),
             coordinators,
-            couriers,
+            inter_broker,
             clients: Clients::default(),
             quota_buckets: Mutex::default(),
             logins: Logins::new(&config),
             subscriptions: Subscriptions::default(),
             // Ids of traces are public: they must tell nothing of the other random numbers.
-            traces: Traces::new(&config, StdRng::seed_from_u64(!seams.seed).random()),
-            audit: Audit::new(&config, Arc::clone(&seams.clock)),
-            leaders: Leaders::default(),
+            traces: Arc::new(Traces::new(
+                &config,
+                StdRng::seed_from_u64(!seams.seed).random(),
+            )),
+            audit: Arc::new(Audit::new(&config, Arc::clone(&seams.clock))),
+            batch_times: BatchTimes::default(),
             links: seams.services.links,
             certificates: seams.certificates,
             strangers: Strangers::default(),

@@ -10,8 +10,9 @@
 //! to have ended, is fenced; [`Heartbeats`] says when. A broker that finds itself fenced asks to be
 //! let back in.
 //!
-//! It has no thread: the glue calls [`ControllerDriver::turn`] in a loop, the simulator
-//! [`ControllerDriver::run_once`] when it likes.
+//! The driver has no thread: the task in `controller_driver/task.rs` runs it.
+
+pub(crate) mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -28,10 +29,10 @@ use ottla_controller::{
 };
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::lease::Lease;
+use ottla_replica::task::Notifier;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::broker::Broker;
 use crate::controller_handle::{ControllerHandle, Done, Lent};
 use crate::forwarded::Forwarded;
 use crate::peers::heartbeats::{Heartbeats, Office};
@@ -112,8 +113,10 @@ pub struct Mailbox {
     standing: Mutex<Standing>,
     log_end: Mutex<LogEnd>,
     stopping: AtomicBool,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    pub publisher: Publisher,
+    notifier: Arc<Notifier>,
+    /// The error that stopped the controller and with it the broker.
+    pub failure: OnceLock<Arc<ControllerError>>,
+    pub publisher: Arc<Publisher>,
     pub heartbeats: Heartbeats,
     suspects: Suspects,
 }
@@ -130,27 +133,24 @@ impl Mailbox {
             standing: Mutex::new(Standing::Starting),
             log_end: Mutex::new(controller.log_end()),
             stopping: AtomicBool::new(false),
-            wake: OnceLock::new(),
-            publisher: Publisher::default(),
+            notifier: Arc::default(),
+            failure: OnceLock::new(),
+            publisher: Arc::default(),
             heartbeats,
             suspects: Suspects::default(),
         })
     }
 
-    /// `wake` is called after every post. Only the first call counts.
-    pub fn on_post(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.wake.set(Box::new(wake));
-    }
-
-    fn woken(&self) {
-        if let Some(wake) = self.wake.get() {
-            wake();
-        }
+    /// Lets the simulator falsify this node's own commands that wait.
+    pub fn edit_commands(&self, mut edit: impl FnMut(&mut Command)) {
+        let mut waiting = self.posted.lock();
+        let own = waiting.iter_mut().flatten().filter(|it| !it.is_foreign);
+        own.for_each(|posted| edit(&mut posted.command));
     }
 
     pub fn tell(&self, news: News) {
         self.news.lock().push(news);
-        self.woken();
+        self.notifier.notify();
     }
 
     /// A node is there, however busy this one's controller and its disk are. True if it should be
@@ -213,7 +213,7 @@ impl Mailbox {
             }
         }
         drop(waiting);
-        self.woken();
+        self.notifier.notify();
     }
 
     fn take(&self) -> Vec<Posted> {
@@ -439,18 +439,6 @@ impl ControllerDriver {
             }
         }
         quorum
-    }
-
-    /// The same, and what follows from it, in one thread.
-    pub fn run_once(
-        &mut self,
-        broker: &Arc<Broker>,
-        now: Instant,
-        now_ms: i64,
-    ) -> Result<(), ControllerError> {
-        self.turn(now, now_ms)?;
-        self.mailbox.publisher.run(broker, now);
-        Ok(())
     }
 
     fn hear(&mut self, news: News) {

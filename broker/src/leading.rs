@@ -1,6 +1,14 @@
 //! What the leader of partitions, and the leader of the quorum, has to ask the controller for:
 //! other ISRs, leaders after an unclean start, and leaders where the operator wanted them.
 
+mod reassignments;
+
+use ottla_replica::isr_changes::IsrChanges;
+use ottla_replica::live_config::LiveConfig;
+use ottla_replica::manager::ReplicaManager;
+use ottla_replica::metadata::MetadataCache;
+use ottla_replica::partition::map::PartitionMap;
+use ottla_replica::task::{Executor, Notifier, Task};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,17 +23,116 @@ use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_replica::isr_changes;
 use ottla_replica::trust::Trust;
 
-use crate::broker::Broker;
+use crate::controller_handle::ControllerHandle;
 
 /// So many partitions are asked for at once.
-pub(crate) const PARTITIONS_MAX: usize = 1_000;
+const PARTITIONS_MAX: usize = 1_000;
+
+/// How often a leader checks whether the ISR must shrink because followers have fallen behind.
+const ISR_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The parts of a broker that these tasks use.
+struct Parts {
+    node_id: BrokerId,
+    live_config: Arc<LiveConfig>,
+    metadata: Arc<MetadataCache>,
+    partitions: Arc<PartitionMap>,
+    isr_changes: Arc<IsrChanges>,
+    controller: Arc<dyn ControllerHandle>,
+}
+
+impl Parts {
+    fn new(replicas: &ReplicaManager, controller: &Arc<dyn ControllerHandle>) -> Parts {
+        Parts {
+            node_id: replicas.node_id,
+            live_config: Arc::clone(&replicas.live_config),
+            metadata: Arc::clone(&replicas.metadata),
+            partitions: Arc::clone(&replicas.partitions),
+            isr_changes: Arc::clone(&replicas.isr_changes),
+            controller: Arc::clone(controller),
+        }
+    }
+}
+
+/// Asks the controller to shrink and expand ISRs (Kafka's AlterPartition), and reports the state of
+/// this broker's logs.
+pub(crate) struct IsrTask {
+    parts: Parts,
+    next_check: Option<Instant>,
+    /// The position of the metadata for which the internal topics were last checked.
+    checked_metadata: Option<ottla_protocol::types::Offset>,
+}
+
+impl IsrTask {
+    pub(crate) fn new(
+        replicas: &ReplicaManager,
+        controller: &Arc<dyn ControllerHandle>,
+    ) -> IsrTask {
+        IsrTask {
+            parts: Parts::new(replicas, controller),
+            next_check: None,
+            checked_metadata: None,
+        }
+    }
+}
+
+impl Task for IsrTask {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        let parts = &self.parts;
+        let now = executor.now();
+        let is_due = self.next_check.is_none_or(|due| now >= due);
+        if is_due {
+            self.next_check = Some(now + ISR_CHECK_INTERVAL);
+            for report in reports_of_logs(parts) {
+                parts.controller.submit(report, Box::new(drop));
+            }
+        }
+        propose_isr(parts, is_due, now);
+        let applied = parts.metadata.image().applied;
+        if is_due && self.checked_metadata.replace(applied) != Some(applied) {
+            grow_internal_topics(parts);
+        }
+        self.next_check
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(self.parts.isr_changes.notifier())
+    }
+}
+
+/// Runs a preferred leader election every `leader.imbalance.check.interval.seconds`.
+pub(crate) struct PreferredElectionTask {
+    parts: Parts,
+    next_election: Option<Instant>,
+}
+
+impl PreferredElectionTask {
+    pub(crate) fn new(replicas: &ReplicaManager, controller: &Arc<dyn ControllerHandle>) -> Self {
+        PreferredElectionTask {
+            parts: Parts::new(replicas, controller),
+            next_election: None,
+        }
+    }
+}
+
+impl Task for PreferredElectionTask {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        let now = executor.now();
+        if self.next_election.take_if(|due| *due <= now).is_some() {
+            elect_preferred(&self.parts);
+        }
+        let config = self.parts.live_config.get();
+        let interval = Duration::from_secs(config.replication.leader_check_interval_seconds);
+        Some(*self.next_election.get_or_insert(now + interval))
+    }
+}
 
 /// Proposes the ISRs that this broker's partitions want; `all`: also where followers may have
 /// fallen silent.
-pub fn propose_isr(broker: &Arc<Broker>, all: bool, now: Instant) {
-    let mut changes = broker.replicas.isr_changes.take(all, now);
-    let image = broker.metadata.image();
-    let Some(own) = image.brokers.get(broker.node_id) else {
+fn propose_isr(parts: &Parts, all: bool, now: Instant) {
+    let mut changes = parts.isr_changes.take(all, now);
+    let image = parts.metadata.image();
+    let Some(own) = image.brokers.get(parts.node_id) else {
         return;
     };
     while !changes.is_empty() {
@@ -33,7 +140,7 @@ pub fn propose_isr(broker: &Arc<Broker>, all: bool, now: Instant) {
         let asked = std::mem::replace(&mut changes, rest);
         let partitions = asked.iter().map(|(_, change)| change.clone()).collect();
         let command = Command::AlterPartitions(AlterPartitions {
-            broker_id: broker.node_id,
+            broker_id: parts.node_id,
             broker_epoch: own.epoch,
             partitions,
         });
@@ -44,39 +151,39 @@ pub fn propose_isr(broker: &Arc<Broker>, all: bool, now: Instant) {
             };
             isr_changes::answered(&asked, results);
         };
-        broker.controller.submit(command, Box::new(done));
+        parts.controller.submit(command, Box::new(done));
     }
 }
 
 /// What the controller has to hear of this broker's logs: which of them may have lost committed
 /// records, and where those end that have no leader. Repeated until the metadata shows it.
-pub fn reports_of_logs(broker: &Broker) -> Vec<Command> {
-    let doubted = isr_changes::doubted(&broker.replicas.partitions);
+fn reports_of_logs(parts: &Parts) -> Vec<Command> {
+    let doubted = isr_changes::doubted(&parts.partitions);
     let doubts = [Trust::Suspect, Trust::Unproven]
         .into_iter()
         .flat_map(|trust| {
             let such = doubted.iter().filter(|(_, its)| *its == trust);
             let keys: Vec<_> = such.map(|(key, _)| *key).collect();
             let commands = keys.chunks(PARTITIONS_MAX).map(|some| Command::DoubtLogs {
-                broker_id: broker.node_id,
+                broker_id: parts.node_id,
                 partitions: some.to_vec(),
                 is_intact: trust == Trust::Unproven,
             });
             commands.collect::<Vec<_>>()
         });
-    let ends = log_ends(broker);
+    let ends = log_ends(parts);
     let elections = ends
         .chunks(PARTITIONS_MAX)
         .map(|some| Command::ElectLongest {
             partitions: some.to_vec(),
         });
-    let confirmations = crate::reassignments::confirm_isr(broker);
+    let confirmations = reassignments::confirm_isr(parts);
     doubts.chain(elections).chain(confirmations).collect()
 }
 
-fn log_ends(broker: &Broker) -> Vec<LogEnds> {
-    let (image, mut ends) = (broker.metadata.image(), Vec::new());
-    let Some(own) = image.brokers.get(broker.node_id) else {
+fn log_ends(parts: &Parts) -> Vec<LogEnds> {
+    let (image, mut ends) = (parts.metadata.image(), Vec::new());
+    let Some(own) = image.brokers.get(parts.node_id) else {
         return ends;
     };
     for topic in image.topics.iter() {
@@ -84,7 +191,7 @@ fn log_ends(broker: &Broker) -> Vec<LogEnds> {
             .zip(&topic.partitions)
             .filter(|(_, p)| p.leader == BrokerId::NONE)
         {
-            let Some(replica) = broker.replicas.partitions.get(&topic.name, index) else {
+            let Some(replica) = parts.partitions.get(&topic.name, index) else {
                 continue;
             };
             let from = replica.follow_from();
@@ -114,12 +221,12 @@ fn log_ends(broker: &Broker) -> Vec<LogEnds> {
 
 /// Leads partitions back to their first replicas, where they are led elsewhere. One broker does it
 /// for all.
-pub fn elect_preferred(broker: &Arc<Broker>) {
-    let config = broker.live_config();
-    if !config.replication.leader_rebalance || !speaks_for_all(broker) {
+fn elect_preferred(parts: &Parts) {
+    let config = parts.live_config.get();
+    if !config.replication.leader_rebalance || !speaks_for_all(parts) {
         return;
     }
-    let mut partitions = misplaced(&broker.metadata.image());
+    let mut partitions = misplaced(&parts.metadata.image());
     partitions.truncate(PARTITIONS_MAX);
     if partitions.is_empty() {
         return;
@@ -129,25 +236,25 @@ pub fn elect_preferred(broker: &Arc<Broker>) {
         "partitions are given back to their preferred leaders"
     );
     let command = Command::elect_preferred(partitions);
-    broker.controller.submit(command, Box::new(drop));
+    parts.controller.submit(command, Box::new(drop));
 }
 
 /// Gives the topics of coordinators and schemas the replicas that they should have, as brokers
 /// join: their first broker made them alone.
-pub fn grow_internal_topics(broker: &Arc<Broker>) {
-    if speaks_for_all(broker) {
-        grow(broker, SCHEMAS_TOPIC, &broker.config.offsets_topic);
-        grow(broker, OFFSETS_TOPIC, &broker.config.offsets_topic);
+fn grow_internal_topics(parts: &Parts) {
+    if speaks_for_all(parts) {
+        grow(parts, SCHEMAS_TOPIC, &parts.live_config.get().offsets_topic);
+        grow(parts, OFFSETS_TOPIC, &parts.live_config.get().offsets_topic);
         grow(
-            broker,
+            parts,
             TRANSACTIONS_TOPIC,
-            &broker.config.transactions.topic,
+            &parts.live_config.get().transactions.topic,
         );
     }
 }
 
-fn grow(broker: &Arc<Broker>, topic: &'static str, wanted: &InternalTopic) {
-    let image = broker.metadata.image();
+fn grow(parts: &Parts, topic: &'static str, wanted: &InternalTopic) {
+    let image = parts.metadata.image();
     let factor = usize::try_from(wanted.replication_factor).unwrap_or(1);
     let wanted = factor.min(image.brokers.alive().count());
     let Some(topic) = image.topics.by_name(topic) else {
@@ -179,14 +286,14 @@ fn grow(broker: &Arc<Broker>, topic: &'static str, wanted: &InternalTopic) {
         partitions,
         may_change_factor: true,
     };
-    broker.controller.submit(command, Box::new(drop));
+    parts.controller.submit(command, Box::new(drop));
 }
 
 /// The first of the brokers that are there looks after what belongs to none.
-fn speaks_for_all(broker: &Broker) -> bool {
-    let image = broker.metadata.image();
+fn speaks_for_all(parts: &Parts) -> bool {
+    let image = parts.metadata.image();
     let first = image.brokers.alive().next().map(|first| first.id);
-    first == Some(broker.node_id)
+    first == Some(parts.node_id)
 }
 
 /// Partitions whose first replica is in sync and does not lead.

@@ -6,13 +6,13 @@ pub mod clients;
 pub mod groups;
 pub mod leaders;
 pub mod problems;
-mod unread;
+pub(crate) mod unread;
 
 use std::sync::Arc;
 use std::time::Instant;
 
+use ottla_controller::MetadataImage;
 use ottla_controller::image::{BrokerImage, PartitionImage, TopicImage};
-use ottla_controller::{MetadataDelta, MetadataImage};
 use ottla_coordinator::transactions::State;
 use ottla_metrics::{
     BrokerSample, GroupsSample, LogDirSample, LogSample, Observation, PartitionSample, QuorumSample,
@@ -87,24 +87,6 @@ fn quorum(broker: &Broker) -> QuorumSample {
         },
         term: quorum.leader_epoch,
         unapplied: (quorum.high_watermark.0 - applied_end).max(0),
-    }
-}
-
-/// Counts how the replicas in sync change, of the partitions that this broker leads in `next`.
-pub(crate) fn count_isr_changes(broker: &Broker, next: &MetadataImage, delta: &MetadataDelta) {
-    let last = broker.metadata.image();
-    for (id, indexes) in &delta.partitions_changed {
-        let Some((last, next)) = last.topics.by_id(*id).zip(next.topics.by_id(*id)) else {
-            continue;
-        };
-        let pairs = indexes
-            .iter()
-            .filter_map(|index| last.partition(*index).zip(next.partition(*index)));
-        for (last, next) in pairs.filter(|(_, next)| next.leader == broker.node_id) {
-            let shrank = last.isr.iter().any(|id| !next.isr.contains(id));
-            let grew = next.isr.iter().any(|id| !last.isr.contains(id));
-            broker.metrics.isr_changed(shrank, grew);
-        }
     }
 }
 

@@ -1,13 +1,13 @@
-//! Work on the records of batches that takes too long for the threads of the data path: opening
-//! compressed batches and very large ones to check them, and compressing them anew.
+//! The pool for log validation that is too slow for a network thread: decompressing batches,
+//! checking very large ones, and compressing them again (Kafka's `LogValidator` does this inline).
 //!
-//! The queue has no threads: the glue runs [`Openers::run_one`] on threads of its own, so that
-//! neither sockets nor syncs wait for a codec. Until somebody does, in the simulator and in tests,
-//! the work is carried out at once. Batches that may expand far are opened one at a time, so what
-//! codecs keep in memory does not grow with the number of threads.
+//! Neither sockets nor syncs wait for a codec. Batches that may expand a lot are validated one at a
+//! time, so the memory of the codecs does not grow with the number of threads.
 
+use ottla_replica::task::{Executor, Notifier, Task};
 use std::collections::VecDeque;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 
@@ -26,7 +26,10 @@ struct Job {
 pub struct Openers {
     jobs: Mutex<VecDeque<Job>>,
     large: Mutex<()>,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    notifier: Arc<Notifier>,
+    /// Unit tests have no threads, so a job runs at once unless the test sets this.
+    #[cfg(test)]
+    pub(crate) is_queued: std::sync::atomic::AtomicBool,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
 }
@@ -37,16 +40,12 @@ impl Openers {
         Openers {
             jobs: Mutex::default(),
             large: Mutex::default(),
-            wake: OnceLock::new(),
+            notifier: Arc::default(),
+            #[cfg(test)]
+            is_queued: false.into(),
             clock,
             metrics,
         }
-    }
-
-    /// From now on somebody calls [`Openers::run_one`] after each `wake`. Only the first call
-    /// counts.
-    pub fn on_push(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.wake.set(Box::new(wake));
     }
 
     /// Has `work` carried out; it opens a batch that may expand to so many bytes.
@@ -56,13 +55,12 @@ impl Openers {
             plain_bytes_max,
             work,
         };
-        match self.wake.get() {
-            Some(wake) => {
-                self.jobs.lock().push_back(job);
-                wake();
-            }
-            None => self.run(job),
+        #[cfg(test)]
+        if !self.is_queued.load(std::sync::atomic::Ordering::Relaxed) {
+            return self.run(job);
         }
+        self.jobs.lock().push_back(job);
+        self.notifier.notify();
     }
 
     /// Takes one job and carries it out; false when there was none.
@@ -81,5 +79,19 @@ impl Openers {
         crate::panics::catch(job.work);
         let took = self.clock.now().saturating_duration_since(began);
         self.metrics.opened(took);
+    }
+}
+
+/// One thread of the pool.
+pub(crate) struct ValidationTask(pub(crate) Arc<Openers>);
+
+impl Task for ValidationTask {
+    fn run(&mut self, _: &dyn Executor) -> Option<Instant> {
+        while self.0.run_one() {}
+        None
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(Arc::clone(&self.0.notifier))
     }
 }

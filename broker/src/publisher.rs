@@ -5,9 +5,12 @@
 //! on electing meanwhile. While a start opens the logs, changes of partitions wait here, and so do
 //! the answers to whoever asked for them.
 
+use ottla_replica::listener::PartitionListener;
+use ottla_replica::manager::ReplicaManager;
+use ottla_replica::task::{Executor, Notifier, Task};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use ottla_controller::{Command, CommandReply, MetadataDelta, MetadataImage};
@@ -16,7 +19,9 @@ use ottla_replica::assignments;
 use parking_lot::Mutex;
 
 use crate::broker::Broker;
+use crate::controller_handle::ControllerHandle;
 use crate::controller_handle::Done;
+use crate::links::Runner;
 use crate::observe::changes;
 
 /// So many steps wait for a start to end.
@@ -42,7 +47,7 @@ pub struct Publisher {
     held: AtomicBool,
     /// One thread at a time.
     running: Mutex<()>,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    notifier: Arc<Notifier>,
 }
 
 /// Everything but what leaves all partitions as they are.
@@ -54,11 +59,6 @@ pub(crate) fn concerns_partitions(command: &Command) -> bool {
 }
 
 impl Publisher {
-    /// `wake` is called after every step that is added. Only the first call counts.
-    pub fn on_step(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _ = self.wake.set(Box::new(wake));
-    }
-
     /// From now on changes wait: the logs are being opened.
     pub fn hold(&self) {
         self.held.store(true, Ordering::Release);
@@ -67,7 +67,7 @@ impl Publisher {
     /// The logs are open: what waited is carried out, in its order.
     pub fn release(&self) {
         self.held.store(false, Ordering::Release);
-        self.woken();
+        self.notifier.notify();
     }
 
     /// Too much waits already.
@@ -81,15 +81,9 @@ impl Publisher {
         !self.steps.lock().iter().any(is_change) && !self.running.is_locked()
     }
 
-    fn woken(&self) {
-        if let Some(wake) = self.wake.get() {
-            wake();
-        }
-    }
-
     fn push(&self, step: Step) {
         self.steps.lock().push_back(step);
-        self.woken();
+        self.notifier.notify();
     }
 
     pub(crate) fn applied(&self, image: Arc<MetadataImage>, delta: Arc<MetadataDelta>) {
@@ -133,7 +127,7 @@ impl Publisher {
     }
 
     /// Carries out what there is to do.
-    pub fn run(&self, broker: &Arc<Broker>, now: Instant) {
+    fn run(&self, targets: &Targets, now: Instant) {
         let _alone = self.running.lock();
         let mut early = Vec::new();
         while !self.held.load(Ordering::Acquire) {
@@ -142,22 +136,29 @@ impl Publisher {
             };
             match step {
                 Step::Applied { image, delta } => {
-                    crate::observe::count_isr_changes(broker, &image, &delta);
-                    changes::log_metadata(&broker.metadata.image(), &image, &delta);
-                    let same_acls = Arc::ptr_eq(&broker.metadata.image().acls, &image.acls);
-                    let configs = Arc::clone(&broker.metadata.image().configs);
-                    let listener = broker.partition_listener();
-                    assignments::apply(&broker.replicas, &listener, &image, &delta, now);
+                    let replicas = &targets.replicas;
+                    changes::count_isr_changes(
+                        &replicas.metrics,
+                        replicas.node_id,
+                        &replicas.metadata.image(),
+                        &image,
+                        &delta,
+                    );
+                    changes::log_metadata(&targets.replicas.metadata.image(), &image, &delta);
+                    let same_acls =
+                        Arc::ptr_eq(&targets.replicas.metadata.image().acls, &image.acls);
+                    let configs = Arc::clone(&targets.replicas.metadata.image().configs);
+                    assignments::apply(replicas, &targets.listener, &image, &delta, now);
                     if !Arc::ptr_eq(&configs, &image.configs)
-                        && let Some(links) = &broker.links
+                        && let Some(links) = &targets.links
                     {
                         links.look_again();
                     }
                     if !same_acls {
                         // The regular expressions of groups may match other topics now.
-                        broker.metadata.topics_changed();
+                        targets.replicas.metadata.topics_changed();
                     }
-                    let suspects = broker.controller.suspects();
+                    let suspects = targets.controller.suspects();
                     suspects.judged(&image, &delta.brokers_changed, now);
                     self.put_back(&mut early);
                 }
@@ -167,7 +168,7 @@ impl Publisher {
                     done,
                 } => {
                     // This node has not heard yet of what it was told.
-                    if position > broker.metadata.image().applied {
+                    if position > targets.replicas.metadata.image().applied {
                         early.push(Step::Answer {
                             position,
                             reply,
@@ -188,6 +189,52 @@ impl Publisher {
             .drain(..)
             .rev()
             .for_each(|step| steps.push_front(step));
+    }
+}
+
+/// The parts of a broker that a metadata change is applied to. A change may create, reconfigure or
+/// delete any replica, so this task needs the whole replica manager.
+struct Targets {
+    replicas: Arc<ReplicaManager>,
+    listener: Arc<dyn PartitionListener>,
+    links: Option<Arc<dyn Runner>>,
+    controller: Arc<dyn ControllerHandle>,
+}
+
+impl Targets {
+    fn of(broker: &Broker) -> Targets {
+        Targets {
+            replicas: Arc::clone(&broker.replicas),
+            listener: broker.partition_listener(),
+            links: broker.links.clone(),
+            controller: Arc::clone(&broker.controller),
+        }
+    }
+}
+
+/// Applies the changes that wait in a [`Publisher`].
+pub(crate) struct PublisherTask {
+    publisher: Arc<Publisher>,
+    targets: Targets,
+}
+
+impl PublisherTask {
+    pub(crate) fn new(publisher: Arc<Publisher>, broker: &Broker) -> PublisherTask {
+        PublisherTask {
+            publisher,
+            targets: Targets::of(broker),
+        }
+    }
+}
+
+impl Task for PublisherTask {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        self.publisher.run(&self.targets, executor.now());
+        None
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(Arc::clone(&self.publisher.notifier))
     }
 }
 
@@ -215,10 +262,10 @@ mod tests {
         publisher.answer(reply(), done(1), true);
         publisher.answer(reply(), done(2), false);
         publisher.answer(reply(), done(3), true);
-        publisher.run(&test.broker, test.now);
+        publisher.run(&Targets::of(&test.broker), test.now);
         assert_eq!(*answered.lock(), [2]);
         publisher.release();
-        publisher.run(&test.broker, test.now);
+        publisher.run(&Targets::of(&test.broker), test.now);
         assert_eq!(*answered.lock(), [2, 1, 3]);
     }
 
@@ -235,12 +282,12 @@ mod tests {
             counted.fetch_add(1, Ordering::Relaxed);
         };
         publisher.answer_at(later, reply, Box::new(count));
-        publisher.run(&test.broker, test.now);
+        publisher.run(&Targets::of(&test.broker), test.now);
         assert_eq!(answered.load(Ordering::Relaxed), 0);
         let mut image = MetadataImage::clone(&image);
         image.applied = later;
         publisher.applied(Arc::new(image), Arc::default());
-        publisher.run(&test.broker, test.now);
+        publisher.run(&Targets::of(&test.broker), test.now);
         assert_eq!(answered.load(Ordering::Relaxed), 1);
     }
 }

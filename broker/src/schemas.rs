@@ -4,7 +4,9 @@
 //! with the registry's log, since its schema may have been registered at another node a moment ago.
 //! That waits for a broker, so such batches queue for a thread of their own.
 
-use std::sync::{Arc, OnceLock};
+use ottla_replica::task::{Executor, Notifier, Task};
+use std::sync::Arc;
+use std::time::Instant;
 
 use ottla_config::SubjectStrategy;
 use ottla_protocol::batch::{Compression, RecordBatch};
@@ -44,7 +46,10 @@ type Doubt = Box<dyn FnOnce(Result<(), SchemaRefusal>) + Send>;
 pub struct Schemas {
     catalog: Option<Arc<dyn Catalog>>,
     doubts: Mutex<Vec<Doubt>>,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    notifier: Arc<Notifier>,
+    /// Unit tests have no threads, so a lookup runs at once unless the test sets this.
+    #[cfg(test)]
+    pub(crate) is_queued: std::sync::atomic::AtomicBool,
 }
 
 impl Schemas {
@@ -53,11 +58,6 @@ impl Schemas {
             catalog,
             ..Schemas::default()
         }
-    }
-
-    /// From now on somebody calls [`Schemas::settle_doubts`] after each `wake`.
-    pub fn on_doubt(&self, wake: impl Fn() + Send + Sync + 'static) {
-        let _has_one = self.wake.set(Box::new(wake));
     }
 
     /// For the threads of the data path, which open no codec and parse no schema for this.
@@ -125,14 +125,15 @@ impl Schemas {
         then: impl FnOnce(Result<(), SchemaRefusal>) + Send + 'static,
     ) {
         self.doubts.lock().push(Box::new(then));
-        match self.wake.get() {
-            Some(wake) => wake(),
-            None => self.settle_doubts(),
+        #[cfg(test)]
+        if !self.is_queued.load(std::sync::atomic::Ordering::Relaxed) {
+            return self.settle_doubts();
         }
+        self.notifier.notify();
     }
 
     /// All that wait share one round trip.
-    pub fn settle_doubts(&self) {
+    pub(crate) fn settle_doubts(&self) {
         let doubts = std::mem::take(&mut *self.doubts.lock());
         if !doubts.is_empty() {
             let caught_up = self.catalog().and_then(Catalog::catch_up);
@@ -144,7 +145,21 @@ impl Schemas {
 
     fn catalog(&self) -> Result<&dyn Catalog, String> {
         let catalog = self.catalog.as_deref();
-        catalog.ok_or_else(|| "the broker is starting".to_owned())
+        catalog.ok_or_else(|| "this node has no schema registry".to_owned())
+    }
+}
+
+/// Catches up with the registry for the batches that name an unknown schema.
+pub(crate) struct SchemaLookupTask(pub(crate) Arc<Schemas>);
+
+impl Task for SchemaLookupTask {
+    fn run(&mut self, _: &dyn Executor) -> Option<Instant> {
+        self.0.settle_doubts();
+        None
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(Arc::clone(&self.0.notifier))
     }
 }
 

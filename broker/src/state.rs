@@ -3,83 +3,128 @@
 //!
 //! Everything here may wait for the disk. Questions from the network queue in [`jobs`].
 
+pub(crate) mod client;
 mod indexes;
-pub mod jobs;
-pub mod keeper;
+pub(crate) mod jobs;
+pub(crate) mod keeper;
 mod replica;
 #[cfg(test)]
 mod tests;
 pub mod tombstones;
+pub(crate) mod workers;
 
+use ottla_protocol::types::BrokerId;
+use ottla_replica::clock::Clock;
+use ottla_replica::live_config::LiveConfig;
+use ottla_replica::log_dirs::LogDirs;
+use ottla_replica::manager::ReplicaManager;
+use ottla_replica::metadata::MetadataCache;
+use ottla_replica::partition::map::PartitionMap;
+use ottla_replica::task::Executor;
+use ottla_replica::tombstones::TombstoneGuards;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use ottla_controller::image::{PartitionImage, TopicImage};
 use ottla_replica::partition::Partition;
 use ottla_state::question::{Answer, Ask, Question, Via, Want};
 use ottla_state::topic::{decided, torn};
-use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout};
+use ottla_state::{Refusal, Replicas, StateError, TopicLayout};
 use ottla_state_engine::archive::Archive;
 use ottla_state_engine::partition::{Desk, Expiry, Limits, Snapshots};
 use ottla_storage::image::ImageHome;
 use parking_lot::Mutex;
 use rand::Rng;
+use rand::rngs::StdRng;
 
-use crate::broker::Broker;
+use crate::coordinators::transactions::TransactionRuntime;
+use crate::inter_broker::InterBroker;
+use crate::links::Runner;
+use crate::services::Services;
+use client::ClusterClient;
 use indexes::Indexes;
 use jobs::Jobs;
 use replica::{Hosted, Watch};
 use tombstones::TombstoneChecks;
 
-/// The way to all brokers, for as long as the answer is wanted.
-pub type Reach = for<'a> fn(&'a Broker, Watch<'a>) -> Box<dyn Brokers + 'a>;
-
+/// The state queries of this broker, and the parts of the broker that they read.
 pub struct States {
-    /// Set where ACLs may hide topics from clients.
-    pub reach: OnceLock<Reach>,
+    pub(crate) node_id: BrokerId,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) metadata: Arc<MetadataCache>,
+    live_config: Arc<LiveConfig>,
+    partitions: Arc<PartitionMap>,
+    log_dirs: Arc<LogDirs>,
+    opening: Arc<AtomicBool>,
+    tombstone_guards: Arc<TombstoneGuards>,
+    pub tombstones: TombstoneChecks,
+    transactions: Arc<TransactionRuntime>,
+    pub(crate) inter_broker: Arc<InterBroker>,
+    links: Option<Arc<dyn Runner>>,
     pub(crate) archive: Option<Arc<dyn Archive>>,
     /// Held by the one I/O thread that may wait for its store: the others are for the logs.
     pub(crate) archive_turn: Mutex<()>,
-    pub jobs: Jobs,
-    pub tombstones: TombstoneChecks,
+    rng: Mutex<StdRng>,
+    pub(crate) jobs: Jobs,
     snapshots: Snapshots,
     indexes: Indexes,
-    is_stopping: AtomicBool,
 }
 
 impl States {
-    pub(crate) fn new(images: Option<&dyn ImageHome>, archive: Option<Arc<dyn Archive>>) -> States {
+    pub(crate) fn new(
+        replicas: &ReplicaManager,
+        transactions: Arc<TransactionRuntime>,
+        inter_broker: Arc<InterBroker>,
+        services: &Services,
+        images: Option<&dyn ImageHome>,
+        rng: StdRng,
+    ) -> States {
         States {
-            reach: OnceLock::new(),
-            archive,
-            archive_turn: Mutex::default(),
-            jobs: Jobs::default(),
+            node_id: replicas.node_id,
+            clock: Arc::clone(&replicas.clock),
+            metadata: Arc::clone(&replicas.metadata),
+            live_config: Arc::clone(&replicas.live_config),
+            partitions: Arc::clone(&replicas.partitions),
+            log_dirs: Arc::clone(&replicas.log_dirs),
+            opening: Arc::clone(&replicas.opening),
+            tombstone_guards: Arc::clone(&replicas.tombstones),
             tombstones: TombstoneChecks::default(),
+            transactions,
+            inter_broker,
+            links: services.links.clone(),
+            archive: services.archive.clone(),
+            archive_turn: Mutex::default(),
+            rng: Mutex::new(rng),
+            jobs: Jobs::default(),
             snapshots: Snapshots::default(),
             indexes: Indexes::new(images.and_then(ImageHome::for_keys)),
-            is_stopping: AtomicBool::new(false),
         }
     }
 
-    /// All work ends at its next read.
+    /// Interrupts the reads that wait for the archive. The server calls it before it stops the tasks.
     pub fn stop(&self) {
-        self.is_stopping.store(true, Ordering::Relaxed);
         self.archive.as_ref().inspect(|archive| archive.stop());
     }
 
-    pub fn is_stopping(&self) -> bool {
-        self.is_stopping.load(Ordering::Relaxed)
-    }
-
-    /// After [`States::stop`].
+    /// Closes the key indexes, after the tasks have stopped.
     pub fn close(&self) {
         self.indexes.close();
+    }
+
+    fn is_starting(&self) -> bool {
+        self.opening.load(Ordering::Acquire)
+    }
+
+    /// With an authorizer, a client may not see all topics of a transaction, so the broker queries
+    /// the other brokers on its behalf.
+    fn queries_other_brokers(&self) -> bool {
+        self.live_config.get().rights.has_authorizer
     }
 }
 
 /// Of one topic or of all, as this broker knows them.
-pub fn layout(broker: &Broker, topic: Option<&str>) -> Vec<TopicLayout> {
-    let image = broker.metadata.image();
+pub fn layout(states: &States, topic: Option<&str>) -> Vec<TopicLayout> {
+    let image = states.metadata.image();
     let replicas = |one: &PartitionImage| Replicas {
         leader: one.leader,
         all: one.replicas.clone(),
@@ -97,20 +142,20 @@ pub fn layout(broker: &Broker, topic: Option<&str>) -> Vec<TopicLayout> {
 }
 
 /// On the caller's thread, past the queue.
-pub fn answer(broker: &Broker, question: &Question) -> Result<Answer, Refusal> {
-    by_index(broker, question, &|_| true).unwrap_or_else(|| by_log(broker, question, &|_| true))
+pub fn answer(states: &States, question: &Question) -> Result<Answer, Refusal> {
+    by_index(states, question, &|_| true)
+        .unwrap_or_else(|| by_log(states, question, &|_| true, None))
 }
 
 /// `None`: no index has the answer.
 fn by_index(
-    broker: &Broker,
+    states: &States,
     question: &Question,
     watch: Watch<'_>,
 ) -> Option<Result<Answer, Refusal>> {
     // Their lanes have no threads then.
-    if (matches!(question.ask, Ask::Torn(..) | Ask::Decided(_))
-        && broker.states.reach.get().is_none())
-        || (question.ask.is_for_archive() && broker.states.archive.as_ref().is_none())
+    if (matches!(question.ask, Ask::Torn(..) | Ask::Decided(_)) && !states.queries_other_brokers())
+        || (question.ask.is_for_archive() && states.archive.as_ref().is_none())
     {
         return Some(Err(Refusal::NoShortcut));
     }
@@ -119,10 +164,10 @@ fn by_index(
     else {
         return None;
     };
-    let partition = hosted(broker, question).ok()?;
-    let answer = broker.states.indexes.with(&partition, |index| {
+    let partition = hosted(states, question).ok()?;
+    let answer = states.indexes.with(&partition, |index| {
         let ask = Ask::State(basis.clone(), Via::Index, want.clone());
-        at_desk(broker, &partition, watch, |desk| {
+        at_desk(states, &partition, watch, |desk| {
             Desk {
                 index: Some(index),
                 ..*desk
@@ -136,47 +181,53 @@ fn by_index(
     }
 }
 
-fn by_log(broker: &Broker, question: &Question, watch: Watch<'_>) -> Result<Answer, Refusal> {
-    let partition = hosted(broker, question)?;
+/// Without an executor, a query that needs other brokers is refused.
+fn by_log(
+    states: &States,
+    question: &Question,
+    watch: Watch<'_>,
+    executor: Option<&dyn Executor>,
+) -> Result<Answer, Refusal> {
+    let partition = hosted(states, question)?;
+    let client = || {
+        let executor = executor.ok_or(Refusal::NoShortcut)?;
+        Ok(ClusterClient::new(states, executor).while_wanted(move || watch(0)))
+    };
     match &question.ask {
         Ask::Committing(topic) => {
-            let commits = broker
-                .coordinators
-                .transactions
-                .committing(&partition, topic);
+            let commits = states.transactions.committing(&partition, topic);
             commits
                 .map(Answer::Committing)
                 .ok_or_else(|| not_now("its coordinator is not here"))
         }
         Ask::Torn(time_ms, bases) => {
-            let reach = broker.states.reach.get().ok_or(Refusal::NoShortcut)?;
-            let topic = layout(broker, Some(&partition.topic)).pop();
+            let mut client = client()?;
+            let topic = layout(states, Some(&partition.topic)).pop();
             let topic = topic.filter(|topic| topic.partitions.len() >= bases.len());
             let mut topic = topic.ok_or_else(|| not_now("the broker knows fewer partitions"))?;
             topic.partitions.truncate(bases.len());
             let mut bases = bases.clone();
-            let found = torn::find(&mut *reach(broker, watch), &topic, *time_ms, &mut bases);
+            let found = torn::find(&mut client, &topic, *time_ms, &mut bases);
             found.map_err(|error| hidden(&topic, &error))?;
             Ok(Answer::Torn(bases))
         }
         Ask::Decided(time_ms) => {
-            let reach = broker.states.reach.get().ok_or(Refusal::NoShortcut)?;
-            let topic = layout(broker, Some(&partition.topic)).pop();
+            let mut client = client()?;
+            let topic = layout(states, Some(&partition.topic)).pop();
             let topic = topic.ok_or_else(|| not_now("the broker does not know it"))?;
-            let waited = decided::wait(&mut *reach(broker, watch), &topic, *time_ms);
+            let waited = decided::wait(&mut client, &topic, *time_ms);
             waited
                 .map(Answer::Decided)
                 .map_err(|error| hidden(&topic, &error))
         }
         ask if ask.is_for_archive() => {
-            let archive = broker.states.archive.as_ref().ok_or(Refusal::NoShortcut)?;
-            let goes_on = |offset| !broker.states.is_stopping() && watch(offset);
-            match archive.answer(&partition.topic, question, limits(broker), &goes_on) {
-                Err(_) if !goes_on(0) => Err(not_now("the broker has ended the work")),
+            let archive = states.archive.as_ref().ok_or(Refusal::NoShortcut)?;
+            match archive.answer(&partition.topic, question, limits(states), watch) {
+                Err(_) if !watch(0) => Err(not_now("the broker has ended the work")),
                 answer => answer,
             }
         }
-        ask => at_desk(broker, &partition, watch, |desk| desk.answer(ask)),
+        ask => at_desk(states, &partition, watch, |desk| desk.answer(ask)),
     }
 }
 
@@ -186,14 +237,14 @@ fn hidden(topic: &TopicLayout, error: &StateError) -> Refusal {
     not_now("the transactions at the cut are not known; the broker's log says why")
 }
 
-fn hosted(broker: &Broker, question: &Question) -> Result<Arc<Partition>, Refusal> {
-    let topic = broker.replicas.partitions.topic_by_id(question.topic_id);
+fn hosted(states: &States, question: &Question) -> Result<Arc<Partition>, Refusal> {
+    let topic = states.partitions.topic_by_id(question.topic_id);
     let partition = topic.and_then(|topic| topic.partition(question.partition).cloned());
-    partition.ok_or_else(|| not_now(format!("broker {} does not have it", broker.node_id)))
+    partition.ok_or_else(|| not_now(format!("broker {} does not have it", states.node_id)))
 }
 
 fn at_desk<T>(
-    broker: &Broker,
+    states: &States,
     partition: &Partition,
     watch: Watch<'_>,
     work: impl FnOnce(&Desk<'_>) -> T,
@@ -201,16 +252,16 @@ fn at_desk<T>(
     let topic = partition.config();
     work(&Desk {
         replica: &Hosted {
-            broker,
+            states,
             partition,
             watch,
             last_view: Default::default(),
             pinned: Default::default(),
             courtesy: Default::default(),
         },
-        snapshots: &broker.states.snapshots,
+        snapshots: &states.snapshots,
         index: None,
-        limits: limits(broker),
+        limits: limits(states),
         expiry: Expiry {
             count_max: topic.state_snapshot_count as usize,
             age_max_ms: topic.state_snapshot_retention_ms,
@@ -218,10 +269,10 @@ fn at_desk<T>(
     })
 }
 
-fn limits(broker: &Broker) -> Limits {
+fn limits(states: &States) -> Limits {
     Limits {
-        memory_bytes: broker.live_config().state_memory_bytes,
-        hash_key: broker.rng.lock().random(),
+        memory_bytes: states.live_config.get().state_memory_bytes,
+        hash_key: states.rng.lock().random(),
     }
 }
 

@@ -7,20 +7,16 @@
 
 mod links;
 pub mod otlp;
+pub(crate) mod trace;
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_config::Config;
-use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::error::ErrorCode;
-use ottla_replica::partition::Partition;
 use parking_lot::Mutex;
 
-use crate::broker::Broker;
-use crate::context::RequestContext;
 use crate::request_id::{RequestId, SpanIds};
-use otlp::{Attribute, number, text};
+use otlp::Attribute;
 
 /// Spans that wait for the collector; what comes beyond is dropped.
 const QUEUE_MAX: usize = 8192;
@@ -80,124 +76,5 @@ impl Traces {
         }
         let ids = RequestId::current()?.ids();
         ((ids.trace as u64) < self.threshold).then_some(ids)
-    }
-}
-
-/// A sampled request. It ends when this is dropped; one that neither moved records nor failed, as
-/// the fetch of an idle consumer, leaves nothing.
-pub(crate) struct Trace {
-    broker: Arc<Broker>,
-    progress: Mutex<Progress>,
-}
-
-struct Progress {
-    /// The whole request, then its steps.
-    spans: Vec<Span>,
-    /// The name of the step between the last one and the answer.
-    wait: Option<&'static str>,
-    batches_opened: usize,
-}
-
-impl Progress {
-    /// A step from the end of the one before until now.
-    fn step(&mut self, name: &'static str, now: Instant, attributes: Vec<Attribute>) {
-        let whole = self.spans[0].ids;
-        self.spans.push(Span {
-            name,
-            ids: SpanIds {
-                span: whole.span + self.spans.len() as u64,
-                ..whole
-            },
-            parent: Some(whole.span),
-            began: self.spans.last().map_or(now, |last| last.ended),
-            ended: now,
-            attributes,
-            links: Vec::new(),
-            error: ErrorCode::NONE,
-        });
-    }
-}
-
-impl Trace {
-    /// `None`: this request is not sampled.
-    #[inline]
-    pub(crate) fn begin(ctx: &RequestContext<'_>, name: &'static str) -> Option<Box<Trace>> {
-        let ids = ctx.broker.traces.sample_current()?;
-        let whole = Span {
-            name,
-            ids,
-            parent: None,
-            began: ctx.now,
-            ended: ctx.now,
-            attributes: vec![
-                text("messaging.system", "kafka"),
-                text("messaging.client.id", ctx.client.client_id()),
-                text("client.address", ctx.peer.ip()),
-            ],
-            links: Vec::new(),
-            error: ErrorCode::NONE,
-        };
-        Some(Box::new(Trace {
-            broker: Arc::clone(ctx.broker),
-            progress: Mutex::new(Progress {
-                spans: vec![whole],
-                wait: None,
-                batches_opened: 0,
-            }),
-        }))
-    }
-
-    /// The records from one offset up to another were appended or read.
-    pub(crate) fn records(&self, step: &'static str, partition: &Partition, from: i64, to: i64) {
-        let mut progress = self.progress.lock();
-        if progress.spans.len() <= PARTITIONS_MAX {
-            let attributes = vec![
-                text("messaging.destination.name", &partition.topic),
-                text("messaging.destination.partition.id", partition.index),
-                number("messaging.kafka.offset", from),
-                number("messaging.batch.message_count", to.saturating_sub(from)),
-            ];
-            progress.step(step, self.broker.clock.now(), attributes);
-        }
-    }
-
-    /// Links the request to the spans in which its producer has sent these records.
-    pub(crate) fn link(&self, batch: RecordBatchView<'_>) {
-        let mut progress = self.progress.lock();
-        if progress.batches_opened < links::BATCHES_MAX {
-            progress.batches_opened += 1;
-            progress.spans[0].links.extend(links::of_batch(batch));
-        }
-    }
-
-    /// What is left until the answer is this step.
-    pub(crate) fn waits(&self, step: &'static str) {
-        self.progress.lock().wait = Some(step);
-    }
-
-    /// What a partition was answered.
-    pub(crate) fn outcome(&self, error: ErrorCode) {
-        if !error.is_ok() {
-            self.progress.lock().spans[0].error = error;
-        }
-    }
-}
-
-impl Drop for Trace {
-    fn drop(&mut self) {
-        let (progress, now) = (self.progress.get_mut(), self.broker.clock.now());
-        if let Some(wait) = progress.wait {
-            progress.step(wait, now, Vec::new());
-        }
-        let spans = &mut progress.spans;
-        spans[0].ended = now;
-        if spans.len() == 1 && spans[0].error.is_ok() {
-            return;
-        }
-        let mut queue = self.broker.traces.queue.lock();
-        match queue.len() < QUEUE_MAX {
-            true => queue.append(spans),
-            false => self.broker.metrics.spans_dropped(spans.len()),
-        }
     }
 }

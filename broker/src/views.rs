@@ -4,13 +4,15 @@
 //! Nothing of a view is stored or in the metadata: all follows from its name. This file remembers
 //! the names that were heard lately, so that their ids are understood, and is the one place where a
 //! view becomes its topic ([`Named`]). What takes time is handed as [`Work`] to threads that
-//! may wait (`start/views.rs`).
+//! may wait (`server/src/tasks/views.rs`).
 
+mod build;
 mod page;
 mod view;
 
+use ottla_replica::task::Notifier;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ottla_controller::MetadataImage;
@@ -80,7 +82,9 @@ pub enum Work {
 pub struct Views {
     heard: Mutex<Heard>,
     busy: Arc<Mutex<Busy>>,
-    start: OnceLock<Box<dyn Fn(Work) + Send + Sync>>,
+    /// The work that waits for a thread. Its size is bounded by the counters in `busy`.
+    pub pending: Mutex<Vec<Work>>,
+    pub notifier: Arc<Notifier>,
 }
 
 /// What is asked for again becomes young; when the young are too many, the old are forgotten.
@@ -116,11 +120,6 @@ struct Busy {
 }
 
 impl Views {
-    /// `start` must not block. Only the first call counts.
-    pub fn work_by(&self, start: impl Fn(Work) + Send + Sync + 'static) {
-        let _ = self.start.set(Box::new(start));
-    }
-
     pub fn named<'a>(&self, image: &'a MetadataImage, key: &TopicKey) -> Option<Named<'a>> {
         match key {
             TopicKey::Name(name) => self.by_name(image, name),
@@ -199,9 +198,8 @@ impl Views {
     }
 
     fn begin(&self, work: Work) {
-        if let Some(start) = self.start.get() {
-            start(work);
-        }
+        self.pending.lock().push(work);
+        self.notifier.notify();
     }
 }
 

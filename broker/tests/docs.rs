@@ -78,12 +78,12 @@ fn all_sources(root: &Path) -> String {
         "storage",
         "coordinator",
         "controller",
-        "config",
-        "metrics",
+        "libs",
         "replica",
         "broker",
         "cli",
-        "sim",
+        "testing",
+        "server",
         "compat-tests",
     ];
     for folder in crates {

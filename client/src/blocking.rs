@@ -196,6 +196,14 @@ impl Client {
         Ok(self.stream.write_all(&frame)?)
     }
 
+    /// Sends an encoded request and returns the response frame without its length. No other
+    /// request may be in flight.
+    pub fn exchange(&mut self, frame: &[u8]) -> Result<bytes::Bytes, CallError> {
+        self.keep_session()?;
+        self.stream.write_all(frame)?;
+        self.wait_for(Connection::frame)
+    }
+
     fn wait_for<T>(
         &mut self,
         mut answer: impl FnMut(&mut Connection) -> Result<Option<T>, ClientError>,

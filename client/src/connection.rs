@@ -141,7 +141,7 @@ impl Connection {
         }
     }
 
-    fn frame(&mut self) -> Result<Option<Bytes>, ClientError> {
+    pub(crate) fn frame(&mut self) -> Result<Option<Bytes>, ClientError> {
         let Some(length) = self.input.first_chunk::<4>() else {
             return Ok(None);
         };

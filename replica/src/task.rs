@@ -30,6 +30,13 @@ pub trait Executor {
 
     /// Sleeps for `duration`, to throttle a task. Returns false if the broker is shutting down.
     fn sleep(&self, duration: Duration) -> bool;
+
+    /// Blocks until `notifier` is notified or `deadline` has passed. Returns false, without
+    /// waiting, if the executor has no other thread that could notify.
+    fn wait(&self, notifier: &Notifier, deadline: Instant) -> bool {
+        notifier.wait_until(deadline);
+        true
+    }
 }
 
 /// Wakes the tasks that work on a queue. Each notification wakes one waiting thread, and a

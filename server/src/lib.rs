@@ -3,6 +3,8 @@
 //! [`node`] starts and stops a whole node: the broker ([`start`]) and the services around it.
 
 mod archive;
+pub mod executor;
+pub mod inter_broker;
 pub mod links;
 pub mod net;
 pub mod node;
@@ -10,6 +12,7 @@ mod peers;
 pub mod signals;
 pub mod start;
 pub mod systemd;
+pub mod tasks;
 
 pub use ottla_broker::logging;
 pub use ottla_http::{HttpError, REGISTRY_KEY};

@@ -10,22 +10,11 @@
 //! can be watched from outside. Stopping goes the other way round and ends with the clean-shutdown
 //! marker. Dropping a [`Running`] without `stop` leaves the directory as a crash would.
 
-mod audit;
-mod collector;
 mod company;
-mod couriers;
-mod crews;
 mod descriptors;
 mod directories;
 mod ending;
-mod followers;
-mod leaders;
 mod memory;
-mod secured;
-mod signing_keys;
-pub mod state;
-mod threads;
-mod views;
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -49,19 +38,20 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::executor::{RunningTasks, STOP_MAX};
+use crate::inter_broker::Connector;
 use crate::net::{self, Admission, BindError, Bound, Certificates};
 use crate::peers::Entry;
-use audit::AuditThreads;
-use collector::CollectorThread;
+use crate::tasks::audit::AuditWriter;
+use crate::tasks::{SERVER_TASKS, ServerContext, signing_keys};
 use company::Neighbours;
-use crews::{Crews, io_share};
 use descriptors::Descriptors;
 use directories::Directories;
 use ottla_broker::boot::{self, BootError, Environment};
 use ottla_broker::broker::Broker;
 use ottla_broker::controller_driver::Mailbox;
 use ottla_broker::services::Services;
-pub use secured::access;
+use ottla_broker::tasks::{TASKS, TaskContext};
 
 /// Maps of sealed segments.
 const MAPS_MAX: usize = 32_000;
@@ -71,16 +61,11 @@ const ALONE_MAX: usize = 8;
 const PUBLISH_STEP: Duration = Duration::from_millis(2);
 /// To serve what is open takes one part in so many of the time.
 const PUBLISH_PART: u32 = 20;
-/// So many threads flush each of several directories, if there are so many at all; as many read
-/// what is cold there.
-const SHARE_MIN: usize = 2;
 /// With several log directories: threads that bring parts of files into memory which are on their
 /// way to sockets, so that a disk that hangs does not keep all of them.
 const COLD_PARTS_MAX: usize = 256;
 /// With several log directories: a disk that keeps a write to memory for longer hangs.
 const HANG_PATIENCE: Duration = Duration::from_millis(500);
-/// How long the sockets may be watched by nobody.
-const WAKE_INTERVAL: Duration = Duration::from_millis(50);
 /// After a shutdown began, connections that do not end by themselves are cut off.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 
@@ -147,7 +132,7 @@ pub enum StartError {
 #[derive(Debug, thiserror::Error)]
 pub enum EndError {
     #[error(transparent)]
-    Controller(#[from] ControllerError),
+    Controller(Arc<ControllerError>),
     #[error("{0}")]
     LogDirs(String),
 }
@@ -159,16 +144,13 @@ pub struct Running {
     inter_broker_address: Option<SocketAddr>,
     shutdown: watch::Sender<bool>,
     /// Why the broker cannot go on.
-    failed: watch::Receiver<Option<Arc<EndError>>>,
+    failed: watch::Receiver<Option<String>>,
     accepting: Vec<JoinHandle<io::Result<()>>>,
-    crews: Crews,
+    tasks: RunningTasks,
     runtime: Option<Runtime>,
     readiness: Arc<Readiness>,
     mailbox: Arc<Mailbox>,
-    audit: Option<AuditThreads>,
-    _collector: Option<CollectorThread>,
-    _keys: signing_keys::KeyThreads,
-    _certificates: threads::Crew,
+    audit: Arc<AuditWriter>,
     /// The way to other nodes ends after the controller.
     _company: Option<Neighbours>,
     /// Declared last: the directories are unlocked when nothing can write to them any more.
@@ -255,40 +237,61 @@ impl Starting {
             company.as_ref().map(Neighbours::joining),
         )?;
         entry.serve(&broker);
-        let renewal = secured::renew(&broker, &self.certificates).map_err(StartError::Threads)?;
-        let audit = AuditThreads::start(&broker)?;
+        let audit = AuditWriter::open(&broker);
+        let audit = audit.map_err(|(path, error)| StartError::AuditFile(path, error))?;
         booted(&broker);
-        let failed = watch::channel(None);
+        let signing_keys = broker.logins.keys.values().map(signing_keys::Keeper::load);
+        let signing_keys = signing_keys.collect::<Result<_, _>>();
+        let signing_keys =
+            signing_keys.map_err(|(path, error)| StartError::SigningKeys(path, error))?;
+        let runtime =
+            data_runtime(workers(&broker), blocking(&broker)).map_err(StartError::Threads)?;
         let mailbox = Arc::clone(driver.mailbox());
         mailbox.publisher.hold();
-        let mut crews = Crews::start(&broker, driver, failed.0)?;
+        let context = ServerContext {
+            core: TaskContext {
+                broker: Arc::clone(&broker),
+                driver: Arc::new(driver.into()),
+                cores: cores(),
+            },
+            network: runtime.handle().clone(),
+            audit,
+            signing_keys,
+            failed: watch::Sender::new(None),
+        };
+        let mut tasks = RunningTasks::default();
+        tasks
+            .start(SERVER_TASKS, &context, true)
+            .map_err(StartError::Threads)?;
+        tasks
+            .start(TASKS, &context.core, true)
+            .map_err(StartError::Threads)?;
         let recovery = begin_recovery(&broker, &readiness)?;
-        crews.groups(&broker)?;
-        let _keys = signing_keys::KeyThreads::start(&broker)?;
-        let runtime = network(&broker, &mut crews)?;
         let shutdown = watch::Sender::new(false);
         let descriptors = Descriptors::of_process(&config, directories.budget.as_ref());
         let bound = (bound, &self.certificates);
         let accepting = listen(&runtime, &broker, bound, (&shutdown, descriptors));
         recover(&broker, recovery, &readiness);
         mailbox.publisher.release();
-        crews.after_recovery(&broker)?;
+        tasks
+            .start(TASKS, &context.core, false)
+            .map_err(StartError::Threads)?;
+        tasks
+            .start(SERVER_TASKS, &context, false)
+            .map_err(StartError::Threads)?;
         readiness.enter(Phase::Ready);
         Ok(Running {
-            audit,
-            _collector: CollectorThread::start(&broker).map_err(StartError::Threads)?,
+            audit: context.audit,
             broker,
             kafka,
             inter_broker_address,
             shutdown,
-            failed: failed.1,
+            failed: context.failed.subscribe(),
             accepting,
-            crews,
+            tasks,
             runtime: Some(runtime),
             readiness,
             mailbox,
-            _keys,
-            _certificates: renewal,
             _company: company,
             _directories: directories.locked,
         })
@@ -314,16 +317,19 @@ impl Running {
     /// is left.
     pub fn failure(&self) -> impl Future<Output = Arc<EndError>> + Send + 'static {
         let mut failed = self.failed.clone();
+        let mailbox = Arc::clone(&self.mailbox);
         async move {
-            match failed
+            let why = failed
                 .wait_for(Option::is_some)
                 .await
-                .map(|error| error.clone())
-            {
-                Ok(Some(error)) => error,
-                // Its thread is gone without a word.
-                _ => Arc::new(ControllerError::Stopped.into()),
-            }
+                .ok()
+                .and_then(|why| why.clone());
+            Arc::new(match mailbox.failure.get() {
+                Some(error) => EndError::Controller(Arc::clone(error)),
+                None => {
+                    EndError::LogDirs(why.unwrap_or_else(|| "the broker has stopped".to_owned()))
+                }
+            })
         }
     }
 
@@ -331,24 +337,23 @@ impl Running {
     /// of a clean shutdown.
     pub fn stop(mut self) -> Result<(), StopError> {
         self.readiness.enter(Phase::Stopping);
-        self.audit.iter().for_each(AuditThreads::drain);
+        self.audit.drain();
         if self.broker.config.has_company() {
             company::leave(&self.broker, &self.mailbox);
         }
         self.end_connections();
-        self.stop_crews();
+        self.stop_tasks();
         let broker = Arc::clone(&self.broker);
         let close_stores = move || {
             broker.coordinators.groups.close_state_store();
             broker.states.close();
         };
-        ending::close(&self.broker.replicas, close_stores, ending::STOP_MAX)
+        ending::close(&self.broker.replicas, close_stores, STOP_MAX)
     }
 
-    fn stop_crews(&mut self) {
-        // A round of compaction under way is given up: what it has swapped in stays.
+    fn stop_tasks(&mut self) {
         self.broker.states.stop();
-        self.crews.stop(self.broker.clock.now() + ending::STOP_MAX);
+        self.tasks.stop(self.broker.clock.now() + STOP_MAX);
     }
 
     fn end_connections(&mut self) {
@@ -378,8 +383,13 @@ impl Drop for Running {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_timeout(Duration::from_secs(1));
         }
-        self.stop_crews();
+        self.stop_tasks();
     }
+}
+
+/// The TLS configuration and the login for a connection to the inter-broker listener.
+pub fn access(broker: &Broker) -> ottla_client::blocking::Access {
+    Connector::of(broker).access()
 }
 
 /// The directories, and in company the cluster that they belong to.
@@ -462,7 +472,7 @@ fn open_in_parallel(recovery: &Recovery, threads: usize, clock: &dyn Clock) {
             if now >= next && recovery.publish() {
                 next = now + clock.now().saturating_duration_since(now) * PUBLISH_PART;
             }
-            threads::pause(PUBLISH_STEP, || false);
+            std::thread::sleep(PUBLISH_STEP);
         }
     });
 }
@@ -502,9 +512,7 @@ fn blocking(broker: &Broker) -> usize {
     if !broker.replicas.log_dirs.are_several() {
         return broker.config.io_threads.max(1);
     }
-    let share = io_share(broker);
-    broker.replicas.cold_reads.bound(share);
-    share * broker.replicas.flush.lines() + COLD_PARTS_MAX
+    COLD_PARTS_MAX
 }
 
 fn begin_recovery(
@@ -521,16 +529,6 @@ fn begin_recovery(
     )?;
     broker.replicas.check_disks();
     Ok(recovery)
-}
-
-/// The threads of the network, and what depends on them.
-fn network(broker: &Arc<Broker>, crews: &mut Crews) -> Result<Runtime, StartError> {
-    let runtime = data_runtime(workers(broker), blocking(broker)).map_err(StartError::Threads)?;
-    crews.serve_cold_reads(broker, &runtime)?;
-    leaders::serve(broker);
-    views::serve(broker);
-    crews.keep_awake(broker, &runtime)?;
-    Ok(runtime)
 }
 
 fn data_runtime(workers: usize, blocking: usize) -> io::Result<Runtime> {

@@ -3,5 +3,6 @@
 
 mod boot;
 mod client;
+mod docs;
 mod log_dirs;
 mod panics;

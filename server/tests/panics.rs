@@ -3,8 +3,12 @@
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
+use ottla_broker::tasks::{Kind, one};
 use ottla_config::LogFormat;
+use ottla_replica::task::{Executor, Task};
+use ottla_server::executor::TaskGroup;
 use rustix::process::{Resource, Rlimit, Signal, setrlimit};
 
 use ottla_broker::logging::{self, Output};
@@ -15,6 +19,15 @@ const TEST: &str = "panics::a_panic_ends_the_process_unless_it_belongs_to_one_cl
 
 fn injected() {
     panic!("injected");
+}
+
+struct Panicking;
+
+impl Task for Panicking {
+    fn run(&mut self, _: &dyn Executor) -> Option<Instant> {
+        injected();
+        None
+    }
 }
 
 fn run_case(case: &str) {
@@ -36,6 +49,10 @@ fn run_case(case: &str) {
     };
     match case {
         "thread" => on_thread("isr", injected),
+        "row of the task table" => {
+            let _group = TaskGroup::start("isr", Kind::Normal, one(Panicking)).unwrap();
+            std::thread::sleep(Duration::from_secs(30));
+        }
         "task" => drop(runtime.block_on(runtime.spawn(later()))),
         "blocking task" => drop(runtime.block_on(runtime.spawn_blocking(injected))),
         "thread after a request" => on_thread("net", || {
@@ -60,7 +77,13 @@ fn a_panic_ends_the_process_unless_it_belongs_to_one_client() {
     if let Ok(case) = std::env::var(CASE) {
         return run_case(&case);
     }
-    let fatal = ["thread", "task", "blocking task", "thread after a request"];
+    let fatal = [
+        "thread",
+        "row of the task table",
+        "task",
+        "blocking task",
+        "thread after a request",
+    ];
     for case in fatal.iter().chain(&["library", "request", "connection"]) {
         let mut child = Command::new(std::env::current_exe().unwrap());
         child.args(["--exact", TEST]).env(CASE, case);

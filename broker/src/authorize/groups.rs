@@ -11,7 +11,7 @@ use ottla_protocol::messages::offset_fetch_response::{
 use ottla_protocol::types::TopicId;
 use ottla_security::acl::{CLUSTER, ResourceType};
 
-use super::table::METADATA;
+use super::right::METADATA;
 use super::{Asker, Right, Verdict, each, take_refused};
 use crate::handlers::groups::find_coordinator::{BATCHED_FROM, GROUP, TRANSACTION};
 use crate::handlers::groups::{offset_commit, offset_fetch};

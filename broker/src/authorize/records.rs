@@ -11,7 +11,7 @@ use ottla_state::Refusal;
 use ottla_state::cluster::Resource;
 use ottla_state::question::{self, Ask, Question, Work};
 
-use super::table::{FETCH, PAST, PRODUCE, STATES};
+use super::right::{FETCH, PAST, PRODUCE, STATES};
 use super::{Asker, Right, Verdict, each, take_refused};
 use crate::fetch_session::Plan;
 use crate::observe::leaders;

@@ -4,13 +4,8 @@
 use ottla_protocol::messages;
 use ottla_security::acl::{CLUSTER, Operation, ResourceType};
 
+use super::right::rights;
 use super::{Asker, Guarded, Right, Verdict, cluster, groups, records, topics, transactions};
-
-macro_rules! rights {
-    ($($operation:ident $resource:ident),*) => {
-        [$(Right(Operation::$operation, ResourceType::$resource)),*]
-    };
-}
 
 macro_rules! table {
     ($($request:ident [$($rights:tt)*] $guard:expr;)*) => {$(
@@ -47,16 +42,6 @@ macro_rules! whole {
 fn anybody<R, T>(_: &Asker, _: [Right; 0], _: &mut R) -> Verdict<T> {
     Verdict::Pass
 }
-
-pub(crate) const PRODUCE: [Right; 3] =
-    rights![Write Topic, Write TransactionalId, ClusterAction Cluster];
-pub(crate) const FETCH: [Right; 2] = rights![Read Topic, ClusterAction Cluster];
-pub(crate) const METADATA: [Right; 4] =
-    rights![Describe Topic, Create Topic, Create Cluster, Describe Cluster];
-/// Our own questions in tagged fields of ListOffsets.
-pub(super) const STATES: [Right; 3] = rights![Describe Topic, Read Topic, Alter Topic];
-pub(super) const PAST: [Right; 3] =
-    rights![DescribeConfigs Topic, DescribeConfigs Group, DescribeConfigs Cluster];
 
 table! {
     ListOffsetsRequest [Describe Topic, ClusterAction Cluster] records::list_offsets;

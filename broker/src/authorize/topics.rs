@@ -13,7 +13,7 @@ use ottla_protocol::types::TopicId;
 use ottla_replica::metadata::TopicKey;
 use ottla_security::acl::{CLUSTER, ResourceType};
 
-use super::table::METADATA;
+use super::right::METADATA;
 use super::{Asker, Right, Verdict, take_refused};
 use crate::handlers::wire::wire_name;
 

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 
 use super::groups::GroupRuntime;
 use super::runtime::{Coordinator, CoordinatorRuntime, Entry, LogWriter, Operation, Record, Shard};
-use crate::couriers::Couriers;
+use crate::inter_broker::InterBroker;
 use crate::producer_ids::ProducerIds;
 use markers::{MarkerResponse, PendingMarkers};
 
@@ -38,7 +38,7 @@ type TransactionShard = Shard<TransactionService>;
 pub struct TransactionService {
     pub node_id: BrokerId,
     pub producer_ids: Arc<ProducerIds>,
-    pub couriers: Arc<Couriers>,
+    pub inter_broker: Arc<InterBroker>,
     /// Markers for `__consumer_offsets` are written through the group coordinator.
     pub groups: Arc<GroupRuntime>,
 }

@@ -179,6 +179,29 @@ fn describe(event: Event, before: &PartitionImage, after: &PartitionImage) -> St
     }
 }
 
+/// Counts how the replicas in sync change, of the partitions that this broker leads in `next`.
+pub(crate) fn count_isr_changes(
+    metrics: &ottla_metrics::Metrics,
+    node_id: ottla_protocol::BrokerId,
+    last: &MetadataImage,
+    next: &MetadataImage,
+    delta: &MetadataDelta,
+) {
+    for (id, indexes) in &delta.partitions_changed {
+        let Some((last, next)) = last.topics.by_id(*id).zip(next.topics.by_id(*id)) else {
+            continue;
+        };
+        let pairs = indexes
+            .iter()
+            .filter_map(|index| last.partition(*index).zip(next.partition(*index)));
+        for (last, next) in pairs.filter(|(_, next)| next.leader == node_id) {
+            let shrank = last.isr.iter().any(|id| !next.isr.contains(id));
+            let grew = next.isr.iter().any(|id| !last.isr.contains(id));
+            metrics.isr_changed(shrank, grew);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use ottla_controller::record::PartitionEpoch;

@@ -15,7 +15,6 @@ use ottla_security::{Identity, Principal};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use crate::broker::Broker;
 use crate::known_clients;
 
 /// So much is kept of a text that a client has chosen.
@@ -53,12 +52,6 @@ impl ClientMetric {
     pub(crate) fn size_bytes(&self) -> usize {
         size_of::<ClientMetric>() + self.name.len()
     }
-}
-
-/// The open connections of this broker, the oldest first.
-pub fn clients(broker: &Broker) -> Vec<ClientReport> {
-    let open = broker.clients.all();
-    open.iter().map(|client| client.report()).collect()
 }
 
 /// The list of open connections.
@@ -117,6 +110,11 @@ impl Clients {
             *counts.entry((name.into(), version.into())).or_default() += same.len();
         }
         counts
+    }
+
+    /// The open connections of this broker, the oldest first.
+    pub fn reports(&self) -> Vec<ClientReport> {
+        self.all().iter().map(|client| client.report()).collect()
     }
 
     fn all(&self) -> Vec<Arc<Client>> {

@@ -5,7 +5,7 @@
 //! requests would tell the age of a record only by fetching its whole batch.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
+use std::sync::mpsc;
 
 use bytes::Bytes;
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
@@ -13,39 +13,19 @@ use ottla_protocol::private_tags::LAG_TAG;
 use ottla_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use super::unread::{BatchTimes, Unread};
+use super::unread::Unread;
 use crate::broker::Broker;
+use crate::inter_broker::Channel;
 
-/// The first version of ListOffsets with tagged fields.
-pub const VERSION: i16 = 6;
 /// Of one question.
 const POSITIONS_MAX: usize = 1000;
 /// Enough for so many positions with the longest names.
 const QUESTION_BYTES_MAX: usize = POSITIONS_MAX * 320;
 
 /// Topic, partition, and the offset that is committed there.
-pub type Position = (String, i32, i64);
+pub(crate) type Position = (String, i32, i64);
 /// A position whose leader did not answer is missing.
-pub type Answers = BTreeMap<Position, Unread>;
-type Ask = dyn Fn(BTreeMap<BrokerId, Vec<Question>>) -> Answers + Send + Sync;
-
-#[derive(Default)]
-pub struct Leaders {
-    /// The way to other brokers, where there is a network.
-    ask: OnceLock<Box<Ask>>,
-    /// Of the partitions that this one leads.
-    pub(super) batch_times: BatchTimes,
-}
-
-impl Leaders {
-    pub fn reach_by(
-        &self,
-        ask: impl Fn(BTreeMap<BrokerId, Vec<Question>>) -> Answers + Send + Sync + 'static,
-    ) {
-        let _ = self.ask.set(Box::new(ask));
-    }
-}
-
+pub(crate) type Answers = BTreeMap<Position, Unread>;
 /// What is unread at each position. Waits for disks and for other brokers.
 pub(super) fn unread(broker: &Broker, positions: BTreeSet<Position>) -> Answers {
     let image = broker.metadata.image();
@@ -61,14 +41,27 @@ pub(super) fn unread(broker: &Broker, positions: BTreeSet<Position>) -> Answers 
     }
     by_leader.remove(&BrokerId::NONE);
     let own = by_leader.remove(&broker.node_id).unwrap_or_default();
-    let question = |positions: &[Position]| Question {
-        positions: positions.to_vec(),
-    };
-    let questions = by_leader
-        .iter()
-        .map(|(leader, all)| (*leader, all.chunks(POSITIONS_MAX).map(question).collect()));
-    let ask = broker.leaders.ask.get();
-    let mut answers = ask.map(|ask| ask(questions.collect())).unwrap_or_default();
+    let deadline = broker.clock.now() + Channel::Lag.timeout();
+    let (sender, responses) = mpsc::channel();
+    for (leader, positions) in by_leader {
+        for positions in positions.chunks(POSITIONS_MAX) {
+            let question = Question {
+                positions: positions.to_vec(),
+            };
+            let sender = sender.clone();
+            broker
+                .inter_broker
+                .send(leader, Channel::Lag, &question.request(), move |response| {
+                    if let Ok(response) = response {
+                        // The scrape does not wait for a response that comes after the deadline.
+                        let _ = sender.send(question.answered(&response));
+                    }
+                });
+        }
+    }
+    drop(sender);
+    let next = || responses.recv_timeout(deadline - broker.clock.now()).ok();
+    let mut answers: Answers = std::iter::from_fn(next).flatten().collect();
     for position in own {
         answers.extend(here(broker, &position).map(|unread| (position, unread)));
     }
@@ -77,20 +70,25 @@ pub(super) fn unread(broker: &Broker, positions: BTreeSet<Position>) -> Answers 
 
 fn here(broker: &Broker, (topic, index, committed): &Position) -> Option<Unread> {
     let partition = broker.replicas.partitions.get(topic, *index)?;
-    Unread::of(broker, &partition, *committed)
+    Unread::of(
+        &partition,
+        *committed,
+        &broker.batch_times,
+        broker.clock.now(),
+    )
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct Question {
+pub(crate) struct Question {
     positions: Vec<Position>,
 }
 
 impl Question {
-    pub fn request(&self) -> ListOffsetsRequest {
+    pub(crate) fn request(&self) -> ListOffsetsRequest {
         ListOffsetsRequest::default().with_unknown_tagged_field(LAG_TAG, json(self))
     }
 
-    pub fn answered(self, response: &ListOffsetsResponse) -> Answers {
+    pub(crate) fn answered(self, response: &ListOffsetsResponse) -> Answers {
         let told = response.unknown_tagged_fields.get(&LAG_TAG);
         let told = told.and_then(|json| serde_json::from_slice::<Vec<Option<Unread>>>(json).ok());
         let pairs = self.positions.into_iter().zip(told.unwrap_or_default());

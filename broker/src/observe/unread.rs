@@ -15,8 +15,6 @@ use ottla_replica::partition::{Isolation, Partition, PartitionRead, ReadFrom, Re
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::broker::Broker;
-
 /// Batches without records (markers, or compacted away) that are passed over.
 const EMPTY_BATCHES_MAX: usize = 16;
 
@@ -28,20 +26,24 @@ const TIMES_MAX: usize = 100_000;
 
 /// What lies behind a committed offset.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub struct Unread {
+pub(crate) struct Unread {
     pub(super) lag: i64,
     written_ms: Option<i64>,
 }
 
 impl Unread {
     /// `None`: the partition is offline or not led here.
-    pub(super) fn of(broker: &Broker, partition: &Partition, committed: i64) -> Option<Unread> {
+    pub(super) fn of(
+        partition: &Partition,
+        committed: i64,
+        times: &BatchTimes,
+        now: Instant,
+    ) -> Option<Unread> {
         let marks = partition.marks_at(LeaderEpoch::NONE).ok()?;
         let (start, end) = (marks.log_start_offset.0, marks.high_watermark.0);
         let mut written_ms = None;
         let has_record = |from| {
-            let times = &broker.leaders.batch_times;
-            let first = times.first(partition, Offset(from), broker.clock.now());
+            let first = times.first(partition, Offset(from), now);
             if let First::At(time @ 0..) = first {
                 written_ms = Some(time);
             }
@@ -106,7 +108,7 @@ enum First {
 /// The times of batches at which groups stood lately. Without them, a group that stands still in
 /// 10,000 partitions would have every scrape open as many files, and close those of producers.
 #[derive(Default)]
-pub(super) struct BatchTimes(Mutex<Known>);
+pub(crate) struct BatchTimes(Mutex<Known>);
 
 #[derive(Default)]
 struct Known {

@@ -13,8 +13,7 @@ use ottla_state_engine::partition::Index;
 use ottla_storage::image::{Change, ImageError, ImageHome, ImageStore};
 use parking_lot::{Mutex, RwLock};
 
-use super::at_desk;
-use crate::broker::Broker;
+use super::{States, at_desk};
 
 pub(super) const AFTER_FAILURE: Duration = Duration::from_secs(60);
 /// The image whose keys are the names of the others: a topic may go while the broker is down.
@@ -64,7 +63,12 @@ impl Indexes {
     }
 
     /// One turn of each of these; all others go.
-    pub(super) fn follow(&self, broker: &Broker, wanted: &[Wanted]) -> Result<(), Refusal> {
+    pub(super) fn follow(
+        &self,
+        states: &States,
+        wanted: &[Wanted],
+        watch: super::Watch<'_>,
+    ) -> Result<(), Refusal> {
         let Some(home) = &self.home else {
             return Ok(());
         };
@@ -78,13 +82,11 @@ impl Indexes {
             self.open_only(&**store, &wanted)?;
         }
         let mut resting = self.resting.lock();
-        resting.retain(|_, until| *until > broker.clock.now());
+        resting.retain(|_, until| *until > states.clock.now());
         wanted.retain(|name, _| !resting.contains_key(name));
         for (name, (partition, count)) in wanted {
             let turn = |index: &Index| {
-                at_desk(broker, partition, &|_| true, |desk| {
-                    index.follow(desk, *count)
-                })
+                at_desk(states, partition, watch, |desk| index.follow(desk, *count))
             };
             match self.with(partition, turn) {
                 Some(Err(Refusal::NoShortcut)) => {
@@ -95,7 +97,7 @@ impl Indexes {
                 Some(Err(error @ Refusal::BadIndex(_))) => return Err(error),
                 Some(Err(error @ Refusal::Failed(_))) => {
                     tracing::warn!(?partition, %error, "the index of keys falls behind");
-                    resting.insert(name, broker.clock.now() + AFTER_FAILURE);
+                    resting.insert(name, states.clock.now() + AFTER_FAILURE);
                 }
                 Some(_) | None => {}
             }

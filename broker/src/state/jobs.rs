@@ -4,30 +4,26 @@
 //! Lanes keep short questions from waiting behind long ones. Within a lane jobs take turns, a
 //! question each. Deliberately absent: threads.
 
+use ottla_replica::task::{Executor, Notifier};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_replica::purgatory::Waiter;
 use ottla_state::Refusal;
-use ottla_state::question::{self, Answer, Ask, Edge, Question, Request, Want, Work};
+use ottla_state::question::{self, Answer, Ask, Edge, Question, Want, Work};
 use parking_lot::Mutex;
 use rand::Rng;
 
-use super::{by_index, by_log, not_now};
-use crate::broker::Broker;
-use crate::context::RequestContext;
-use crate::reply::{Parked, Reply};
+use super::{States, by_index, by_log, not_now};
 
-const WAIT_MAX: Duration = Duration::from_millis(500);
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 const JOBS_MAX: usize = 256;
 /// Of all answers that are not fetched yet; a client takes no more in one.
 const HELD_BYTES_MAX: usize = 250 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lane {
+pub(crate) enum Lane {
     /// Every question begins here.
     Quick,
     /// Reads a log, and holds little.
@@ -41,7 +37,7 @@ pub enum Lane {
 }
 
 impl Lane {
-    pub const ALL: [Lane; 5] = [
+    pub(crate) const ALL: [Lane; 5] = [
         Lane::Quick,
         Lane::Search,
         Lane::Pass,
@@ -64,12 +60,15 @@ impl Lane {
     }
 }
 
-type Ring = Box<dyn Fn(Lane) + Send + Sync>;
-
 #[derive(Default)]
-pub struct Jobs {
+pub(crate) struct Jobs {
     inner: Mutex<Inner>,
-    on_work: OnceLock<Ring>,
+    /// They wake the threads of each lane.
+    pub(super) lanes: [Arc<Notifier>; Lane::ALL.len()],
+    /// Wakes the thread that makes passes while no records are appended.
+    pub(super) spare: Arc<Notifier>,
+    /// Wakes the snapshot task, which also removes abandoned jobs.
+    pub(super) reaper: Arc<Notifier>,
 }
 
 #[derive(Default)]
@@ -147,13 +146,16 @@ impl Inner {
 }
 
 impl Jobs {
-    /// `ring` is called when a lane has work for [`Jobs::run_one`]; it must not block.
-    pub fn on_work(&self, ring: impl Fn(Lane) + Send + Sync + 'static) {
-        let _ = self.on_work.set(Box::new(ring));
+    fn notify(&self, lane: Lane) {
+        self.lanes[lane as usize].notify();
+        self.reaper.notify();
+        if lane == Lane::Pass {
+            self.spare.notify();
+        }
     }
 
     /// Those that wait or run.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.inner.lock().by_ticket.len()
     }
 
@@ -165,12 +167,16 @@ impl Jobs {
     }
 
     /// The ticket of the job; `waiter` fires when it is done.
-    pub fn enter(&self, broker: &Broker, work: Work, waiter: Arc<Waiter>) -> Result<u64, Refusal> {
-        let ring = self
-            .on_work
-            .get()
-            .ok_or_else(|| not_now("the broker is starting"))?;
-        let asked_at = broker.clock.now();
+    pub(crate) fn enter(
+        &self,
+        states: &States,
+        work: Work,
+        waiter: Arc<Waiter>,
+    ) -> Result<u64, Refusal> {
+        if states.is_starting() {
+            return Err(not_now("the broker is starting"));
+        }
+        let asked_at = states.clock.now();
         self.forget_abandoned(asked_at);
         let questions = match work {
             Work::New(questions) => questions,
@@ -181,7 +187,7 @@ impl Jobs {
                 return Ok(ticket);
             }
         };
-        let ticket = broker.rng.lock().random();
+        let ticket = states.rng.lock().random();
         let mut inner = self.inner.lock();
         if inner.by_ticket.len() >= JOBS_MAX {
             return Err(not_now(format!(
@@ -201,12 +207,12 @@ impl Jobs {
             inner.push(ticket, Lane::Quick, question);
         }
         drop(inner);
-        ring(Lane::Quick);
+        self.notify(Lane::Quick);
         Ok(ticket)
     }
 
     /// Answers are given once.
-    pub fn look(&self, ticket: u64) -> question::Reply {
+    pub(crate) fn look(&self, ticket: u64) -> question::Reply {
         let mut inner = self.inner.lock();
         if let Some(job) = inner.by_ticket.get(&ticket).filter(|job| !job.is_done()) {
             return question::Reply::Working {
@@ -221,7 +227,7 @@ impl Jobs {
     }
 
     /// False when the lane is empty.
-    pub fn run_one(&self, broker: &Broker, lane: Lane) -> bool {
+    pub(crate) fn run_one(&self, states: &States, lane: Lane, executor: &dyn Executor) -> bool {
         let Some((ticket, (at, question))) = self.inner.lock().pop(lane) else {
             return false;
         };
@@ -231,12 +237,12 @@ impl Jobs {
                 return false;
             };
             job.progress[at] = job.progress[at].max(question.ask.thousandths(offset));
-            job.is_wanted(broker.clock.now())
+            job.is_wanted(states.clock.now()) && !executor.is_stopping()
         };
         let slower = Lane::of(&question.ask);
         let work = || match lane == slower {
-            true => Some(by_log(broker, &question, &watch)),
-            false => by_index(broker, &question, &watch),
+            true => Some(by_log(states, &question, &watch, Some(executor))),
+            false => by_index(states, &question, &watch),
         };
         let defect = || {
             Some(Err(Refusal::Failed(
@@ -247,66 +253,9 @@ impl Jobs {
             Some(answer) => self.inner.lock().finish(ticket, at, answer),
             None => {
                 self.inner.lock().push(ticket, slower, (at, question));
-                self.on_work.get().inspect(|ring| ring(slower));
+                self.notify(slower);
             }
         }
         true
-    }
-}
-
-/// `None`: it is an ordinary ListOffsets.
-pub(crate) fn handle(
-    ctx: &RequestContext<'_>,
-    request: &ListOffsetsRequest,
-) -> Option<Reply<ListOffsetsResponse>> {
-    let parked = Request::from_wire(request)?.and_then(|Request { work, wait_ms }| {
-        let waiter = Waiter::new(ctx.signal);
-        Ok(Await {
-            ticket: ctx
-                .broker
-                .states
-                .jobs
-                .enter(ctx.broker, work, Arc::clone(&waiter))?,
-            broker: Arc::clone(ctx.broker),
-            deadline: ctx.now + Duration::from_millis(wait_ms.into()).min(WAIT_MAX),
-            waiter,
-        })
-    });
-    Some(match parked {
-        Ok(mut parked) => match parked.resume(ctx.now) {
-            Some(response) => Reply::Now(response),
-            None => Reply::Parked(Box::new(parked)),
-        },
-        Err(refusal) => Reply::Now(question::Reply::Refused(refusal).to_wire()),
-    })
-}
-
-struct Await {
-    broker: Arc<Broker>,
-    ticket: u64,
-    waiter: Arc<Waiter>,
-    deadline: Instant,
-}
-
-impl Parked<ListOffsetsResponse> for Await {
-    fn waiter(&self) -> &Arc<Waiter> {
-        &self.waiter
-    }
-
-    fn deadline(&self) -> Option<Instant> {
-        Some(self.deadline)
-    }
-
-    /// One answer of this size at a time, for a client that does not read them.
-    fn holds_back(&self) -> bool {
-        true
-    }
-
-    fn resume(&mut self, now: Instant) -> Option<ListOffsetsResponse> {
-        self.waiter.rearm();
-        match self.broker.states.jobs.look(self.ticket) {
-            question::Reply::Working { .. } if now < self.deadline => None,
-            reply => Some(reply.to_wire()),
-        }
     }
 }

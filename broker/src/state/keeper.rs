@@ -1,6 +1,7 @@
 //! What topics are configured to have: indexes of keys that follow their logs, and snapshots by
 //! schedule. On followers too, so that a new leader has both.
 
+use ottla_replica::task::{Executor, Notifier, Task};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,9 +11,8 @@ use ottla_protocol::types::TopicId;
 use ottla_state::Refusal;
 use ottla_state_engine::partition::Desk;
 
-use super::at_desk;
 use super::indexes::{AFTER_FAILURE, Wanted};
-use crate::broker::Broker;
+use super::{States, at_desk};
 
 /// How often it is looked for snapshots that are due, and for jobs that nobody waits for.
 const LOOK: Duration = Duration::from_secs(1);
@@ -30,13 +30,13 @@ struct Chosen {
 
 impl Chosen {
     /// True when they were found again.
-    fn refresh(&mut self, broker: &Broker, wants: fn(&TopicConfig) -> bool) -> bool {
-        let applied = broker.metadata.applied();
+    fn refresh(&mut self, states: &States, wants: fn(&TopicConfig) -> bool) -> bool {
+        let applied = states.metadata.applied();
         if self.seen.replace(applied) == Some(applied) {
             return false;
         }
         self.partitions.clear();
-        for topic in broker.replicas.partitions.topics() {
+        for topic in states.partitions.topics() {
             let hosted = topic
                 .partitions
                 .iter()
@@ -49,60 +49,108 @@ impl Chosen {
     }
 }
 
-#[derive(Default)]
-pub struct IndexKeeper {
+pub(crate) struct IndexKeeper {
+    states: Arc<States>,
+    notifier: Arc<Notifier>,
     chosen: Chosen,
     /// After a failure; new metadata does not end the rest.
     rests_until: Option<Instant>,
 }
 
+impl Task for IndexKeeper {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        let delay = self.update(executor);
+        Some(executor.now() + delay)
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(Arc::clone(&self.notifier))
+    }
+}
+
 impl IndexKeeper {
+    pub(crate) fn new(states: Arc<States>) -> IndexKeeper {
+        let notifier = Arc::<Notifier>::default();
+        states.metadata.subscribe(Arc::clone(&notifier));
+        IndexKeeper {
+            states,
+            notifier,
+            chosen: Chosen::default(),
+            rests_until: None,
+        }
+    }
+
     /// Answers how long to wait for the next turn.
-    pub fn run(&mut self, broker: &Broker) -> Duration {
-        let (indexes, now) = (&broker.states.indexes, broker.clock.now());
+    pub(super) fn update(&mut self, executor: &dyn Executor) -> Duration {
+        let states = &*self.states;
+        let watch = |_| !executor.is_stopping();
+        let (indexes, now) = (&states.indexes, states.clock.now());
         if let Some(until) = self.rests_until.filter(|until| *until > now) {
             return until - now;
         }
-        let is_news = self.chosen.refresh(broker, |topic| topic.state_index);
+        let is_news = self.chosen.refresh(states, |topic| topic.state_index);
         if self.chosen.partitions.is_empty() {
             if is_news {
                 indexes.destroy();
             }
             return EXPIRY_TURN;
         }
-        let Err(error) = indexes.follow(broker, &self.chosen.partitions) else {
+        let Err(error) = indexes.follow(states, &self.chosen.partitions, &watch) else {
             return INDEX_TURN;
         };
         tracing::warn!(%error, "keys are looked for in the logs until their indexes are made anew");
         indexes.destroy();
-        self.rests_until = Some(broker.clock.now() + AFTER_FAILURE);
+        self.rests_until = Some(states.clock.now() + AFTER_FAILURE);
         AFTER_FAILURE
     }
 }
 
-#[derive(Default)]
-pub struct SnapshotKeeper {
+pub(crate) struct SnapshotKeeper {
+    states: Arc<States>,
     chosen: Chosen,
     /// When each partition last had its turn.
     turns_ms: BTreeMap<(TopicId, i32), i64>,
     expired_at: Option<Instant>,
 }
 
+impl Task for SnapshotKeeper {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        let delay = self.update(executor);
+        Some(executor.now() + delay)
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(Arc::clone(&self.states.jobs.reaper))
+    }
+}
+
 impl SnapshotKeeper {
+    pub(crate) fn new(states: Arc<States>) -> SnapshotKeeper {
+        states.metadata.subscribe(Arc::clone(&states.jobs.reaper));
+        SnapshotKeeper {
+            states,
+            chosen: Chosen::default(),
+            turns_ms: BTreeMap::new(),
+            expired_at: None,
+        }
+    }
+
     /// Answers how long to wait for the next turn.
-    pub fn run(&mut self, broker: &Broker) -> Duration {
-        let now = broker.clock.now();
-        broker.states.jobs.forget_abandoned(now);
+    pub(super) fn update(&mut self, executor: &dyn Executor) -> Duration {
+        let states = &*self.states;
+        let watch = |_| !executor.is_stopping();
+        let now = states.clock.now();
+        states.jobs.forget_abandoned(now);
         if self
             .chosen
-            .refresh(broker, |topic| topic.state_snapshot_interval_ms > 0)
+            .refresh(states, |topic| topic.state_snapshot_interval_ms > 0)
         {
             let chosen = self.chosen.partitions.iter();
             let ids: BTreeSet<_> = chosen.map(|(one, _)| (one.topic_id, one.index)).collect();
             self.turns_ms.retain(|id, _| ids.contains(id));
         }
         for (partition, count) in &self.chosen.partitions {
-            let now_ms = broker.clock.wall_ms();
+            let now_ms = states.clock.wall_ms();
             let due_ms = now_ms.saturating_sub(partition.config().state_snapshot_interval_ms);
             let turn_ms = self
                 .turns_ms
@@ -111,7 +159,7 @@ impl SnapshotKeeper {
             if *turn_ms > due_ms {
                 continue;
             }
-            match at_desk(broker, partition, &|_| true, |desk| {
+            match at_desk(states, partition, &watch, |desk| {
                 take_if_due(desk, due_ms, *count)
             }) {
                 Ok(recent_ms) => *turn_ms = recent_ms.unwrap_or(now_ms),
@@ -124,9 +172,9 @@ impl SnapshotKeeper {
         }
         if now >= *self.expired_at.get_or_insert(now) + EXPIRY_TURN {
             self.expired_at = Some(now);
-            expire_all(broker);
+            expire_all(states);
         }
-        match self.chosen.partitions.is_empty() && broker.states.jobs.count() == 0 {
+        match self.chosen.partitions.is_empty() && states.jobs.count() == 0 {
             true => EXPIRY_TURN,
             false => LOOK,
         }
@@ -141,12 +189,12 @@ fn take_if_due(desk: &Desk<'_>, due_ms: i64, partition_count: i32) -> Result<Opt
     }
 }
 
-fn expire_all(broker: &Broker) {
-    broker.states.snapshots.close_all();
-    for partition in broker.replicas.partitions.all() {
+fn expire_all(states: &States) {
+    states.snapshots.close_all();
+    for partition in states.partitions.all() {
         let expire = |desk: &Desk<'_>| desk.snapshots.expire(desk.replica, desk.expiry);
         if !partition.is_offline()
-            && let Err(error @ Refusal::Failed(_)) = at_desk(broker, &partition, &|_| true, expire)
+            && let Err(error @ Refusal::Failed(_)) = at_desk(states, &partition, &|_| true, expire)
         {
             tracing::warn!(?partition, %error, "old snapshots of the state were not removed");
         }

@@ -17,14 +17,13 @@ use ottla_storage::disk::{Disk, RecordData};
 use ottla_storage::layout::partition_dir;
 use ottla_storage::log::ReadError;
 
-use super::not_now;
-use crate::broker::Broker;
+use super::{States, not_now};
 
 /// Hears which offset the work has reached; false ends it.
 pub(crate) type Watch<'a> = &'a dyn Fn(i64) -> bool;
 
 pub(super) struct Hosted<'a> {
-    pub(super) broker: &'a Broker,
+    pub(super) states: &'a States,
     pub(super) partition: &'a Partition,
     pub(super) watch: Watch<'a>,
     /// Keeps its map for the next read.
@@ -45,7 +44,7 @@ impl Source for Hosted<'_> {
             last_fetched_epoch: LeaderEpoch::NONE,
         };
         if let Some((start, at_ms)) = self.pinned.get()
-            && at_ms.abs_diff(self.broker.clock.wall_ms()) > 1_000
+            && at_ms.abs_diff(self.states.clock.wall_ms()) > 1_000
         {
             self.pin(start.0);
         }
@@ -73,21 +72,21 @@ impl Source for Hosted<'_> {
     }
 
     fn reached(&self, offset: i64) -> Result<(), Refusal> {
-        self.courtesy.let_others_run(&*self.broker.clock);
-        match !self.broker.states.is_stopping() && (self.watch)(offset) {
+        self.courtesy.let_others_run(&*self.states.clock);
+        match (self.watch)(offset) {
             true => Ok(()),
             false => Err(not_now("the broker has ended the work")),
         }
     }
 
     fn record_limits(&self) -> RecordLimits {
-        self.broker.live_config().record_limits
+        self.states.live_config.get().record_limits
     }
 
     fn damaged(&self, why: String) -> Refusal {
         Refusal::Failed(format!(
             "the log on broker {} cannot be read: {why}",
-            self.broker.node_id
+            self.states.node_id
         ))
     }
 }
@@ -102,11 +101,11 @@ impl Replica for Hosted<'_> {
         let marks = self.partition.marks().map_err(refusal)?;
         let history = self
             .partition
-            .history(self.broker.clock.wall_ms())
+            .history(self.states.clock.wall_ms())
             .map_err(refusal)?;
         let kept = self.partition.kept(history.now_ms).map_err(refusal)?;
         let is_mirror = marks.leader_epoch.is_of_mirror();
-        let links = self.broker.links.as_ref().filter(|_| is_mirror);
+        let links = self.states.links.as_ref().filter(|_| is_mirror);
         let config = self.partition.config();
         Ok(Bounds {
             log_start: marks.log_start_offset.0,
@@ -125,10 +124,10 @@ impl Replica for Hosted<'_> {
             counted_ms: links
                 .and_then(|links| links.counted_ms(&self.partition.topic, self.partition.index)),
             // After `counted_ms`, which may count a partition that was just added.
-            partition_count: (self.broker.metadata.image().topics)
+            partition_count: (self.states.metadata.image().topics)
                 .by_id(self.partition.topic_id)
                 .map_or(0, |topic| topic.partitions.len()),
-            cuts_by_stamps: Level::of(&self.broker.metadata.image()) >= Level::HISTORY,
+            cuts_by_stamps: Level::of(&self.states.metadata.image()) >= Level::HISTORY,
             with_expired: Some(Kept {
                 readable_from: kept.readable_from.0,
                 window_offset: kept.oldest.cut.max(kept.oldest.below).0,
@@ -136,7 +135,7 @@ impl Replica for Hosted<'_> {
                 exact_from: kept.exact_from.0,
             }),
             keeps_expired: config.cleanup_policy.delete && config.state_window_ms > 0,
-            has_archive: self.broker.states.archive.is_some(),
+            has_archive: self.states.archive.is_some(),
         })
     }
 
@@ -170,7 +169,7 @@ impl Replica for Hosted<'_> {
     }
 
     fn pin(&self, start: i64) {
-        let now_ms = self.broker.clock.wall_ms();
+        let now_ms = self.states.clock.wall_ms();
         self.pinned.set(Some((Offset(start), now_ms)));
         // A partition that is gone refuses the next read.
         let _ = self.partition.pin(Offset(start), now_ms);

@@ -14,12 +14,27 @@ use crate::handlers::testing::TestBroker;
 
 const TOPIC: i8 = 2;
 
+struct At(std::time::Instant);
+
+impl Executor for At {
+    fn now(&self) -> std::time::Instant {
+        self.0
+    }
+
+    fn is_stopping(&self) -> bool {
+        false
+    }
+
+    fn sleep(&self, _: Duration) -> bool {
+        true
+    }
+}
+
 fn broker() -> TestBroker {
     let test = TestBroker::new();
     test.create_topic("t", 1);
     test.append("t", 0, &[b"a", b"b", b"c"]);
     test.sync("t", 0);
-    test.broker.states.jobs.on_work(drop);
     test
 }
 
@@ -58,7 +73,12 @@ fn begin(test: &TestBroker, questions: Vec<Question>) -> u64 {
 /// How many questions there were, up to `most`.
 fn run(test: &TestBroker, lane: Lane, most: usize) -> usize {
     (0..most)
-        .take_while(|_| test.broker.states.jobs.run_one(&test.broker, lane))
+        .take_while(|_| {
+            test.broker
+                .states
+                .jobs
+                .run_one(&test.broker.states, lane, &At(test.now))
+        })
         .count()
 }
 
@@ -104,7 +124,7 @@ fn the_queue_has_an_end_and_work_that_nobody_asks_after_is_not_done() {
         Reply::Refused(Refusal::NotNow(_))
     ));
     assert!(matches!(
-        by_log(&test.broker, &one()[0], &|_| false),
+        by_log(&test.broker.states, &one()[0], &|_| false, None),
         Err(Refusal::NotNow(_))
     ));
 }
@@ -112,14 +132,16 @@ fn the_queue_has_an_end_and_work_that_nobody_asks_after_is_not_done() {
 #[test]
 fn index_and_snapshots_come_and_go_with_the_configuration() {
     let test = &broker();
-    let (mut indexes, mut snapshots) = (IndexKeeper::default(), SnapshotKeeper::default());
+    let mut indexes = IndexKeeper::new(Arc::clone(&test.broker.states));
+    let mut snapshots = SnapshotKeeper::new(Arc::clone(&test.broker.states));
     let mut after = |key: &str, value: &str| {
         test.set_config(TOPIC, "t", key, value);
         for _ in 0..2 {
-            indexes.run(&test.broker);
-            snapshots.run(&test.broker);
+            indexes.update(&At(test.now));
+            snapshots.update(&At(test.now));
         }
-        [Via::Index, Via::Snapshot].map(|via| answer(&test.broker, &digest(test, via)).is_ok())
+        [Via::Index, Via::Snapshot]
+            .map(|via| answer(&test.broker.states, &digest(test, via)).is_ok())
     };
     assert_eq!(after("ottla.state.index", "true"), [true, false]);
     assert_eq!(
@@ -129,15 +151,18 @@ fn index_and_snapshots_come_and_go_with_the_configuration() {
     test.append("t", 0, &[b"not due yet"]);
     test.sync("t", 0);
     assert_eq!(after("ottla.state.index", "false"), [false, true]);
-    let listed = answer(&test.broker, &question(test, Ask::Snapshots));
+    let listed = answer(&test.broker.states, &question(test, Ask::Snapshots));
     assert!(matches!(listed, Ok(Answer::Snapshots(all)) if all.len() == 1));
 }
 
 #[test]
 fn keepers_without_work_sleep_and_are_woken_when_partitions_have_their_configuration() {
     let test = &broker();
-    let (mut indexes, mut snapshots) = (IndexKeeper::default(), SnapshotKeeper::default());
-    let sleep = indexes.run(&test.broker).min(snapshots.run(&test.broker));
+    let mut indexes = IndexKeeper::new(Arc::clone(&test.broker.states));
+    let mut snapshots = SnapshotKeeper::new(Arc::clone(&test.broker.states));
+    let sleep = indexes
+        .update(&At(test.now))
+        .min(snapshots.update(&At(test.now)));
     assert!(sleep >= Duration::from_secs(60), "{sleep:?}");
     let partition = test.broker.replicas.partitions.get("t", 0).unwrap();
     let notifier = std::sync::Arc::new(Notifier::default());
@@ -152,5 +177,5 @@ fn keepers_without_work_sleep_and_are_woken_when_partitions_have_their_configura
         });
         test.set_config(TOPIC, "t", "ottla.state.index", "true");
     });
-    assert!(indexes.run(&test.broker) < Duration::from_secs(1));
+    assert!(indexes.update(&At(test.now)) < Duration::from_secs(1));
 }

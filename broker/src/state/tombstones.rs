@@ -4,7 +4,9 @@
 //! A check reads the whole topic. It is made when one of the two has met what is not cleared; for
 //! the cleaner at most twice in `delete.retention.ms`, so that no tombstone expires late.
 
+use ottla_replica::task::{Executor, Notifier, Task};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::types::{Offset, TopicId};
@@ -14,7 +16,8 @@ use ottla_state::{Brokers, StateError};
 use ottla_storage::log::compact::TombstoneGuard;
 use parking_lot::Mutex;
 
-use crate::broker::Broker;
+use super::States;
+use super::client::ClusterClient;
 
 /// The checks of one topic take no more than this part of the time.
 const SHARE: u32 = 20;
@@ -33,9 +36,9 @@ struct Turn {
 pub struct TombstoneChecks(Mutex<BTreeMap<TopicId, Turn>>);
 
 impl TombstoneChecks {
-    fn take_requests(&self, broker: &Broker) {
+    fn take_requests(&self, states: &States) {
         let mut turns = self.0.lock();
-        for (topic, waiter) in broker.replicas.tombstones.take_requests() {
+        for (topic, waiter) in states.tombstone_guards.take_requests() {
             let turn = turns.entry(topic).or_default();
             turn.is_wanted = true;
             if waiter == Waiter::Retention {
@@ -45,9 +48,9 @@ impl TombstoneChecks {
     }
 
     /// Checks one topic that is due. Answers how long to wait for the next one, if any is wanted.
-    pub fn run(&self, broker: &Broker, brokers: &mut dyn Brokers) -> Option<Duration> {
-        self.take_requests(broker);
-        let began = broker.clock.now();
+    pub fn run(&self, states: &States, brokers: &mut dyn Brokers) -> Option<Duration> {
+        self.take_requests(states);
+        let began = states.clock.now();
         let mut turns = self.0.lock();
         turns.retain(|_, turn| turn.is_wanted || turn.not_before > Some(began));
         let wanted = turns.iter_mut().filter(|(_, turn)| turn.is_wanted);
@@ -57,9 +60,9 @@ impl TombstoneChecks {
         }
         turn.is_wanted = false;
         drop(turns);
-        let checked = check(broker, brokers, topic);
-        self.take_requests(broker);
-        let (now, mut turns) = (broker.clock.now(), self.0.lock());
+        let checked = check(states, brokers, topic);
+        self.take_requests(states);
+        let (now, mut turns) = (states.clock.now(), self.0.lock());
         let turn = turns.entry(topic).or_default();
         turn.is_wanted |= checked.is_err();
         let rest = checked.unwrap_or_else(|error| {
@@ -73,9 +76,9 @@ impl TombstoneChecks {
 }
 
 /// Answers how long the next check can wait.
-fn check(broker: &Broker, brokers: &mut dyn Brokers, id: TopicId) -> Result<Duration, StateError> {
+fn check(states: &States, brokers: &mut dyn Brokers, id: TopicId) -> Result<Duration, StateError> {
     const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-    let Some(topic) = broker.replicas.partitions.topic_by_id(id) else {
+    let Some(topic) = states.partitions.topic_by_id(id) else {
         return Ok(Duration::ZERO);
     };
     let expendable = expendable_tombstones(brokers, &topic.name)?;
@@ -88,4 +91,29 @@ fn check(broker: &Broker, brokers: &mut dyn Brokers, id: TopicId) -> Result<Dura
         rest_ms = partition.config().delete_retention_ms.unsigned_abs() / 2;
     }
     Ok(Duration::from_millis(rest_ms.min(DAY_MS)))
+}
+
+/// Runs the checks that the cleaner and retention ask for. Tombstones are guarded once it exists.
+pub(crate) struct TombstoneTask {
+    states: Arc<States>,
+    notifier: Arc<Notifier>,
+}
+
+impl TombstoneTask {
+    pub(crate) fn new(states: Arc<States>) -> TombstoneTask {
+        let notifier = states.tombstone_guards.serve();
+        TombstoneTask { states, notifier }
+    }
+}
+
+impl Task for TombstoneTask {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        let mut client = ClusterClient::new(&self.states, executor);
+        let delay = self.states.tombstones.run(&self.states, &mut client)?;
+        Some(executor.now() + delay)
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(Arc::clone(&self.notifier))
+    }
 }

@@ -19,7 +19,7 @@ use ottla_state::{Refusal, StateError};
 use ottla_storage::disk::RecordData;
 
 use super::View;
-use crate::broker::Broker;
+use crate::state::States;
 
 pub(crate) struct Page {
     pub(crate) view: Arc<View>,
@@ -55,23 +55,23 @@ impl Page {
     /// Waits for the disk.
     pub(crate) fn read(
         &self,
-        broker: &Broker,
+        states: &States,
         from: &ReadFrom,
     ) -> Result<PartitionRead, ErrorCode> {
         let turn = self
             .state
             .moment
             .is_archived
-            .then(|| broker.states.archive_turn.try_lock());
+            .then(|| states.archive_turn.try_lock());
         if let Some(None) = turn {
             return Ok(Page::nothing(self.marks, from.offset));
         }
-        let found = self.batches(broker, from);
+        let found = self.batches(states, from);
         // The cut has left the window, and the archive has the same state of that time. Offsets
         // alone name another state once retention has been at them.
         if matches!((&found, &turn), (Err(Refusal::Removed), None))
             && self.state.moment.time_ms.is_some()
-            && broker.states.archive.is_some()
+            && states.archive.is_some()
         {
             self.view.forget_state();
             return Ok(Page::nothing(self.marks, from.offset));
@@ -82,7 +82,7 @@ impl Page {
                 partition: self.partition,
                 refusal,
             };
-            self.view.fail(&error, broker.clock.now())
+            self.view.fail(&error, states.clock.now())
         })?;
         let size_bytes = batches.iter().map(|bytes| bytes.len() as u64).sum();
         if size_bytes > u64::from(self.room_bytes) && !from.at_least_one {
@@ -103,7 +103,7 @@ impl Page {
     }
 
     /// With the offset at which their reader goes on.
-    fn batches(&self, broker: &Broker, from: &ReadFrom) -> Result<(Vec<Bytes>, Offset), Refusal> {
+    fn batches(&self, states: &States, from: &ReadFrom) -> Result<(Vec<Bytes>, Offset), Refusal> {
         let last = self.last_offset();
         let mut batches = Vec::new();
         if last >= 0 {
@@ -111,7 +111,7 @@ impl Page {
             let question = self
                 .state
                 .question(self.partition, from.offset.0.min(last), max_bytes);
-            let Answer::Batches(found) = crate::state::answer(broker, &question)? else {
+            let Answer::Batches(found) = crate::state::answer(states, &question)? else {
                 unreachable!("records are answered with batches");
             };
             batches.push(Bytes::from(found.bytes));

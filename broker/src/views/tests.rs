@@ -13,16 +13,13 @@ use crate::handlers::testing::TestBroker;
 use crate::handlers::wire::wire_name;
 
 /// With three records in `t`, and the work that nobody has done.
-fn broker() -> (TestBroker, Arc<Mutex<Vec<Work>>>) {
-    let (test, work) = (TestBroker::new(), Arc::<Mutex<Vec<Work>>>::default());
+fn broker() -> (TestBroker, Arc<Views>) {
+    let test = TestBroker::new();
     test.create_topic("t", 1);
     test.append("t", 0, &[b"a", b"b", b"c"]);
     test.sync("t", 0);
-    let undone = Arc::clone(&work);
-    test.broker
-        .views
-        .work_by(move |one| undone.lock().push(one));
-    (test, work)
+    let views = Arc::clone(&test.broker.views);
+    (test, views)
 }
 
 fn view(test: &TestBroker, end: usize) -> Arc<View> {
@@ -126,9 +123,12 @@ fn names_checks_and_states_are_bounded_and_a_view_in_use_stays() {
     }
     assert!(views.by_id(&image, unused).is_none());
     assert_eq!(views.busy.lock().to_check.len(), CHECKS_WAITING_MAX);
-    assert_eq!(work.lock().drain(..).count(), CHECKERS_MAX + STATES_MAX);
+    assert_eq!(
+        work.pending.lock().drain(..).count(),
+        CHECKERS_MAX + STATES_MAX
+    );
     // Their places are free again, and two readers share one state.
     views.state(&used, test.now);
     views.state(&used, test.now);
-    assert_eq!(work.lock().len(), 1);
+    assert_eq!(work.pending.lock().len(), 1);
 }

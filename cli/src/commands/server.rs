@@ -153,9 +153,13 @@ pub(super) fn run_until_stopped(node: Node, signals: Signals) -> Outcome {
             ShutdownError::Fatal(error) => {
                 let fault = Fault::new("E1405", Exit::Failed, "the broker ended by itself");
                 let fault = fault.why(error.to_string());
-                match *error {
+                match &*error {
                     // The message of this error already names the next step.
-                    EndError::Controller(ControllerError::Diverged { .. }) => fault,
+                    EndError::Controller(error)
+                        if matches!(**error, ControllerError::Diverged { .. }) =>
+                    {
+                        fault
+                    }
                     _ => fault.hint(
                         "free disk space or repair the disk, then start it again: nothing is lost",
                     ),

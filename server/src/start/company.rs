@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::threads::{Bell, wait_until};
 use super::{StartError, Storage};
+use crate::executor::wait_until;
 use crate::net;
 use crate::peers::{Entry, Network, NetworkThread, Reminder};
 use ottla_broker::boot::{BootError, Home, Joining, Others};
@@ -23,6 +23,7 @@ use ottla_broker::controller_driver::{Company, Mailbox, News};
 use ottla_broker::controller_handle::ControllerHandle as _;
 use ottla_broker::peers::formation::{self, Beginning};
 use ottla_broker::peers::{Greeting, Standing};
+use ottla_replica::task::Notifier;
 
 /// How often a start that waits for others looks around.
 const LOOK: Duration = Duration::from_millis(2);
@@ -201,13 +202,13 @@ pub(super) fn leave(broker: &Arc<Broker>, mailbox: &Arc<Mailbox>) {
         if !others || own.fenced {
             return;
         }
-        let done = Arc::new(Bell::default());
+        let done = Arc::new(Notifier::default());
         let told = Arc::clone(&done);
         let fence = Command::FenceBroker {
             broker_id: own.id,
             broker_epoch: own.epoch,
         };
-        mailbox.submit(fence, Box::new(move |_| told.ring()));
+        mailbox.submit(fence, Box::new(move |_| told.notify()));
         done.wait_until(until);
     }
     mailbox.tell(News::Leaves);

@@ -18,11 +18,8 @@ use parking_lot::Mutex;
 
 use ottla_replica::manager::ReplicaManager;
 
-use super::threads::within;
 use super::{ALONE_MAX, in_parallel};
-
-/// How long the end of the broker's threads may take, the images after them, and then the logs.
-pub(super) const STOP_MAX: Duration = Duration::from_secs(20);
+use crate::executor::within;
 
 /// Closes everything, and waits for no part longer than `limit`; the first error, after all
 /// directories were tried.

@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker::controller_handle::ControllerHandle as _;
-use ottla_broker::couriers::Kind;
+use ottla_broker::inter_broker::Channel;
 use ottla_config::Config;
 use ottla_controller::command::{CreateTopics, NewTopic, TopicDefaults};
 use ottla_controller::image::PartitionImage;
@@ -537,9 +537,9 @@ impl World {
         if let Some(me) = self.seats[at].broker() {
             let others = self.seats.iter().filter(|seat| seat.id != id);
             for seat in others {
-                for kind in [Kind::Join, Kind::Mark] {
+                for kind in [Channel::AddPartitions, Channel::Markers] {
                     let (line, (slow, until)) = ((seat.id, kind), self.markers_wait);
-                    if line == (slow, Kind::Mark) && self.clock.elapsed() < until {
+                    if line == (slow, Channel::Markers) && self.clock.elapsed() < until {
                         continue;
                     }
                     carrier.turn(me, (line, self.reached(id, seat)), defect)?;

@@ -1,5 +1,10 @@
 //! One simulated broker: the real cores on a simulated disk, without a thread.
 
+use ottla_broker::tasks::{TASKS, TaskContext};
+use ottla_replica::task::{Executor, Notifier, Task};
+use parking_lot::Mutex;
+use rand::SeedableRng as _;
+use rand::seq::SliceRandom as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -10,11 +15,8 @@ use ottla_broker::controller_driver::ControllerDriver;
 use ottla_config::Config;
 use ottla_metrics::Metrics;
 use ottla_replica::clock::Clock;
-use ottla_replica::housekeeper::Housekeeper;
 use ottla_replica::recovery::Recovery;
-use ottla_replica::scope::Scope;
 use ottla_replica::shutdown;
-use ottla_replica::task::{Executor, Task as _};
 use ottla_storage::disk::Disk;
 use ottla_storage::image::ImageHome;
 use ottla_storage::layout;
@@ -25,9 +27,11 @@ use crate::clock::SimClock;
 
 pub(crate) struct Node {
     pub(crate) broker: Arc<Broker>,
-    driver: ControllerDriver,
-    housekeeper: Housekeeper,
-    next_housekeeping: Instant,
+    driver: Arc<Mutex<ControllerDriver>>,
+    /// One entry for each thread that a server would start for `TASKS`.
+    tasks: Vec<Scheduled>,
+    /// Chooses the order in which the due tasks run.
+    order: StdRng,
 }
 
 /// Runs tasks at a virtual time, without throttling.
@@ -45,7 +49,22 @@ impl Executor for At {
     fn sleep(&self, _: Duration) -> bool {
         true
     }
+
+    fn wait(&self, _: &Notifier, _: Instant) -> bool {
+        false
+    }
 }
+
+struct Scheduled {
+    row: &'static str,
+    task: Box<dyn Task>,
+    notifier: Arc<Notifier>,
+    due: Option<Instant>,
+}
+
+/// The rows that a world schedules in steps of their own, because their timing is a fault that it
+/// injects. [`Node::tick`] runs all other rows.
+const STEPPED_ROWS: [&str; 4] = ["controller", "metadata", "flush", "cold-read"];
 
 /// What a broker is put on.
 pub(crate) struct Seams {
@@ -90,20 +109,20 @@ impl Node {
             None,
         )
         .map_err(|error| error.to_string())?;
-        Node::open(broker, driver, seams.zeros_from_bytes)
+        Node::open(broker, driver, seams.zeros_from_bytes, &[])
     }
 
-    /// Opens the logs of a broker that is registered.
+    /// Opens the logs of a broker that is registered, and builds its tasks. The world runs the
+    /// duties of the rows in `taken_over` itself.
     pub(crate) fn open(
         broker: Arc<Broker>,
         driver: ControllerDriver,
         zeros_from_bytes: u32,
+        taken_over: &[&str],
     ) -> Result<Node, String> {
         let from_bytes = &broker.replicas.zeros_from_bytes;
         from_bytes.store(zeros_from_bytes, Ordering::Relaxed);
         let image = broker.metadata.image();
-        // The world carries them out in its turns.
-        broker.replicas.cold_reads.serve();
         let recovery = Recovery::begin(
             &broker.replicas,
             broker.partition_listener(),
@@ -113,25 +132,47 @@ impl Node {
         .map_err(|error| error.to_string())?;
         while recovery.open_next() {}
         recovery.finish();
-        let now = broker.clock.now();
-        let housekeeper = broker.replicas.housekeeper_task(Scope::All);
-        Ok(Node {
+        let context = TaskContext {
             broker,
-            driver,
-            housekeeper,
-            next_housekeeping: now,
+            driver: Arc::new(Mutex::new(driver)),
+            cores: 1,
+        };
+        let rows = TASKS.iter().filter(|row| !taken_over.contains(&row.name));
+        assert_eq!(rows.clone().count() + taken_over.len(), TASKS.len());
+        let mut tasks = Vec::new();
+        for row in rows {
+            tasks.extend((row.build)(&context).into_iter().map(|task| Scheduled {
+                row: row.name,
+                notifier: task.notifier().unwrap_or_default(),
+                task,
+                due: Some(context.broker.clock.now()),
+            }));
+        }
+        let order = StdRng::seed_from_u64(context.broker.clock.wall_ms().unsigned_abs());
+        Ok(Node {
+            broker: context.broker,
+            driver: context.driver,
+            tasks,
+            order,
         })
     }
 
-    /// Lets the controller work. An error means that this broker has ended.
+    /// Runs the first task of a row, whether it is due or not.
+    fn run_row(&mut self, row: &str) {
+        let scheduled = self.tasks.iter_mut().find(|it| it.row == row);
+        let scheduled = scheduled.expect("the table has this row");
+        scheduled.task.run(&At(self.broker.clock.now()));
+    }
+
+    /// Runs the controller and applies its changes. An error means that this broker has ended.
     pub(crate) fn run_controller(&mut self) -> Result<(), String> {
-        if let Some(why) = self.broker.replicas.fatal.get() {
-            return Err(why.to_owned());
+        for row in ["controller", "metadata"] {
+            if let Some(why) = self.broker.replicas.fatal.get() {
+                return Err(why.to_owned());
+            }
+            self.run_row(row);
         }
-        let (now, now_ms) = (self.broker.clock.now(), self.broker.clock.wall_ms());
-        self.driver
-            .run_once(&self.broker, now, now_ms)
-            .map_err(|error| error.to_string())
+        Ok(())
     }
 
     /// Carries out one queued piece of disk work, if there is any.
@@ -150,25 +191,33 @@ impl Node {
     }
 
     /// Carries out one read that waits for the disk, if there is any.
-    pub(crate) fn run_cold_read(&self) {
-        self.broker.replicas.cold_reads.run_one();
+    pub(crate) fn run_cold_read(&mut self) {
+        self.run_row("cold-read");
     }
 
-    /// Timers and housekeeping that are due.
+    /// Runs the tasks that are due or were notified, in an order that follows from the seed.
     pub(crate) fn tick(&mut self) {
         let now = self.broker.clock.now();
         self.broker.replicas.flush.ring_timers(now);
-        self.broker.coordinators.groups.run_timers(now);
-        self.broker.coordinators.transactions.run_timers(now);
-        self.broker.coordinators.groups.update_state_store(now);
-        if now >= self.next_housekeeping {
-            self.next_housekeeping = self.housekeeper.run(&At(now)).unwrap_or(now);
+        let mut ready = Vec::new();
+        for scheduled in self
+            .tasks
+            .iter_mut()
+            .filter(|it| !STEPPED_ROWS.contains(&it.row))
+        {
+            if scheduled.notifier.take() || scheduled.due.is_some_and(|due| due <= now) {
+                ready.push(scheduled);
+            }
+        }
+        ready.shuffle(&mut self.order);
+        for scheduled in ready {
+            scheduled.due = scheduled.task.run(&At(now));
         }
     }
 
     /// Ends as an operator would end it; false when the disk did not let it.
-    pub(crate) fn stop(mut self) -> bool {
-        self.driver.stop();
+    pub(crate) fn stop(self) -> bool {
+        self.driver.lock().stop();
         while let Some(job) = self.broker.replicas.flush.take() {
             self.broker.replicas.flush.run(job);
         }

@@ -598,7 +598,7 @@ impl World {
 
     fn judge_logs(&mut self) -> Result<(), Violation> {
         let partitions = self.ends()?;
-        let Some(node) = &self.node else {
+        let Some(node) = &mut self.node else {
             return Ok(());
         };
         let mut reader = Consumer::default();

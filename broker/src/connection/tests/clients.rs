@@ -1,7 +1,6 @@
 //! What is known of a client while it is connected.
 
 use super::*;
-use crate::observe::clients::clients;
 
 #[test]
 fn a_client_is_listed_with_what_it_said_and_sent_until_it_leaves() {
@@ -11,7 +10,7 @@ fn a_client_is_listed_with_what_it_said_and_sent_until_it_leaves() {
         .with_client_software_version(StrBytes::from_static_str("1.2"));
     let frame = encode_request(1, &"€".repeat(1000), 3, &hello).unwrap();
     wire.send_bytes(&frame);
-    let [client] = &clients(&wire.world.broker)[..] else {
+    let [client] = &wire.world.broker.clients.reports()[..] else {
         panic!("one connection is open");
     };
     assert_eq!((&*client.software, &*client.version), ("kgo", "1.2"));
@@ -21,5 +20,5 @@ fn a_client_is_listed_with_what_it_said_and_sent_until_it_leaves() {
         (1, frame.len() as u64, wire.received.len() as u64)
     );
     drop(wire.connection);
-    assert!(clients(&wire.world.broker).is_empty());
+    assert!(wire.world.broker.clients.reports().is_empty());
 }

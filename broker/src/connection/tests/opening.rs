@@ -18,7 +18,8 @@ fn wire_of_topic(keys: &[(&str, &str)]) -> Wire {
 
 /// From now on the work on records waits until the test does it.
 fn by_hand(wire: &Wire) {
-    wire.world.broker.openers.on_push(|| ());
+    let is_queued = &wire.world.broker.openers.is_queued;
+    is_queued.store(true, std::sync::atomic::Ordering::Relaxed);
 }
 
 fn open(wire: &mut Wire) {

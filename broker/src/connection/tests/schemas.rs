@@ -119,7 +119,8 @@ fn a_subject_that_is_named_by_record_is_looked_up_where_schemas_may_be_parsed() 
 #[test]
 fn a_schema_that_another_node_has_just_registered_is_waited_for_in_order() {
     let (mut wire, _) = validating();
-    wire.world.broker.schemas.on_doubt(|| ());
+    let is_queued = &wire.world.broker.schemas.is_queued;
+    is_queued.store(true, std::sync::atomic::Ordering::Relaxed);
     let first = wire.send(9, &produce(-1, 0, &batch(&[JUST_REGISTERED])));
     let second = wire.send(9, &produce(-1, 0, &batch(&[OF_VALUES])));
     assert!(wire.frame().is_none());

@@ -20,7 +20,6 @@ use super::participants::{WireMarker, WireMarkerResults};
 use super::{TransactionService, TransactionShard};
 use crate::coordinators::runtime::Operation;
 use crate::coordinators::runtime::commit::poll_commit;
-use crate::couriers::Errand;
 use crate::errors::ToErrorCode;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -290,7 +289,7 @@ impl PendingMarkers {
             responses.lock().extend(results);
             timer.fire();
         };
-        let couriers = &operation.runtime.coordinator.couriers;
-        couriers.send(leader, Errand::Mark(marker.0, Box::new(on_response)));
+        let inter_broker = &operation.runtime.coordinator.inter_broker;
+        inter_broker.write_txn_marker(leader, marker.0, Box::new(on_response));
     }
 }

@@ -34,7 +34,6 @@ use parking_lot::Mutex;
 use super::TransactionRuntime;
 use super::command::Until;
 use crate::coordinators::runtime::{coordinator_for, schedule_disk_work};
-use crate::couriers::Errand;
 use crate::errors::ToErrorCode;
 use crate::reply::Reply;
 
@@ -77,8 +76,11 @@ impl TransactionRuntime {
                 *slot.lock() = Some(result.and_then(|result| first_error(&result)));
                 request.fire();
             };
-            let errand = Errand::Join(joining.wire(), Box::new(on_response));
-            self.coordinator.couriers.send(coordinator, errand);
+            self.coordinator.inter_broker.add_partitions_to_txn(
+                coordinator,
+                joining.wire(),
+                Box::new(on_response),
+            );
             return Reply::when(Arc::clone(waiter), now + PATIENCE, move |is_late| {
                 let timed_out = is_late.then_some(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
                 response.lock().take().or(timed_out)

@@ -5,7 +5,6 @@
 
 mod answer;
 mod long_poll;
-mod of_view;
 mod pass;
 mod warming;
 

@@ -53,7 +53,7 @@ pub fn handle(
     if let Some(response) = crate::proxy::handle(ctx, &request) {
         return Reply::Now(response);
     }
-    if let Some(reply) = crate::state::jobs::handle(ctx, &request) {
+    if let Some(reply) = super::state_query::handle(ctx, &request) {
         return reply;
     }
     if let Some(reply) = past::handle(ctx, &request) {

@@ -42,7 +42,7 @@ use crate::handlers::wire::is_internal;
 use crate::reply::{Answer, CloseReason, Reply};
 use crate::request_id::RequestId;
 use crate::schemas::SchemaRefusal;
-use crate::traces::Trace;
+use crate::traces::trace::Trace;
 use opening::{Opening, ParkedProduce};
 use transaction::Beginning;
 

@@ -1,7 +1,7 @@
 //! The cluster at a glance: a verdict with its reasons, the brokers, and this broker's clients.
 
 use axum::Json;
-use ottla_broker::observe::clients::{self, ClientReport};
+use ottla_broker::observe::clients::ClientReport;
 use ottla_client::health::{Findings, troubles};
 use ottla_protocol::health::{Problem, Severity};
 use schemars::JsonSchema;
@@ -124,6 +124,6 @@ pub(crate) async fn connected(node: Visit) -> Answer<Json<Clients>> {
     let broker = node.broker()?;
     Ok(Json(Clients {
         node_id: broker.node_id.0,
-        clients: clients::clients(&broker),
+        clients: broker.clients.reports(),
     }))
 }

@@ -69,7 +69,7 @@ pub(super) fn answers(
     let (Some(broker), Work::New(questions)) = (seat.and_then(Seat::broker), request.work) else {
         return Err(StateError::Unreachable(format!("broker {id} is away")));
     };
-    let answer = |one| ottla_broker::state::answer(broker, one);
+    let answer = |one| ottla_broker::state::answer(&broker.states, one);
     Ok(questions.iter().map(answer).collect())
 }
 
@@ -86,5 +86,5 @@ pub(super) fn layout_of_any(
     let mut brokers = awake.filter_map(Seat::broker);
     let broker = brokers.find(|one| one.metadata.image().topics.iter().count() == known.len());
     let broker = broker.ok_or_else(|| StateError::Unreachable("all are down".to_owned()))?;
-    Ok(ottla_broker::state::layout(broker, name))
+    Ok(ottla_broker::state::layout(&broker.states, name))
 }

@@ -80,6 +80,10 @@ impl Bank {
             *seat = Seat::new(seat.id, config, &world.clock, rng.random());
             seat.clock.set_wall_error_ms(rng.random_range(0..=skew_ms));
         }
+        for seat in &mut world.seats {
+            // The model must see each compaction, and a check of tombstones needs time to pass.
+            seat.taken_over = &["cleaner", "state-tombstones"];
+        }
         Bank {
             books: Books::new(&TOPICS[..rng.random_range(1..=2)]),
             tellers: (0..TELLERS).map(Teller::new).collect(),
@@ -203,7 +207,7 @@ impl Bank {
         let seat = &self.world.seats[at];
         if let Some(broker) = seat.broker().filter(|_| !seat.is_frozen()).cloned() {
             self.asked_ms = self.world.clock.wall_ms();
-            broker.states.tombstones.run(&broker, self);
+            broker.states.tombstones.run(&broker.states, self);
         }
     }
 

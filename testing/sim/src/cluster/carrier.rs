@@ -1,19 +1,23 @@
-//! Carries a broker's errands for transactions to the others over simulated connections: what
-//! `broker/src/start/couriers.rs` does with threads and sockets.
+//! The transport of `ottla_broker::inter_broker` over simulated connections. It stands for
+//! `server/src/inter_broker.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_broker::broker::Broker;
-use ottla_broker::couriers::{Batch, JOIN_VERSION, Line, MARK_VERSION};
+use ottla_broker::inter_broker::{Call, Channel};
 use ottla_config::ListenerName;
+use ottla_protocol::messages::{WriteTxnMarkersRequest, decode_request};
+use ottla_protocol::types::BrokerId;
 
 use super::Defect;
 use super::puller::Leader;
 use crate::link::Link;
 use crate::model::Violation;
-use crate::producer::{decode, encode};
+use crate::producer::encode;
+
+type Line = (BrokerId, Channel);
 
 const COURIERS_FROM: u16 = 25_000;
 const PATIENCE: Duration = Duration::from_millis(1_500);
@@ -25,7 +29,7 @@ const TWICE_EVERY: u64 = 5;
 struct Running {
     link: Link,
     process: u64,
-    batch: Batch,
+    call: Call,
     asked_at: Instant,
 }
 
@@ -50,7 +54,7 @@ impl Carrier {
         let Some(other) = other else {
             // Dropped, both are answered as lost.
             self.running.remove(&line);
-            drop(me.couriers.take(line));
+            drop(me.inter_broker.take(|to, channel| (to, channel) == line));
             return Ok(());
         };
         self.hear_ghosts(line, &other, now);
@@ -84,10 +88,8 @@ impl Carrier {
         let Some(frame) = running.link.receive().filter(|_| other.is_heard) else {
             return Ok(());
         };
-        match self.running.remove(&line).map(|running| running.batch) {
-            Some(Batch::Join(_, answers)) => answers.joined(decode(frame, JOIN_VERSION)?.1),
-            Some(Batch::Mark(_, answers)) => answers.marked(decode(frame, MARK_VERSION)?.1),
-            None => {}
+        if let Some(running) = self.running.remove(&line) {
+            running.call.complete(Ok(frame));
         }
         Ok(())
     }
@@ -111,31 +113,38 @@ fn send(
     (line, other): (Line, &Leader<'_>),
     defect: Option<Defect>,
 ) -> Option<(Running, Link)> {
-    let mut batch = me.couriers.take(line)?;
+    let call = me.inter_broker.take(|to, channel| (to, channel) == line)?;
     let number = COURIERS_FROM + u16::try_from(me.node_id.0).unwrap_or_default();
     let open = || Link::open(other.broker, number, ListenerName::new("PLAINTEXT"));
     let (mut link, mut again) = (open(), open());
-    if let (Batch::Mark(request, _), Some(Defect::MarkersHaveNoGeneration)) = (&mut batch, defect) {
-        for marker in &mut request.markers {
-            marker.unknown_tagged_fields.clear();
-        }
-    }
-    if let (Batch::Mark(request, _), Some(Defect::MarkersHaveNoStamp)) = (&mut batch, defect) {
-        for marker in &mut request.markers {
-            marker.unknown_tagged_fields.pop_last();
-        }
-    }
-    let frame = match &batch {
-        Batch::Join(request, _) => encode(1, JOIN_VERSION, request),
-        Batch::Mark(request, _) => encode(1, MARK_VERSION, request),
+    let frame = match (call.channel, defect) {
+        (Channel::Markers, Some(defect)) => spoil_markers(&call.frame, defect),
+        _ => call.frame.clone(),
     };
     link.send(&frame);
     again.send(&frame);
     let running = Running {
         link,
         process: other.process,
-        batch,
+        call,
         asked_at: me.clock.now(),
     };
     Some((running, again))
+}
+
+/// Removes private tags from the markers of a request, if the defect asks for that.
+fn spoil_markers(frame: &bytes::Bytes, defect: Defect) -> bytes::Bytes {
+    let header = ottla_protocol::header::RequestHeaderView::parse(&frame[4..], true);
+    let (_, body_start) = header.expect("the broker has encoded this header");
+    let version = i16::from_be_bytes([frame[6], frame[7]]);
+    let request = decode_request::<WriteTxnMarkersRequest>(frame.slice(4 + body_start..), version);
+    let mut request = request.expect("the broker has encoded this request");
+    for marker in &mut request.markers {
+        match defect {
+            Defect::MarkersHaveNoGeneration => marker.unknown_tagged_fields.clear(),
+            Defect::MarkersHaveNoStamp => drop(marker.unknown_tagged_fields.pop_last()),
+            _ => {}
+        }
+    }
+    encode(1, version, &request)
 }

@@ -9,7 +9,6 @@ use ottla_broker::boot::{self, Arrival, Home};
 use ottla_broker::broker::Broker;
 use ottla_broker::controller_driver::{Company, Mailbox, News};
 use ottla_broker::controller_handle::ControllerHandle as _;
-use ottla_broker::leading;
 use ottla_broker::peers::formation::{self, Beginning};
 use ottla_broker::peers::{Greeting, Standing};
 use ottla_config::Config;
@@ -31,6 +30,7 @@ use super::wires::{Socket, Wires};
 use crate::clock::SimClock;
 use crate::node::Node;
 
+/// How often a defect proposes a wrong ISR.
 const ISR_ROUND: Duration = Duration::from_millis(500);
 /// How long a stop waits until others lead.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
@@ -85,6 +85,8 @@ pub(super) struct Seat {
     pub(super) slow_until: Duration,
     /// Why the last process ended, if it had to.
     pub(super) ended_by: String,
+    /// The rows of the task table whose duties the world runs itself.
+    pub(super) taken_over: &'static [&'static str],
     config: Arc<Config>,
     cluster_id: Option<String>,
     metrics: Arc<Metrics>,
@@ -108,6 +110,7 @@ impl Seat {
             frozen_until: Duration::ZERO,
             slow_until: Duration::ZERO,
             ended_by: String::new(),
+            taken_over: &[],
             config: Arc::new(config),
             cluster_id: None,
             metrics: Arc::default(),
@@ -315,7 +318,7 @@ impl Seat {
         };
         let (broker, driver) = arrival.assemble(&self.config, home, seams, rng);
         Ok(Up {
-            node: Node::open(broker, driver, 1_000)?,
+            node: Node::open(broker, driver, 1_000, self.taken_over)?,
             pullers: BTreeMap::new(),
             carrier: Carrier::default(),
             mailbox,
@@ -346,6 +349,10 @@ impl Up {
         if defect == Some(Defect::BrokerIdsAreTrusted) {
             super::defects::trust_all(&self.node.broker);
         }
+        if let Some(defect) = defect {
+            self.mailbox
+                .edit_commands(|command| defect.spoil_report(&self.node.broker, command));
+        }
         self.node.run_controller()?;
         let jobs = if is_slow {
             0
@@ -362,21 +369,14 @@ impl Up {
         let is_round = now >= self.next_isr_round;
         if is_round {
             self.next_isr_round = now + ISR_ROUND;
-            for mut report in leading::reports_of_logs(broker) {
-                if let Some(defect) = defect {
-                    defect.spoil_report(broker, &mut report);
-                }
-                self.mailbox.submit(report, Box::new(drop));
-            }
         }
-        leading::propose_isr(broker, is_round, now);
         if let Some(defect) = defect {
             defect.mislead(broker, is_round, now);
         }
         Ok(!self.has_left(now))
     }
 
-    /// As `broker/src/start/company.rs` does it: others lead before this broker ends.
+    /// As `server/src/start/company.rs` does it: others lead before this broker ends.
     pub(super) fn leave(&mut self) {
         let broker = &self.node.broker;
         let image = broker.metadata.image();

@@ -131,6 +131,10 @@ impl States {
             *seat = Seat::new(seat.id, config, &world.clock, rng.random());
             seat.clock.set_wall_error_ms(rng.random_range(0..=skew_ms));
         }
+        for seat in &mut world.seats {
+            // The model must see each compaction, and a check of tombstones needs time to pass.
+            seat.taken_over = &["cleaner", "state-tombstones"];
+        }
         States {
             truth: Truth::new(skew_ms),
             writers: (0..5).map(Writer::new).collect(),

@@ -20,7 +20,7 @@ use crate::context::RequestContext;
 use crate::fetch_session::Target;
 use crate::handlers::records::hosted;
 use crate::reply::{Answer, CloseReason};
-use crate::traces::Trace;
+use crate::traces::trace::Trace;
 
 /// The first version with an error code for the whole answer.
 const TOP_LEVEL_ERROR_FROM: i16 = 7;

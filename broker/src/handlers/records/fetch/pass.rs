@@ -3,6 +3,8 @@
 //! first read that would have to wait for the disk, and goes on there: what one partition gives
 //! bounds what the next may.
 
+pub(super) mod of_view;
+
 use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
@@ -18,8 +20,8 @@ use crate::fetch_session::{Plan, Said};
 use crate::handlers::records::hosted;
 use crate::views::{Page, View};
 
-use super::of_view::{self, Awaited, Look};
 use super::warming::{ColdTarget, Offer, Outcome, Part};
+use of_view::{Awaited, Look};
 
 /// The records of views are copied into memory, so an answer takes no more of them from here on.
 const VIEWED_BYTES_MAX: u32 = 8 << 20;

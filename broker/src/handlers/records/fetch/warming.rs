@@ -75,7 +75,7 @@ impl ColdTarget {
                 Outcome::Warmed(self.partition.warm(part))
             }
             Part::OfLog(_) => Outcome::Read(self.partition.read(&self.from)),
-            Part::OfView(page) => Outcome::Viewed(page.read(broker, &self.from)),
+            Part::OfView(page) => Outcome::Viewed(page.read(&broker.states, &self.from)),
         }
     }
 }

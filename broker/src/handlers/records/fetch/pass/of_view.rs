@@ -8,7 +8,7 @@ use ottla_protocol::types::Offset;
 use ottla_replica::partition::{Marks, Partition, ReadFrom};
 use ottla_replica::purgatory::Waiter;
 
-use super::pass::Found;
+use super::Found;
 use crate::broker::Logs;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
@@ -18,7 +18,7 @@ use crate::views::{NOT_YET, Page, View};
 const PAGE_BYTES_MIN: u32 = 64 << 10;
 
 /// What a look at a view finds without waiting.
-pub(super) enum Look {
+pub(in crate::handlers::records::fetch) enum Look {
     Found(Found),
     /// The answer if the view does not change in time.
     Meanwhile(Found),
@@ -26,7 +26,7 @@ pub(super) enum Look {
 }
 
 /// `room_bytes`: what the whole answer may still take.
-pub(super) fn look(
+pub(in crate::handlers::records::fetch) fn look(
     logs: &Logs<'_>,
     view: &Arc<View>,
     index: i32,
@@ -87,19 +87,19 @@ fn led_here(
 }
 
 /// A target that waits for the cut or the state of its view.
-pub(super) struct Awaited {
-    pub(super) index: usize,
-    pub(super) view: Arc<View>,
+pub(in crate::handlers::records::fetch) struct Awaited {
+    pub(in crate::handlers::records::fetch) index: usize,
+    pub(in crate::handlers::records::fetch) view: Arc<View>,
     /// The view's change counter from before the look.
-    pub(super) seen: u64,
+    pub(in crate::handlers::records::fetch) seen: u64,
 }
 
 impl Awaited {
-    pub(super) fn has_changed(&self) -> bool {
+    pub(in crate::handlers::records::fetch) fn has_changed(&self) -> bool {
         self.view.changes() != self.seen
     }
 
-    pub(super) fn watch(&self, waiter: &Arc<Waiter>) {
+    pub(in crate::handlers::records::fetch) fn watch(&self, waiter: &Arc<Waiter>) {
         self.view.watch(waiter);
         if self.has_changed() {
             waiter.fire();

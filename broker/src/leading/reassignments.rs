@@ -9,13 +9,12 @@ use ottla_controller::command::{AlterPartitions, IsrChange};
 use ottla_controller::image::PartitionImage;
 use ottla_protocol::types::BrokerId;
 
-use crate::broker::Broker;
-use crate::leading::PARTITIONS_MAX;
+use super::{PARTITIONS_MAX, Parts};
 
 /// The proposals for such partitions that this broker leads with a log that it trusts.
-pub(crate) fn confirm_isr(broker: &Broker) -> Vec<Command> {
-    let image = broker.metadata.image();
-    let Some(own) = image.brokers.get(broker.node_id) else {
+pub(super) fn confirm_isr(parts: &Parts) -> Vec<Command> {
+    let image = parts.metadata.image();
+    let Some(own) = image.brokers.get(parts.node_id) else {
         return Vec::new();
     };
     let waits = |p: &PartitionImage| {
@@ -26,7 +25,7 @@ pub(crate) fn confirm_isr(broker: &Broker) -> Vec<Command> {
     let mut changes = Vec::new();
     for topic in image.topics.iter() {
         for (index, p) in (0i32..).zip(&topic.partitions).filter(|(_, p)| waits(p)) {
-            let replica = broker.replicas.partitions.get(&topic.name, index);
+            let replica = parts.partitions.get(&topic.name, index);
             let leads = replica.is_some_and(|replica| {
                 !replica.log_dir().hang.hangs()
                     && replica.leadership().1 == p.leader_epoch
@@ -67,7 +66,8 @@ mod tests {
     fn a_waiting_reassignment_finishes_when_min_insync_replicas_is_lowered() {
         let test = TestBroker::new();
         test.create_topic("t", 1);
-        let submit = |command| test.broker.controller.submit(command, Box::new(drop));
+        let parts = Parts::new(&test.replicas, &test.broker.controller);
+        let submit = |command| parts.controller.submit(command, Box::new(drop));
         let first = test.image().brokers.get(BrokerId(1)).unwrap().clone();
         for id in [2, 3] {
             submit(Command::RegisterBroker(RegisterBroker {
@@ -116,12 +116,12 @@ mod tests {
         reassign(&[1, 2]);
         let waiting = topic().partitions[0].clone();
         assert_eq!(waiting.removing, [BrokerId(3)]);
-        reports_of_logs(&test.broker).into_iter().for_each(submit);
+        reports_of_logs(&parts).into_iter().for_each(submit);
         assert_eq!(topic().partitions[0], waiting);
 
         test.set_config(TOPIC, "t", "min.insync.replicas", "1");
-        reports_of_logs(&test.broker).into_iter().for_each(submit);
+        reports_of_logs(&parts).into_iter().for_each(submit);
         assert_eq!(topic().partitions[0].replicas, [BrokerId(1), BrokerId(2)]);
-        assert!(confirm_isr(&test.broker).is_empty());
+        assert!(confirm_isr(&parts).is_empty());
     }
 }

@@ -9,10 +9,9 @@ use std::time::{Duration, Instant};
 use ottla_replica::clock::{Clock as _, RealClock};
 use ottla_security::sasl::{KeySet, Place, Unusable};
 
-use super::StartError;
-use super::threads::Crew;
-use ottla_broker::broker::Broker;
-use ottla_broker::login::SigningKeys;
+use ottla_broker::login::logins::SigningKeys;
+use ottla_replica::task::{Executor, Task};
+use std::path::PathBuf;
 
 const KEY: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const UNUSABLE_LOGGED_MAX: usize = 20;
@@ -21,49 +20,37 @@ const STEP: Duration = Duration::from_secs(1);
 /// However many tokens name unknown keys, a provider is left alone for so long.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// They end when this is dropped, without waiting for a provider that does not answer.
-pub(super) struct KeyThreads(Crew);
-
-impl KeyThreads {
-    pub(super) fn start(broker: &Broker) -> Result<KeyThreads, StartError> {
-        let mut threads = KeyThreads(Crew::new());
-        for keys in broker.logins.keys.values() {
-            let mut keeper = Keeper {
-                keys: Arc::clone(keys),
-                asked: RealClock.now(),
-                is_failing: false,
-            };
-            match (keeper.fetch(), &keys.rules.keys) {
-                (Err(error), Place::File(path)) => {
-                    return Err(StartError::SigningKeys(path.clone(), error));
-                }
-                (fetched, _) => keeper.note(&fetched),
-            }
-            let added = threads.0.add("signing-keys", move || {
-                if keeper.is_due() {
-                    keeper.note(&keeper.fetch());
-                }
-                Some(RealClock.now() + STEP)
-            });
-            added.map_err(StartError::Threads)?;
+impl Task for Keeper {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        if self.is_due() {
+            self.note(&self.fetch());
         }
-        Ok(threads)
+        Some(executor.now() + STEP)
     }
 }
 
-impl Drop for KeyThreads {
-    fn drop(&mut self) {
-        self.0.stop_until(RealClock.now());
-    }
-}
-
-struct Keeper {
+#[derive(Clone)]
+pub(crate) struct Keeper {
     keys: Arc<SigningKeys>,
     asked: Instant,
     is_failing: bool,
 }
 
 impl Keeper {
+    /// Reads the keys for the first time. Only a file that cannot be read is an error.
+    pub(crate) fn load(keys: &Arc<SigningKeys>) -> Result<Keeper, (PathBuf, io::Error)> {
+        let mut keeper = Keeper {
+            keys: Arc::clone(keys),
+            asked: RealClock.now(),
+            is_failing: false,
+        };
+        match (keeper.fetch(), &keys.rules.keys) {
+            (Err(error), Place::File(path)) => return Err((path.clone(), error)),
+            (fetched, _) => keeper.note(&fetched),
+        }
+        Ok(keeper)
+    }
+
     fn is_due(&self) -> bool {
         let age = RealClock.now().saturating_duration_since(self.asked);
         let is_wanted = self.is_failing || self.keys.missed.load(Ordering::Relaxed);

@@ -1,0 +1,72 @@
+//! A state query, which arrives in a tagged field of ListOffsets. It is answered when its job is
+//! done, or after a short wait with a ticket to poll again.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_replica::purgatory::Waiter;
+use ottla_state::question::{self, Request};
+
+use crate::broker::Broker;
+use crate::context::RequestContext;
+use crate::reply::{Parked, Reply};
+
+const WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// `None`: it is an ordinary ListOffsets.
+pub(crate) fn handle(
+    ctx: &RequestContext<'_>,
+    request: &ListOffsetsRequest,
+) -> Option<Reply<ListOffsetsResponse>> {
+    let parked = Request::from_wire(request)?.and_then(|Request { work, wait_ms }| {
+        let waiter = Waiter::new(ctx.signal);
+        Ok(Await {
+            ticket: ctx
+                .broker
+                .states
+                .jobs
+                .enter(&ctx.broker.states, work, Arc::clone(&waiter))?,
+            broker: Arc::clone(ctx.broker),
+            deadline: ctx.now + Duration::from_millis(wait_ms.into()).min(WAIT_MAX),
+            waiter,
+        })
+    });
+    Some(match parked {
+        Ok(mut parked) => match parked.resume(ctx.now) {
+            Some(response) => Reply::Now(response),
+            None => Reply::Parked(Box::new(parked)),
+        },
+        Err(refusal) => Reply::Now(question::Reply::Refused(refusal).to_wire()),
+    })
+}
+
+struct Await {
+    broker: Arc<Broker>,
+    ticket: u64,
+    waiter: Arc<Waiter>,
+    deadline: Instant,
+}
+
+impl Parked<ListOffsetsResponse> for Await {
+    fn waiter(&self) -> &Arc<Waiter> {
+        &self.waiter
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        Some(self.deadline)
+    }
+
+    /// One answer of this size at a time, for a client that does not read them.
+    fn holds_back(&self) -> bool {
+        true
+    }
+
+    fn resume(&mut self, now: Instant) -> Option<ListOffsetsResponse> {
+        self.waiter.rearm();
+        match self.broker.states.jobs.look(self.ticket) {
+            question::Reply::Working { .. } if now < self.deadline => None,
+            reply => Some(reply.to_wire()),
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The state that the logins of all connections share.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use arc_swap::ArcSwapOption;
+use ottla_config::{Config, ListenerName};
+use ottla_security::sasl::{BearerRules, KeySet, Offer, TokenCredentials, Why};
+
+use crate::request_memory::RequestMemory;
+use crate::seldom::Seldom;
+
+/// For the large requests of all who have not logged in. Users have theirs apart from it.
+const STRANGERS_BYTES_MAX: u64 = 32 << 20;
+
+/// The keys of one listener's identity provider. No login waits for them to be fetched.
+pub struct SigningKeys {
+    pub rules: BearerRules,
+    pub current: ArcSwapOption<KeySet>,
+    /// A token came that none of them has signed: the provider may have new ones.
+    pub missed: AtomicBool,
+}
+
+pub struct Logins {
+    pub keys: BTreeMap<ListenerName, Arc<SigningKeys>>,
+    pub memory: Arc<RequestMemory>,
+    pub failures: Seldom,
+    pub(super) tokens: Option<TokenCredentials>,
+}
+
+impl Logins {
+    pub(crate) fn new(config: &Config) -> Logins {
+        let has_http = config.all_http_listeners().next().is_some();
+        if has_http && offers(config).next().is_some() && http_offers(config).next().is_none() {
+            tracing::warn!(
+                "no user can log in over HTTP, because every SASL listener also requires a client \
+                 certificate; use only https:// listeners for HTTP, and set \
+                 listener.name.https.ssl.client.auth=required"
+            );
+        }
+        let keys = offers(config).filter_map(|(listener, offer)| {
+            let keys = SigningKeys {
+                rules: offer.bearer.clone()?,
+                current: ArcSwapOption::empty(),
+                missed: AtomicBool::new(false),
+            };
+            Some((listener.clone(), Arc::new(keys)))
+        });
+        Logins {
+            keys: keys.collect(),
+            memory: RequestMemory::new(Some(STRANGERS_BYTES_MAX)),
+            failures: Seldom::default(),
+            tokens: config.tokens.secret_key.clone().map(TokenCredentials::new),
+        }
+    }
+
+    pub(crate) fn note_refusal(&self, listener: &ListenerName, why: Why) {
+        if let (Why::UnknownKey, Some(keys)) = (why, self.keys.get(listener)) {
+            keys.missed.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Of the listeners for clients.
+fn offers(config: &Config) -> impl Iterator<Item = (&ListenerName, &Arc<Offer>)> {
+    let names = config.listeners.iter().map(|listener| &listener.name);
+    names.filter_map(|name| Some((name, config.sasl.offer(name)?)))
+}
+
+pub(super) fn http_offers(config: &Config) -> impl Iterator<Item = (&ListenerName, &Arc<Offer>)> {
+    offers(config).filter(|(listener, _)| config.http_takes_logins_of(listener))
+}

@@ -1,0 +1,331 @@
+//! The table of a broker's background tasks. The server runs it on threads, and the simulator runs
+//! the same table by seed.
+//!
+//! A new duty is one file with a [`Task`] and one row here. A duty that needs sockets, or files
+//! outside the log directories, has its row in `server/src/tasks.rs` instead. Tasks start in the
+//! order of their rows and stop in the reverse order. A panic in a task ends the process.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use ottla_replica::log_dirs::LogDir;
+use ottla_replica::scope::Scope;
+use ottla_replica::task::{Executor, Notifier, Task};
+use parking_lot::Mutex;
+
+use crate::broker::Broker;
+use crate::controller_driver::ControllerDriver;
+use crate::controller_driver::task::ControllerTask;
+use crate::leading::{IsrTask, PreferredElectionTask};
+use crate::openers::ValidationTask;
+use crate::publisher::PublisherTask;
+use crate::schemas::SchemaLookupTask;
+use crate::state::jobs::Lane;
+use crate::state::keeper::{IndexKeeper, SnapshotKeeper};
+use crate::state::tombstones::TombstoneTask;
+use crate::state::workers::{LaneWorker, SpareWorker};
+
+/// One row of a table of tasks. `C` is the context from which the tasks take their parts.
+pub struct TaskSpec<C> {
+    pub name: &'static str,
+    /// One sentence for `docs/internals/tasks.md`.
+    pub duty: &'static str,
+    pub kind: Kind,
+    /// Builds one task for each thread of the row; none if the node does not need the duty.
+    pub build: fn(&C) -> Tasks,
+}
+
+pub type Tasks = Vec<Box<dyn Task>>;
+
+/// When a task starts, and how it is scheduled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// It starts before the logs are opened.
+    Core,
+    /// It starts when the logs are open.
+    Normal,
+    /// It starts when the logs are open, and has a low CPU priority.
+    LowPriority,
+    /// It starts when the logs are open, and calls another system. A shutdown does not wait for it.
+    External,
+}
+
+/// The context of the rows of [`TASKS`].
+pub struct TaskContext {
+    pub broker: Arc<Broker>,
+    pub driver: Arc<Mutex<ControllerDriver>>,
+    pub cores: usize,
+}
+
+pub const TASKS: &[TaskSpec<TaskContext>] = &[
+    TaskSpec {
+        name: "flush",
+        duty: "Syncs logs and journals. Each log directory has its own threads.",
+        kind: Kind::Core,
+        build: flushers,
+    },
+    TaskSpec {
+        name: "write-back",
+        duty: "Starts the write-back of appended data early, in each log directory.",
+        kind: Kind::Core,
+        build: |it| it.per_dir(|dir| it.broker.replicas.write_back_task(dir)),
+    },
+    TaskSpec {
+        name: "cold-read",
+        duty: "Reads records that are not in the page cache.",
+        kind: Kind::Core,
+        build: cold_readers,
+    },
+    TaskSpec {
+        name: "validation",
+        duty: "Decompresses and validates batches, with one thread for each core.",
+        kind: Kind::Core,
+        build: |it| many(it.cores, || ValidationTask(Arc::clone(&it.broker.openers))),
+    },
+    TaskSpec {
+        name: "schema-ids",
+        duty: "Looks up schema ids that this node does not know yet.",
+        kind: Kind::Core,
+        build: |it| one(SchemaLookupTask(Arc::clone(&it.broker.schemas))),
+    },
+    TaskSpec {
+        name: "metadata",
+        duty: "Applies metadata changes to the replicas and the coordinators.",
+        kind: Kind::Core,
+        build: |it| {
+            let publisher = Arc::clone(&it.driver.lock().mailbox().publisher);
+            one(PublisherTask::new(publisher, &it.broker))
+        },
+    },
+    TaskSpec {
+        name: "controller",
+        duty: "Runs raft and the controller.",
+        kind: Kind::Core,
+        build: |it| {
+            one(ControllerTask {
+                driver: Arc::clone(&it.driver),
+                clock: Arc::clone(&it.broker.clock),
+                fatal: Arc::clone(&it.broker.replicas.fatal),
+                has_stopped: false,
+            })
+        },
+    },
+    TaskSpec {
+        name: "transactions",
+        duty: "Writes transaction markers, and aborts transactions that time out.",
+        kind: Kind::Core,
+        build: |it| vec![it.broker.coordinators.transactions.timer_task()],
+    },
+    TaskSpec {
+        name: "groups",
+        duty: "Expires sessions and offsets, and completes rebalances.",
+        kind: Kind::Core,
+        build: |it| vec![it.broker.coordinators.groups.timer_task()],
+    },
+    TaskSpec {
+        name: "state-tombstones",
+        duty: "Checks which tombstones of a topic may expire. The row precedes those that delete them.",
+        kind: Kind::LowPriority,
+        build: |it| one(TombstoneTask::new(Arc::clone(&it.broker.states))),
+    },
+    TaskSpec {
+        name: "housekeeper",
+        duty: "Applies retention, writes checkpoints and checks free space, in each log directory.",
+        kind: Kind::Normal,
+        build: |it| it.per_dir(|dir| it.broker.replicas.housekeeper_task(scope(dir))),
+    },
+    TaskSpec {
+        name: "state-store",
+        duty: "Keeps the state store of the groups up to date, for the next start.",
+        kind: Kind::Normal,
+        build: |it| vec![it.broker.coordinators.groups.state_store_task()],
+    },
+    TaskSpec {
+        name: "state-quick",
+        duty: "Answers state queries that need no scan of a log.",
+        kind: Kind::LowPriority,
+        build: |it| it.lane(Lane::Quick),
+    },
+    TaskSpec {
+        name: "state-search",
+        duty: "Answers state queries that search a log.",
+        kind: Kind::LowPriority,
+        build: |it| it.lane(Lane::Search),
+    },
+    TaskSpec {
+        name: "state-pass",
+        duty: "Answers state queries that read a log into a table of keys.",
+        kind: Kind::LowPriority,
+        build: |it| it.lane(Lane::Pass),
+    },
+    TaskSpec {
+        name: "state-spare",
+        duty: "Helps `state-pass` on the last core, while no records are appended.",
+        kind: Kind::LowPriority,
+        build: |it| SpareWorker::new(&it.broker.states, it.cores).map_or_else(Vec::new, one),
+    },
+    TaskSpec {
+        name: "state-cluster",
+        duty: "Queries other brokers for a client, if there is an authorizer.",
+        kind: Kind::LowPriority,
+        build: |it| it.lane(Lane::Cluster),
+    },
+    TaskSpec {
+        name: "state-archive",
+        duty: "Answers state queries from the archive, if there is one.",
+        kind: Kind::LowPriority,
+        build: |it| it.lane(Lane::Archive),
+    },
+    TaskSpec {
+        name: "state-indexes",
+        duty: "Keeps the key indexes up to date.",
+        kind: Kind::LowPriority,
+        build: |it| one(IndexKeeper::new(Arc::clone(&it.broker.states))),
+    },
+    TaskSpec {
+        name: "state-snapshots",
+        duty: "Takes and expires the snapshots of states.",
+        kind: Kind::LowPriority,
+        build: |it| one(SnapshotKeeper::new(Arc::clone(&it.broker.states))),
+    },
+    TaskSpec {
+        name: "cleaner",
+        duty: "Compacts logs, in each log directory.",
+        kind: Kind::LowPriority,
+        build: |it| it.per_dir(|dir| it.broker.replicas.cleaner_task(it.scope_of(dir))),
+    },
+    TaskSpec {
+        name: "mover",
+        duty: "Moves replicas between log directories, if there are several.",
+        kind: Kind::Normal,
+        build: |it| {
+            let replicas = &it.broker.replicas;
+            many(replicas.log_dirs.are_several().into(), || {
+                replicas.mover_task()
+            })
+        },
+    },
+    TaskSpec {
+        name: "scrubber",
+        duty: "Verifies the checksums of old segments, in each log directory.",
+        kind: Kind::LowPriority,
+        build: |it| it.per_dir(|dir| it.broker.replicas.scrubber_task(it.scope_of(dir))),
+    },
+    TaskSpec {
+        name: "probe",
+        duty: "Detects a stalled disk, in each log directory of a clustered node.",
+        kind: Kind::Normal,
+        build: |it| it.if_clustered(it.per_dir(|dir| it.broker.replicas.disk_probe_task(dir))),
+    },
+    TaskSpec {
+        name: "isr",
+        duty: "Asks the controller to shrink and expand ISRs.",
+        kind: Kind::Normal,
+        build: |it| {
+            it.if_clustered(one(IsrTask::new(
+                &it.broker.replicas,
+                &it.broker.controller,
+            )))
+        },
+    },
+    TaskSpec {
+        name: "elections",
+        duty: "Runs preferred leader elections.",
+        kind: Kind::Normal,
+        build: |it| {
+            let task = PreferredElectionTask::new(&it.broker.replicas, &it.broker.controller);
+            it.if_clustered(one(task))
+        },
+    },
+];
+
+/// The minimum number of flush threads, and of cold-read threads, for each log directory.
+const IO_THREADS_MIN: usize = 2;
+
+pub fn one(task: impl Task + 'static) -> Tasks {
+    vec![Box::new(task)]
+}
+
+pub fn many<T: Task + 'static>(count: usize, build: impl Fn() -> T) -> Tasks {
+    (0..count).flat_map(|_| one(build())).collect()
+}
+
+fn scope(dir: &Arc<LogDir>) -> Scope {
+    Scope::One(Arc::clone(dir))
+}
+
+impl TaskContext {
+    pub fn per_dir<T: Task + 'static>(&self, build: impl Fn(&Arc<LogDir>) -> T) -> Tasks {
+        let dirs = self.broker.replicas.log_dirs.iter();
+        dirs.flat_map(|dir| one(build(dir))).collect()
+    }
+
+    pub fn if_clustered(&self, tasks: Tasks) -> Tasks {
+        if self.broker.config.has_company() {
+            tasks
+        } else {
+            Vec::new()
+        }
+    }
+
+    fn scope_of(&self, dir: &Arc<LogDir>) -> Scope {
+        if self.broker.replicas.log_dirs.are_several() {
+            scope(dir)
+        } else {
+            Scope::All
+        }
+    }
+
+    fn lane(&self, lane: Lane) -> Tasks {
+        let states = &self.broker.states;
+        many(LaneWorker::count(states, lane, self.cores), || LaneWorker {
+            states: Arc::clone(states),
+            lane,
+        })
+    }
+
+    /// The share of `num.io.threads` that each log directory gets.
+    fn io_threads_per_dir(&self) -> usize {
+        let total = self.broker.config.io_threads.max(1);
+        let dirs = self.broker.replicas.log_dirs.iter().len();
+        total.div_ceil(dirs).max(IO_THREADS_MIN).min(total)
+    }
+}
+
+/// The queue after those of the log directories is for work that belongs to none, and has one thread.
+fn flushers(context: &TaskContext) -> Tasks {
+    let replicas = &context.broker.replicas;
+    let threads = context.io_threads_per_dir();
+    replicas.flush.shared_by(threads);
+    let of_queue = |queue| {
+        let is_of_dir = queue < replicas.log_dirs.iter().len();
+        many(if is_of_dir { threads } else { 1 }, || {
+            replicas.flush_task(queue)
+        })
+    };
+    (0..replicas.flush.lines()).flat_map(of_queue).collect()
+}
+
+/// A stalled disk keeps no more than its share of these threads.
+fn cold_readers(context: &TaskContext) -> Tasks {
+    let replicas = &context.broker.replicas;
+    let mut count = context.io_threads_per_dir();
+    if replicas.log_dirs.are_several() {
+        replicas.cold_reads.bound(count);
+        count *= replicas.flush.lines();
+    }
+    many(count, || ForClients(replicas.cold_read_task()))
+}
+
+/// A task that works for single requests. A panic fails that request, and the task runs again.
+struct ForClients<T>(T);
+
+impl<T: Task> Task for ForClients<T> {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        crate::panics::catch(|| self.0.run(executor)).unwrap_or_else(|| Some(executor.now()))
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        self.0.notifier()
+    }
+}

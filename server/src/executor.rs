@@ -1,0 +1,270 @@
+//! Runs the rows of a table of tasks on threads, and stops them.
+//!
+//! A panic is not caught here: the panic hook logs it and ends the process, so a node never runs
+//! without one of its duties.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use ottla_broker::tasks::{Kind, TaskSpec, Tasks};
+use ottla_replica::clock::{Clock as _, RealClock};
+use ottla_replica::task::{Executor, Notifier};
+
+/// The limit for each step of a shutdown: stopping the tasks, closing the stores, closing the logs.
+pub(crate) const STOP_MAX: Duration = Duration::from_secs(20);
+/// No task needs a deep stack.
+const STACK_BYTES: usize = 512 * 1024;
+/// A task that names no time runs again after this long.
+const IDLE: Duration = Duration::from_secs(3600);
+/// The niceness of a low-priority thread; 19 is the maximum.
+const LOW_PRIORITY_NICENESS: i32 = 10;
+/// How often a sleeping task checks for a shutdown.
+const SLEEP_STEP: Duration = Duration::from_millis(100);
+/// The time that threads get to stop when the deadline has passed already.
+const GRACE: Duration = Duration::from_millis(500);
+const STOP_STEP: Duration = Duration::from_millis(2);
+
+/// The threads of one row. They are asked to stop when this is dropped.
+pub struct TaskGroup {
+    name: String,
+    kind: Kind,
+    is_stopping: Arc<AtomicBool>,
+    threads: Vec<(JoinHandle<()>, Arc<Notifier>)>,
+}
+
+impl TaskGroup {
+    /// Starts one thread for each task.
+    pub fn start(name: &str, kind: Kind, tasks: Tasks) -> io::Result<TaskGroup> {
+        let mut group = TaskGroup {
+            name: name.to_owned(),
+            kind,
+            is_stopping: Arc::default(),
+            threads: Vec::new(),
+        };
+        let is_numbered = tasks.len() > 1;
+        for (number, mut task) in tasks.into_iter().enumerate() {
+            let name = if is_numbered {
+                format!("{name}-{number}")
+            } else {
+                name.to_owned()
+            };
+            let executor = ThreadExecutor(Arc::clone(&group.is_stopping));
+            let notifier = task.notifier().unwrap_or_default();
+            let wakeups = Arc::clone(&notifier);
+            let builder = std::thread::Builder::new()
+                .name(name)
+                .stack_size(STACK_BYTES);
+            let thread = builder.spawn(move || {
+                if kind == Kind::LowPriority {
+                    lower_priority();
+                }
+                while !executor.is_stopping() {
+                    let next_run = task.run(&executor);
+                    wakeups.wait_until(next_run.unwrap_or_else(|| executor.now() + IDLE));
+                }
+            })?;
+            group.threads.push((thread, notifier));
+        }
+        Ok(group)
+    }
+
+    /// Asks the tasks to stop, without waiting for them.
+    pub(crate) fn signal_stop(&self) {
+        self.is_stopping.store(true, Ordering::Release);
+        self.threads
+            .iter()
+            .for_each(|(_, notifier)| notifier.close());
+    }
+
+    /// Stops the tasks, and leaves behind the threads that still run at `deadline`. Returns whether
+    /// all have ended.
+    pub(crate) fn stop(self, deadline: Instant) -> bool {
+        self.signal_stop();
+        let soonest = RealClock.now() + GRACE;
+        let is_external = self.kind == Kind::External;
+        let deadline = if is_external {
+            soonest
+        } else {
+            deadline.max(soonest)
+        };
+        let has_ended = wait_until(deadline, || {
+            self.threads.iter().all(|(thread, _)| thread.is_finished())
+        });
+        if !has_ended && !is_external {
+            tracing::error!(
+                threads = self.name,
+                "threads were left behind because they did not end: a disk hangs"
+            );
+        }
+        has_ended
+    }
+}
+
+impl Drop for TaskGroup {
+    fn drop(&mut self) {
+        self.signal_stop();
+    }
+}
+
+/// The running rows of a node, in the order of their start.
+#[derive(Default)]
+pub(crate) struct RunningTasks(Vec<TaskGroup>);
+
+impl RunningTasks {
+    /// Starts either the core rows of `table`, or all others.
+    pub(crate) fn start<C>(
+        &mut self,
+        table: &[TaskSpec<C>],
+        context: &C,
+        is_core: bool,
+    ) -> io::Result<()> {
+        for row in table
+            .iter()
+            .filter(|row| (row.kind == Kind::Core) == is_core)
+        {
+            self.0
+                .push(TaskGroup::start(row.name, row.kind, (row.build)(context))?);
+        }
+        Ok(())
+    }
+
+    /// Stops the rows in the reverse order of their start. The core rows stop one by one, because
+    /// a row may wait for an earlier one.
+    pub(crate) fn stop(&mut self, deadline: Instant) {
+        let others = self.0.iter().filter(|group| group.kind != Kind::Core);
+        others.for_each(TaskGroup::signal_stop);
+        while let Some(group) = self.0.pop() {
+            group.stop(deadline);
+        }
+    }
+}
+
+impl Drop for RunningTasks {
+    fn drop(&mut self) {
+        self.stop(RealClock.now() + STOP_MAX);
+    }
+}
+
+/// The executor of a thread. The flag says that the thread must stop.
+#[derive(Clone, Default)]
+pub(crate) struct ThreadExecutor(pub(crate) Arc<AtomicBool>);
+
+impl Executor for ThreadExecutor {
+    fn now(&self) -> Instant {
+        RealClock.now()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+
+    fn sleep(&self, duration: Duration) -> bool {
+        let mut left = duration;
+        while !left.is_zero() {
+            if self.is_stopping() {
+                return false;
+            }
+            let step = left.min(SLEEP_STEP);
+            std::thread::sleep(step);
+            left -= step;
+        }
+        true
+    }
+}
+
+/// Lowers the CPU priority of the calling thread.
+pub(crate) fn lower_priority() {
+    // On Linux, "this process" means the calling thread.
+    if let Err(error) = rustix::process::setpriority_process(None, LOW_PRIORITY_NICENESS) {
+        tracing::debug!(%error, "could not lower the priority of a background thread");
+    }
+}
+
+/// Waits for something, until then at most; whether it came.
+pub(crate) fn wait_until(until: Instant, came: impl Fn() -> bool) -> bool {
+    let clock = RealClock;
+    loop {
+        if came() {
+            return true;
+        }
+        if clock.now() >= until {
+            return false;
+        }
+        // the broker is ending: nothing else is to be done here
+        std::thread::sleep(STOP_STEP);
+    }
+}
+
+/// `work` on a thread of its own; `None` when it has not ended by then: it is left alone.
+pub(crate) fn within<T: Send + 'static>(
+    until: Instant,
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let builder = std::thread::Builder::new().name(name.to_owned());
+    let thread = builder.spawn(work).ok()?;
+    match wait_until(until, || thread.is_finished()) {
+        true => thread.join().ok(),
+        false => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_broker::tasks::many;
+    use ottla_replica::sync::Mutex;
+    use ottla_replica::sync::explored::explore;
+    use ottla_replica::task::Task;
+
+    use super::*;
+
+    struct Idle;
+
+    impl Task for Idle {
+        fn run(&mut self, _: &dyn Executor) -> Option<Instant> {
+            None
+        }
+    }
+
+    #[test]
+    fn tasks_stop_although_the_deadline_has_passed() {
+        let group = TaskGroup::start("idle", Kind::Core, many(2, || Idle)).unwrap();
+        assert!(group.stop(RealClock.now()));
+    }
+
+    /// Planted and caught: rings that come together and count as one; a ring that is forgotten
+    /// because nobody waits yet; an end that wakes only one.
+    #[test]
+    fn under_any_schedule_every_notification_is_handled_and_every_thread_ends() {
+        explore(|| {
+            let (notifier, end) = (Arc::new(Notifier::default()), RealClock.now() + IDLE);
+            let (jobs, stop) = (Arc::new(Mutex::new(0)), Arc::new(Mutex::new(false)));
+            let done = Arc::new(Notifier::default());
+            let work = |_| {
+                let (notifier, done) = (Arc::clone(&notifier), Arc::clone(&done));
+                let (jobs, stop) = (Arc::clone(&jobs), Arc::clone(&stop));
+                shuttle::thread::spawn(move || {
+                    while !*stop.lock() {
+                        let found = std::mem::take(&mut *jobs.lock());
+                        (0..found).for_each(|_| done.notify());
+                        notifier.wait_until(end);
+                    }
+                })
+            };
+            let threads: Vec<_> = (0..2).map(work).collect();
+            for _ in 0..3 {
+                *jobs.lock() += 1;
+                notifier.notify();
+            }
+            (0..3).for_each(|_| done.wait_until(end));
+            *stop.lock() = true;
+            notifier.close();
+            threads
+                .into_iter()
+                .for_each(|thread| thread.join().unwrap());
+        });
+    }
+}

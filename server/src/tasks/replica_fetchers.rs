@@ -1,0 +1,247 @@
+//! The threads that follow leaders: one for each broker that leads something which has a replica
+//! here. The protocol is `ottla_replica::fetcher`'s; here are its connection and its waiting.
+//!
+//! A leader answers a Fetch when there is something, or late. What changes meanwhile, as a
+//! partition that it leads from now on, cannot wait so long: producers wait for it. So the
+//! connection is hung up then, and the next request names everything.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_client::blocking::{CallError, Client, HangUp};
+use ottla_protocol::messages::FetchRequest;
+use ottla_protocol::types::BrokerId;
+use ottla_replica::fetcher::{FETCH_VERSION, Fetcher, LIST_OFFSETS_VERSION};
+use ottla_replica::following::Key;
+use ottla_replica::purgatory::{ConnectionSignal, LazyWait};
+use parking_lot::Mutex;
+
+use ottla_broker::tasks::{Kind, one};
+use ottla_replica::manager::ReplicaManager;
+use ottla_replica::task::{Executor, Notifier, Task};
+
+use crate::executor::TaskGroup;
+use crate::inter_broker::Connector;
+
+/// The wait after a thread could not be started.
+const RETRY_BACKOFF: Duration = Duration::from_secs(2);
+/// How long a shutdown waits for the fetchers.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Beyond the time that a leader may take by itself.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// After a failure, and while there is nothing to ask for yet.
+const PAUSE: Duration = Duration::from_millis(50);
+/// A handshake or a login that has failed is dear, and will fail again.
+const REFUSED_PAUSE: Duration = Duration::from_millis(500);
+/// An error of the disk or of a partition shows here if nobody tells it.
+const FLUSH_LOOK: Duration = Duration::from_millis(200);
+
+/// The thread that fetches from one leader.
+struct FetcherThread {
+    connection: Arc<Connection>,
+    notifier: Arc<Notifier>,
+    group: TaskGroup,
+}
+
+/// The connection that is in use, for those who have to interrupt it.
+#[derive(Default)]
+struct Connection(Mutex<Option<HangUp>>);
+
+impl Connection {
+    fn hang_up(&self) {
+        if let Some(connection) = self.0.lock().take() {
+            connection.hang_up();
+        }
+    }
+}
+
+/// Starts and interrupts the fetcher threads, as Kafka's `ReplicaFetcherManager` does. A fetcher
+/// appends to, truncates and resets any replica, so it needs the whole replica manager.
+pub(super) struct FetcherManager {
+    replicas: Arc<ReplicaManager>,
+    connector: Connector,
+    threads: BTreeMap<BrokerId, FetcherThread>,
+}
+
+impl FetcherManager {
+    pub(super) fn new(replicas: Arc<ReplicaManager>, connector: Connector) -> FetcherManager {
+        FetcherManager {
+            replicas,
+            connector,
+            threads: BTreeMap::new(),
+        }
+    }
+
+    fn start_thread(&self, leader: BrokerId) -> io::Result<FetcherThread> {
+        let notifier = Arc::<Notifier>::default();
+        let connection = Arc::<Connection>::default();
+        let on_flush = Arc::clone(&notifier);
+        let follower = Follower {
+            replicas: Arc::clone(&self.replicas),
+            connector: self.connector.clone(),
+            notifier: Arc::clone(&notifier),
+            leader,
+            fetcher: Fetcher::new(leader),
+            client: None,
+            connection: Arc::clone(&connection),
+            flushed: ConnectionSignal::new(move || on_flush.notify()),
+        };
+        let group = TaskGroup::start(&format!("follow-{leader}"), Kind::Normal, one(follower))?;
+        Ok(FetcherThread {
+            connection,
+            notifier,
+            group,
+        })
+    }
+}
+
+impl Task for FetcherManager {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        let mut retry_at = None;
+        for leader in self.replicas.following.take_changed() {
+            if let Some(thread) = self.threads.get(&leader) {
+                thread.connection.hang_up();
+                thread.notifier.notify();
+                continue;
+            }
+            match self.start_thread(leader) {
+                Ok(thread) => drop(self.threads.insert(leader, thread)),
+                Err(error) => {
+                    tracing::error!(%leader, %error, "could not start a replica fetcher thread");
+                    self.replicas.following.changed_again(leader);
+                    retry_at = Some(executor.now() + RETRY_BACKOFF);
+                }
+            }
+        }
+        retry_at
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(self.replicas.following.notifier())
+    }
+}
+
+impl Drop for FetcherManager {
+    fn drop(&mut self) {
+        for thread in self.threads.values() {
+            thread.group.signal_stop();
+            thread.connection.hang_up();
+        }
+        let deadline = self.replicas.clock.now() + STOP_TIMEOUT;
+        for thread in std::mem::take(&mut self.threads).into_values() {
+            thread.group.stop(deadline);
+        }
+    }
+}
+
+impl Task for Follower {
+    fn run(&mut self, _: &dyn Executor) -> Option<Instant> {
+        self.turn()
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(Arc::clone(&self.notifier))
+    }
+}
+
+struct Follower {
+    replicas: Arc<ReplicaManager>,
+    connector: Connector,
+    notifier: Arc<Notifier>,
+    leader: BrokerId,
+    fetcher: Fetcher,
+    client: Option<Client>,
+    connection: Arc<Connection>,
+    /// Raised when something that this thread waits for is on the disk.
+    flushed: Arc<ConnectionSignal>,
+}
+
+impl Follower {
+    /// One request and its answer; says when to go on.
+    fn turn(&mut self) -> Option<Instant> {
+        let now = self.replicas.clock.now();
+        if self.waits_for_disk() {
+            return Some(now + FLUSH_LOOK);
+        }
+        let Some(request) = self.fetcher.request(&self.replicas, now) else {
+            let follows = !self.replicas.following.of(self.leader).is_empty();
+            return follows.then(|| now + PAUSE);
+        };
+        match self.ask(&request) {
+            Ok(()) => Some(now),
+            Err(error) => {
+                tracing::debug!(leader = %self.leader, %error, "a leader cannot be followed now");
+                self.connection.0.lock().take();
+                self.client = None;
+                self.fetcher.reconnected();
+                if self.note_refusal(error) {
+                    return Some(self.replicas.clock.now() + REFUSED_PAUSE);
+                }
+                // Hung up on purpose, there is something to do at once.
+                Some(self.replicas.clock.now() + PAUSE / 10)
+            }
+        }
+    }
+
+    /// Whether TLS or the login has failed, which an operator must hear of.
+    fn note_refusal(&self, error: CallError) -> bool {
+        let error = match error {
+            CallError::Io(error) => error,
+            CallError::Login(error) => io::Error::new(io::ErrorKind::PermissionDenied, error),
+            _ => return false,
+        };
+        let (peer, now) = (format!("broker {}", self.leader), self.replicas.clock.now());
+        self.connector.certificates.note_refusal(&peer, &error, now)
+    }
+
+    fn waits_for_disk(&mut self) -> bool {
+        self.flushed.take();
+        let mut wait = LazyWait::new(&self.flushed);
+        for (partition, end) in self.fetcher.unkept() {
+            let counted = wait.add_one();
+            if !partition.watch_flush(*end, &counted) {
+                counted.complete_one();
+            }
+        }
+        wait.finish().is_some_and(|wait| !wait.is_complete())
+    }
+
+    fn ask(&mut self, request: &FetchRequest) -> Result<(), CallError> {
+        let client = self.client()?;
+        let response = client.call(FETCH_VERSION, request)?;
+        let times = (self.replicas.clock.now(), self.replicas.clock.wall_ms());
+        let lost = self.fetcher.received(&self.replicas, response, times);
+        lost.into_iter().try_for_each(|key| self.begin_anew(key))
+    }
+
+    /// This broker has nothing that its leader still has.
+    fn begin_anew(&mut self, key: Key) -> Result<(), CallError> {
+        let me = self.replicas.node_id;
+        let Some(request) = self.fetcher.ask_where_it_begins(&key, me) else {
+            return Ok(());
+        };
+        let response = self.client()?.call(LIST_OFFSETS_VERSION, &request)?;
+        self.fetcher.it_begins(key, response);
+        Ok(())
+    }
+
+    fn client(&mut self) -> Result<&mut Client, CallError> {
+        let client = match self.client.take() {
+            Some(client) => client,
+            None => self.connect()?,
+        };
+        Ok(self.client.insert(client))
+    }
+
+    fn connect(&self) -> Result<Client, CallError> {
+        let wait_max = self.replicas.live_config().replication.fetch_wait_max_ms;
+        let patience = Duration::from_millis(wait_max) + ANSWER_MAX;
+        let client_id = format!("broker-{}-follower", self.replicas.node_id);
+        let client = self.connector.connect(self.leader, &client_id)?;
+        client.set_patience(patience)?;
+        *self.connection.0.lock() = Some(client.hang_up()?);
+        Ok(client)
+    }
+}
