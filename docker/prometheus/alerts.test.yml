@@ -1,4 +1,4 @@
-# promtool test rules: a cluster is well at first, then everything goes wrong.
+# promtool test rules: the cluster is healthy at first, then every kind of failure occurs.
 rule_files: [alerts.yml]
 tests:
   - interval: 1m

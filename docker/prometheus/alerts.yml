@@ -7,50 +7,50 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          runbook: "Start it again; the last lines of its log say why it ended. `ottla cluster health` says what is missing meanwhile."
+          summary: "{{ $labels.instance }} is down or unreachable"
+          runbook: "Restart the broker. The last lines of its log show why it stopped. `ottla cluster health` shows what is unavailable in the meantime."
       - alert: OttlaBrokerNotReady
         expr: ottla_ready == 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} runs and serves no clients"
-          runbook: "`GET /ready` on it says what it waits for: other voters, or logs that are being checked."
+          summary: "{{ $labels.instance }} is running but not ready to serve clients"
+          runbook: "`GET /ready` on the broker shows what it is waiting for: other voters, or log recovery."
       - alert: OttlaScrapeIncomplete
         expr: ottla_scrape_incomplete == 1 and on (job, instance) ottla_ready == 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} is scraped without a login, and hides topics and groups"
+          summary: "{{ $labels.instance }} is scraped without a login, so its topic and group metrics are missing"
           runbook: "Give Prometheus a user with DESCRIBE on the cluster (`basic_auth`). Until then alerts about topics and groups cannot fire."
       - alert: OttlaNoController
         expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "No node leads the metadata"
-          runbook: "Bring back a majority of the voters, and check that they reach each other on the controller listener."
+          summary: "The cluster has no active controller"
+          runbook: "Start a majority of the voters, and check that they can reach each other on the controller listener."
       - alert: OttlaPartitionsOffline
         expr: max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} partitions have no leader"
-          runbook: "`ottla cluster health` names them. Start a broker that was in sync last."
+          summary: "{{ $value }} partitions are offline: they have no leader"
+          runbook: "`ottla cluster health` lists the partitions. Start a broker that was in their last ISR."
       - alert: OttlaBelowMinInSync
         expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} partitions refuse records with acks=all"
-          runbook: "`ottla topic describe NAME` shows who is not in sync. Bring that broker back, and stop no other."
+          summary: "{{ $value }} partitions are below min.insync.replicas and reject writes with acks=all"
+          runbook: "`ottla topic describe NAME` shows which replicas are out of sync. Bring those brokers back, and do not stop any other broker."
       - alert: OttlaUnderReplicated
         expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} partitions have a replica that is not in sync"
-          runbook: "The replication dashboard names the follower. Look at its disk and its network."
+          summary: "{{ $value }} partitions are under-replicated"
+          runbook: "The replication dashboard shows the lagging follower. Check its disk and its network."
       - alert: OttlaConsumerLagGrowing
         expr: >-
           max by (job, group, topic) (ottla_consumer_lag_seconds) > 300
@@ -58,8 +58,8 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Group {{ $labels.group }} falls behind in {{ $labels.topic }}"
-          runbook: "`ottla group lag NAME` shows which member is stuck. Restart it or add members; delete a group that nobody uses."
+          summary: "The lag of group {{ $labels.group }} on {{ $labels.topic }} is growing"
+          runbook: "`ottla group lag NAME` shows which member is stuck. Restart that member or add members. If the group is no longer used, delete it."
       - alert: OttlaDiskFillsUp
         expr: >-
           predict_linear(ottla_log_directory_free_bytes[1h], 6 * 3600) < 0
@@ -67,22 +67,22 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.log_dir }} of {{ $labels.instance }} is full within six hours"
-          runbook: "Lower `retention.ms` or `retention.bytes` of the largest topics (cluster dashboard), or add disk."
+          summary: "{{ $labels.log_dir }} of {{ $labels.instance }} will be full within six hours"
+          runbook: "Lower `retention.ms` or `retention.bytes` of the largest topics (see the cluster dashboard), or add disk space."
       - alert: OttlaDirectoryUnusable
         expr: ottla_log_directory_state{state!~"online|low"}
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.log_dir }} of {{ $labels.instance }} is {{ $labels.state }}"
-          runbook: "`GET /health` on it gives the cause. A full directory goes on when there is room; a failed one needs a sound disk and a restart."
+          runbook: "`GET /health` on the broker shows the cause. A full directory recovers when space is freed. A failed one needs a working disk and a restart."
       - alert: OttlaDataDamaged
         expr: ottla_scrub_damaged_places > 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has damaged segments"
-          runbook: "`GET /health` on it names them. Stop that broker and run `ottla storage repair`."
+          runbook: "`GET /health` on the broker lists the damaged segments. Stop that broker and run `ottla storage repair`."
       - alert: OttlaArchiveBehind
         expr: >-
           max by (job) (ottla_archive_backup_age_seconds > 3 * ottla_archive_interval_seconds + 300)
@@ -91,42 +91,42 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Backups are overdue, or records were removed before they were archived"
-          runbook: "The brokers' logs name the cause. Mend the store, or add disk: retention waits for the archive until a disk is short of room. Then run `ottla backup verify`."
+          runbook: "The brokers' logs show the cause. Fix the archive's store, or add disk space: retention waits for the archive until a disk runs low. Then run `ottla backup verify`."
       - alert: OttlaNodeCutOff
         expr: ottla_health_problems{problem=~"no_controller|no_lease"} > 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has no contact with an active controller"
-          runbook: "Its metadata may be stale. Start a majority of the voters, and check that this node reaches their controller listeners."
+          runbook: "The node's metadata may be stale. Start a majority of the voters, and check that this node can reach their controller listeners."
       - alert: OttlaMetadataStalled
         expr: ottla_health_problems{problem="metadata_stalled"} > 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot write its metadata log"
-          runbook: "Free space on the disk of its metadata log, or repair that disk."
+          runbook: "Free space on the disk that holds the node's metadata log, or repair that disk."
       - alert: OttlaNodeMissing
         expr: max by (job, problem) (ottla_health_problems{problem=~"brokers_fenced|voters_behind"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} nodes are missing: {{ $labels.problem }}"
-          runbook: "`ottla cluster health` names them. Start them, and stop no other node."
+          runbook: "`ottla cluster health` lists the missing nodes. Start them, and do not stop any other node."
       - alert: OttlaReplicasOffline
         expr: ottla_health_problems{problem="replicas_offline"} > 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} offline replicas"
-          runbook: "Its log names the disk error. Repair the disk, then restart the broker."
+          runbook: "The broker's log shows the disk error. Repair the disk, then restart the broker."
       - alert: OttlaDiskLow
         expr: ottla_health_problems{problem="log_dir_low"} > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has little room on a disk"
-          runbook: "`GET /health` on it names the directory. Add space, delete topics, or lower `retention.ms` or `retention.bytes`."
+          summary: "{{ $labels.instance }} is low on disk space"
+          runbook: "`GET /health` on the broker names the directory. Add space, delete topics, or lower `retention.ms` or `retention.bytes`."
       - alert: OttlaRecordsAtRisk
         expr: ottla_health_problems{problem=~"records_quarantined|possible_data_loss"} > 0
         for: 1m
@@ -140,4 +140,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} reassignments are waiting for replicas"
-          runbook: "`ottla cluster health` names the brokers that they wait for. Start those, or cancel the reassignment."
+          runbook: "`ottla cluster health` lists the brokers that the reassignments are waiting for. Start those brokers, or cancel the reassignment."

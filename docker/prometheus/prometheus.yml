@@ -1,4 +1,5 @@
-# Every broker is scraped: each tells of the partitions that it leads and the groups that it coordinates.
+# Scrape every broker: each reports only the partitions that it leads and the groups that it
+# coordinates.
 global:
   scrape_interval: 5s
   evaluation_interval: 5s

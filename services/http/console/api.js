@@ -1,9 +1,9 @@
-// Requests to the broker that served this page. Paths are relative, so a proxy may put a prefix
-// in front of them.
+// Requests to the broker that served this page. Paths are relative, so that a proxy can add a
+// prefix.
 
-/** A failure, with the next step. */
+/** An error, with a hint about what to do next. */
 export class Problem extends Error {
-  /** @param {{detail: string, hint: string}} told */
+  /** @param {{detail: string, hint: string}} problem */
   constructor({ detail, hint }) {
     super(detail);
     this.hint = hint;
@@ -11,7 +11,7 @@ export class Problem extends Error {
 }
 
 /**
- * A template for paths, in which names stay names whatever their letters.
+ * A template tag for paths that percent-encodes each interpolated name.
  * @param {TemplateStringsArray} parts
  * @param {(string | number)[]} names
  */
@@ -20,7 +20,7 @@ export function path(parts, ...names) {
 }
 
 /**
- * A query of those values that are not empty.
+ * Builds a query string from the values that are not empty.
  * @param {Record<string, string>} values
  */
 export function query(values) {
@@ -31,14 +31,14 @@ export function query(values) {
  * @param {string} method
  * @param {string} url
  * @param {unknown} [body]
- * @returns {Promise<any>} the answer's JSON, whose form /openapi.json tells
+ * @returns {Promise<any>} the JSON of the response, as described in /openapi.json
  */
 export async function ask(method, url, body) {
-  return json(await granted(url, { method, body: JSON.stringify(body) }));
+  return json(await fetchOk(url, { method, body: JSON.stringify(body) }));
 }
 
 /**
- * The last `most` lines of an answer in NDJSON, however many it has; nothing once it is `over`.
+ * Returns the last `most` lines of an NDJSON response of any length, or undefined if `over` aborts.
  * @param {string} url
  * @param {AbortSignal} over
  * @param {number} most
@@ -56,13 +56,13 @@ export async function lines(url, over, most) {
     last = last.concat(whole).slice(-most);
   };
   try {
-    const { headers, body } = await granted(url, { signal: over });
+    const { headers, body } = await fetchOk(url, { signal: over });
     await body?.pipeThrough(new TextDecoderStream()).pipeTo(new WritableStream({ write }));
     return { headers, last: last.map((line) => JSON.parse(line)), total };
   } catch (error) {
     if (over.aborted) return undefined;
     if (error instanceof Problem) throw error;
-    throw new Problem({ detail: "the answer broke off", hint: "try again" });
+    throw new Problem({ detail: "the response was interrupted", hint: "try again" });
   }
 }
 
@@ -71,13 +71,13 @@ const json = (response) =>
   response.headers.get("content-type")?.includes("json") ? response.json() : undefined;
 
 /** @type {(url: string, request: RequestInit) => Promise<Response>} */
-async function granted(url, request) {
+async function fetchOk(url, request) {
   const response = await fetch(url, request).catch(() => {
-    throw new Problem({ detail: "the broker does not answer", hint: "is it running?" });
+    throw new Problem({ detail: "the broker does not respond", hint: "is it running?" });
   });
   if (response.ok) return response;
-  const detail = `the answer is ${response.status} ${response.statusText}`;
-  const told = await json(response);
-  if (told?.error_code) throw new Problem({ detail: told.message, hint: "" });
-  throw new Problem(told ?? { detail, hint: "look at the proxy in front of the broker" });
+  const detail = `the response status is ${response.status} ${response.statusText}`;
+  const body = await json(response);
+  if (body?.error_code) throw new Problem({ detail: body.message, hint: "" });
+  throw new Problem(body ?? { detail, hint: "check the proxy in front of the broker" });
 }

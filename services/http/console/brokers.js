@@ -1,4 +1,4 @@
-// The brokers, and the configuration of one.
+// The list of brokers, and the configuration page of one broker.
 
 import { ask, path } from "./api.js";
 import { configuration } from "./config.js";
@@ -18,11 +18,11 @@ export function brokerTable({ brokers, controller }) {
   const role = (one) => (one.id === controller ? "leader" : one.voter ? "voter" : "learner");
   return table(brokers, [
     ["Broker", (one) => h("a", { href: path`#/brokers/${one.id}` }, `Broker ${one.id}`)],
-    ["State", (one) => (one.alive ? h("span", "good", "alive") : h("span", "bad", "away"))],
+    ["State", (one) => (one.alive ? h("span", "good", "online") : h("span", "bad", "offline"))],
     ["Address", (one) => one.address],
-    ["Metadata", role],
-    ["Leads", (one) => count(one.leaders), "number"],
-    ["Replicas in sync", (one) => `${count(one.in_sync)} of ${count(one.replicas)}`, "number"],
+    ["Quorum role", role],
+    ["Partitions led", (one) => count(one.leaders), "number"],
+    ["In-sync replicas", (one) => `${count(one.in_sync)} of ${count(one.replicas)}`, "number"],
   ]);
 }
 
@@ -43,7 +43,7 @@ export function brokersPage(left) {
       ["Partitions", (dir) => count(dir.partitions), "number"],
       ["Free", (dir) => `${size(dir.free_bytes)} of ${size(dir.total_bytes)}`, "number"],
     ]);
-    fill(disks, h("h2", {}, `Disks of broker ${cluster.node_id}`), list);
+    fill(disks, h("h2", {}, `Log directories of broker ${cluster.node_id}`), list);
   });
   return [title("Brokers"), problem, brokers, disks];
 }

@@ -1,4 +1,4 @@
-// Who is connected to this broker, and how busy each connection is.
+// The clients that are connected to this broker, and the traffic of each connection.
 
 import { ask } from "./api.js";
 import {
@@ -44,7 +44,7 @@ export function clientsPage(left) {
       ["Metric", (metric) => metric.name, "text"],
       ["Value", (metric) => metric.value, "number"],
     ]);
-    dialogue(`What ${one.client_id} says of itself`, [rows]);
+    dialogue(`Metrics reported by ${one.client_id}`, [rows]);
   }
 
   function draw() {
@@ -55,7 +55,7 @@ export function clientsPage(left) {
       ["Software", (one) => one.software || "–"],
       ["Version", (one) => one.version || "–"],
       ["Address", (one) => one.address],
-      ["Since", (one) => time(one.connected_ms).slice(0, -4)],
+      ["Connected since", (one) => time(one.connected_ms).slice(0, -4)],
       ["Requests/s", (one) => count(rate(one, "requests")), "number"],
       ["In/s", (one) => size(rate(one, "received_bytes")), "number"],
       ["Out/s", (one) => size(rate(one, "sent_bytes")), "number"],

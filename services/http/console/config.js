@@ -1,4 +1,4 @@
-// Keys with their values and what they mean; those that somebody has set come first.
+// Configuration keys with their values and documentation. Keys that are set explicitly come first.
 
 import { ask } from "./api.js";
 import { attempt, button, dialogue, field, filter, h, matches, problemBox, table } from "./dom.js";
@@ -41,7 +41,7 @@ export function configuration(url, isEditable) {
   /** @param {Key} one */
   function edit({ key, value, documentation }) {
     const input = h("input", { value: value ?? "" });
-    const how = "Times and sizes may be written as 7d and 64MiB. Empty is the default.";
+    const how = "Times and sizes may be written as 7d and 64MiB. Leave empty for the default.";
     const content = [h("p", {}, documentation), field("Value", input), h("p", "faint", how)];
     const save = () => ask("PATCH", url, { [key]: input.value.trim() || null }).then(take);
     dialogue(key, content, ["Save", save]);

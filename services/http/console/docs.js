@@ -1,4 +1,4 @@
-// /openapi.json for people.
+// Renders /openapi.json as API documentation.
 
 import { ask } from "./api.js";
 import { attempt, fill, h, problemBox, table, title } from "./dom.js";
@@ -50,7 +50,7 @@ function route(name, operation, schemas) {
     ),
     body.description && h("p", {}, prose(body.description)),
     section("Body", fields(body, schemas)),
-    section("Answer", fields(schemaOf(answers[0][1]), schemas)),
+    section("Response", fields(schemaOf(answers[0][1]), schemas)),
     section(
       "Status",
       answers.map(([status, one]) => [status, "", one.description]),
@@ -69,7 +69,7 @@ function section(name, rows) {
 }
 
 /**
- * All fields at any depth, each with its way from the top.
+ * Returns all fields at any depth, each with its path from the top.
  * @type {(schema: Schema, schemas: Schemas, way?: string) => Field[]}
  */
 function fields(schema, schemas, way = "") {

@@ -1,4 +1,4 @@
-// The parts that pages are made of. Text becomes text nodes and never markup.
+// The building blocks of pages. Strings always become text nodes, never markup.
 
 import { Problem } from "./api.js";
 import { count } from "./format.js";
@@ -10,7 +10,7 @@ import { count } from "./format.js";
  */
 
 const REFRESH_MS = 2000;
-/** Of lists that have a filter. */
+/** The maximum number of rows shown in a list that has a filter. */
 export const ROWS_MAX = 200;
 
 /** @param {Child[]} children */
@@ -22,7 +22,7 @@ function nodes(children) {
 /**
  * @template {keyof HTMLElementTagNameMap} Tag
  * @param {Tag} tag
- * @param {Partial<HTMLElementTagNameMap[Tag]> | string} [properties] or just its classes
+ * @param {Partial<HTMLElementTagNameMap[Tag]> | string} [properties] or only its class names
  * @param {Child[]} children
  * @returns {HTMLElementTagNameMap[Tag]}
  */
@@ -34,7 +34,7 @@ export function h(tag, properties, ...children) {
 }
 
 /**
- * Gives `parent` these children, unless it looks so already: focus and selected text then stay.
+ * Replaces the children of `parent` unless they are unchanged, which keeps focus and selection.
  * @param {Element} parent
  * @param {Child[]} children
  */
@@ -81,7 +81,7 @@ export const matches = (input, ...texts) =>
  * @template Row
  * @param {Row[]} rows
  * @param {Column<Row>[]} columns
- * @param {string} [empty] is said where there are no rows
+ * @param {string} [empty] the text to show if there are no rows
  */
 export function table(rows, columns, empty = "None.") {
   if (rows.length === 0) return h("div", "table", h("p", {}, empty));
@@ -97,14 +97,14 @@ export function table(rows, columns, empty = "None.") {
   return h("div", "table", h("table", {}, h("thead", {}, heads), h("tbody", {}, ...lines)));
 }
 
-/** @param {number} rows that a list does not show */
+/** @param {number} rows the number of rows that a list does not show */
 export const leftOut = (rows) =>
-  rows > 0 && h("p", "faint", `${count(rows)} more: the filter finds them.`);
+  rows > 0 && h("p", "faint", `${count(rows)} more. Use the filter to find them.`);
 
 export const problemBox = () => h("div", { className: "problem", role: "alert" });
 
 /**
- * Runs `work`, and shows in `box` what went wrong with it.
+ * Runs `work`, and shows its error in `box` if it fails.
  * @param {Element} box
  * @param {() => unknown} work
  */
@@ -119,7 +119,7 @@ export async function attempt(box, work) {
 }
 
 /**
- * Runs `refresh` again and again while the page is looked at. Returns where its failures show.
+ * Runs `refresh` periodically while the page is visible. Returns the element that shows its errors.
  * @param {AbortSignal} left
  * @param {() => Promise<void>} refresh
  */
@@ -136,7 +136,7 @@ export function keepFresh(left, refresh) {
 }
 
 /**
- * Opens a dialogue, which closes when its action has succeeded.
+ * Opens a dialog, which closes when its action succeeds.
  * @param {string} name
  * @param {Child[]} content
  * @param {[verb: string, act: () => Promise<unknown>]} [action]
@@ -160,7 +160,7 @@ export function dialogue(name, content, action) {
 }
 
 /**
- * Fields for a place in a topic: one of `words`, an offset or a time.
+ * Form fields for a position in a topic: one of `words`, an offset or a time.
  * @param {string} name
  * @param {[value: string, text: string][]} words
  */
@@ -175,7 +175,7 @@ export function placeFields(name, words) {
   };
   kind.oninput = show;
   show();
-  /** In the words of the routes. */
+  /** Returns the position in the notation of the HTTP API. */
   const place = () => {
     if (kind.value === "time") return `@${new Date(time.value).toISOString()}`;
     return kind.value === "offset" ? offset.value : kind.value;

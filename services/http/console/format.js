@@ -1,4 +1,4 @@
-// Numbers and times as people read them. What is not known is a dash.
+// Formats numbers and times for display. An unknown value is shown as a dash.
 
 const WHOLE = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 
@@ -24,7 +24,8 @@ export function duration(seconds) {
 }
 
 /**
- * In the browser's time zone, as its fields for times are. A record may claim any time.
+ * Formats a time in the browser's time zone, like its time inputs. A record's timestamp may be any
+ * number.
  * @param {number} ms
  */
 export function time(ms) {
@@ -34,8 +35,8 @@ export function time(ms) {
 }
 
 /**
- * Lays JSON out without reading its numbers, which may have more digits than JavaScript's.
- * Other text stays as it is.
+ * Indents JSON without converting its numbers, which may exceed JavaScript's precision. Text that
+ * is not JSON is returned unchanged.
  * @param {string} text
  */
 export function indented(text) {

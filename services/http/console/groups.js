@@ -1,4 +1,4 @@
-// Groups: how far each is behind, and moving its offsets after a look at what would happen.
+// Consumer groups: the lag of each, and resetting its offsets after a preview.
 
 import { ask, path, query } from "./api.js";
 import {
@@ -115,7 +115,7 @@ function described({ state, members, offsets, lag, lag_seconds, last_rebalance: 
 /** @param {Move} move */
 function effect({ from, to }) {
   if (from === null) return "first offset";
-  if (to === from) return "stays";
+  if (to === from) return "unchanged";
   if (to < from) return `${count(from - to)} read again`;
   return h("span", "warning", `${count(to - from)} skipped`);
 }
@@ -129,7 +129,7 @@ function reset({ group, members, offsets }, moved) {
     ["start", "The start"],
     ["end", "The end"],
   ]);
-  const topic = choice([["", "All that have offsets"]]);
+  const topic = choice([["", "All topics with committed offsets"]]);
   for (const name of new Set(offsets.map((one) => one.topic))) topic.append(h("option", {}, name));
   const preview = h("div");
   const url = path`admin/consumer-groups/${group}/reset`;
@@ -141,7 +141,7 @@ function reset({ group, members, offsets }, moved) {
     ["Move offsets", () => ask("POST", url, wanted()).then(moved)],
   );
   let changes = 0;
-  // Only what has been shown can be done.
+  // A reset can be submitted only after its preview has been shown.
   const look = async () => {
     const change = ++changes;
     submit.disabled = true;
@@ -153,8 +153,8 @@ function reset({ group, members, offsets }, moved) {
     const rows = table(moves, [
       ["Topic", (one) => one.topic, "text"],
       ["Partition", (one) => one.partition, "number"],
-      ["Now", (one) => count(one.from), "number"],
-      ["Then", (one) => count(one.to), "number"],
+      ["Current offset", (one) => count(one.from), "number"],
+      ["New offset", (one) => count(one.to), "number"],
       ["Records", effect],
     ]);
     fill(preview, rows);

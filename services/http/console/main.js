@@ -1,4 +1,4 @@
-// The frame of the console, and which page an address means.
+// The layout of the console, and the routing from URLs to pages.
 
 import { brokerPage, brokersPage } from "./brokers.js";
 import { clientsPage } from "./clients.js";
@@ -10,7 +10,7 @@ import { schemasPage, subjectPage } from "./schemas.js";
 import { topicPage, topicsPage } from "./topics.js";
 
 /**
- * Gets a signal for when it is left, and the rest of its address.
+ * A page receives a signal that aborts when the user leaves it, and the remaining parts of its URL.
  * @typedef {(left: AbortSignal, ...names: string[]) => Node[]} Page
  */
 

@@ -1,4 +1,4 @@
-// The records of a topic: from a place, searched, followed live, and written.
+// The records of a topic: browse from a position, search, follow live, and produce.
 
 import { Problem, ask, path, query } from "./api.js";
 import {
@@ -23,10 +23,10 @@ import { count, indented, time } from "./format.js";
  * @typedef {{records: Message[], cursor: string, done: boolean, scanned: number}} Page
  */
 
-/** As text, since a number may have more digits than JavaScript's. */
+/** Decoded records are requested as text, because numbers may exceed JavaScript's precision. */
 export const DECODED = { decode: "text" };
 const PAGE_RECORDS = 100;
-/** For the newest records the ends of all partitions are read, about so many records in all. */
+/** The newest records are found by reading about this many from the ends of all partitions. */
 const ENDS_RECORDS = 2000;
 const LETTERS_IN_A_ROW = 200;
 const LIVE_DRAW_MS = 200;
@@ -66,7 +66,7 @@ export function messages(left, topic) {
   let reading = new AbortController();
   left.addEventListener("abort", () => reading.abort());
 
-  /** Ends the search or the stream that is under way; the signal is for the next one. */
+  /** Cancels the running search or stream. Returns the abort signal for the next one. */
   function begin() {
     reading.abort();
     reading = new AbortController();
@@ -109,7 +109,7 @@ export function messages(left, topic) {
   function show() {
     const partitions = partition.value ? 1 : partition.length - 1;
     const each = Math.min(PAGE_RECORDS, Math.ceil(ENDS_RECORDS / partitions));
-    // Whoever searches means the whole topic, not its last records.
+    // A search covers the whole topic, not only its newest records.
     const unplaced = key.value || text.value ? "start" : `-${each}`;
     return read({ ...wanted(), from: place() === "newest" ? unplaced : place() });
   }
@@ -146,7 +146,7 @@ export function messages(left, topic) {
 }
 
 /**
- * Shows the last records that came. After an interruption the browser goes on where it was.
+ * Shows the most recently received records. After an interruption the browser resumes the stream.
  * @param {string} url
  * @param {AbortSignal} over
  * @param {Element} status
@@ -156,14 +156,15 @@ function tail(url, over, status, draw) {
   const source = new EventSource(url);
   /** @type {string[]} */
   const last = [];
-  let why = "the broker does not answer";
+  let why = "the broker does not respond";
   source.onopen = () => fill(status, "Live: new records appear on top.");
   source.onmessage = ({ data }) => {
     if (last.unshift(data) > PAGE_RECORDS) last.pop();
   };
   source.addEventListener("problem", ({ data }) => (why = JSON.parse(data).detail));
   source.onerror = () => {
-    const next = source.readyState === EventSource.CLOSED ? "Start it anew" : "Trying again";
+    const next =
+      source.readyState === EventSource.CLOSED ? "Press Live to restart" : "Trying again";
     fill(status, h("span", "bad", `Interrupted: ${why}. ${next}.`));
   };
   const timer = setInterval(() => draw(last.map((data) => JSON.parse(data))), LIVE_DRAW_MS);
@@ -206,12 +207,13 @@ function inspect({ partition, offset, timestamp, key, value, headers, ...ids }) 
  */
 function produce(topic, written) {
   const [key, value] = [h("input", { placeholder: "none" }), h("textarea", { rows: 6 })];
-  const headers = h("textarea", { rows: 2, placeholder: "name=value, one a line" });
-  const partition = h("input", { type: "number", min: "0", placeholder: "by its key" });
+  const headers = h("textarea", { rows: 2, placeholder: "name=value, one per line" });
+  const partition = h("input", { type: "number", min: "0", placeholder: "chosen by key" });
   /** @param {string} line */
   const header = (line) => {
     const at = line.indexOf("=");
-    if (at < 1) throw new Problem({ detail: `"${line}" is no header`, hint: "write name=value" });
+    if (at < 1)
+      throw new Problem({ detail: `"${line}" is not a valid header`, hint: "write name=value" });
     return { key: line.slice(0, at), value: line.slice(at + 1) };
   };
   const send = async () => {

@@ -1,4 +1,4 @@
-// The first page: is all well, and if not, why.
+// The overview page: the cluster's health, and the reasons if it is not healthy.
 
 import { ask } from "./api.js";
 import { brokerTable } from "./brokers.js";
@@ -28,7 +28,7 @@ import { count, size } from "./format.js";
 const VERDICTS = {
   healthy: ["good", "Healthy"],
   degraded: ["warning", "Degraded"],
-  unknown: ["warning", "Cannot tell"],
+  unknown: ["warning", "Unknown"],
   unavailable: ["bad", "Partly unavailable"],
 };
 const NAMED_MAX = 10;
@@ -43,14 +43,14 @@ export function overviewPage(left) {
   const problem = keepFresh(left, async () => {
     /** @type {Cluster} */
     const cluster = await ask("GET", "api/v1/cluster").catch((error) => {
-      // The last verdict of a broker that has gone would be a lie.
+      // Clear the page: the last status from an unreachable broker would be misleading.
       for (const part of [state, traffic, brokers]) fill(part);
       throw error;
     });
     samples = [...samples, { atMs: performance.now(), traffic: cluster.traffic }];
     samples = samples.slice(-SAMPLES_MAX);
     fill(state, verdict(cluster), cluster.topics === 0 && firstSteps(cluster), figures(cluster));
-    fill(traffic, h("h2", {}, `Each second, through broker ${cluster.node_id}`), rates(samples));
+    fill(traffic, h("h2", {}, `Traffic per second on broker ${cluster.node_id}`), rates(samples));
     const about = h("p", "faint", `Ottla ${cluster.version} · cluster ${cluster.cluster_id}`);
     fill(brokers, h("h2", {}, "Brokers"), brokerTable(cluster), about);
   });
@@ -90,7 +90,7 @@ function figures({ brokers, topics, partitions, controller }) {
   return h(
     "div",
     "tiles",
-    tile("Brokers alive", `${brokers.filter((one) => one.alive).length} of ${brokers.length}`),
+    tile("Brokers online", `${brokers.filter((one) => one.alive).length} of ${brokers.length}`),
     tile("Topics", h("a", { href: "#/topics" }, count(topics))),
     tile("Partitions", count(partitions)),
     tile("Controller", controller === null ? "none" : `node ${controller}`),
@@ -115,7 +115,7 @@ function rates(samples) {
   const rate = (name, counter, shown) => {
     const values = samples.slice(1).map((sample, index) => {
       const before = samples[index];
-      // Counters fall when a topic is deleted or the broker starts again.
+      // Counters decrease when a topic is deleted or the broker restarts.
       const grown = Math.max(0, sample.traffic[counter] - before.traffic[counter]);
       return (grown * 1000) / (sample.atMs - before.atMs);
     });

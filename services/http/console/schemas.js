@@ -60,7 +60,7 @@ export function subjectPage(_left, subject, version) {
     const [versions, one, config] = await Promise.all([
       ask("GET", path`schema-registry/subjects/${subject}/versions`),
       ask("GET", path`schema-registry/subjects/${subject}/versions/${version || "latest"}`),
-      // Who may read a schema need not be allowed to see its level.
+      // A user who may read a schema may not be allowed to see its compatibility level.
       ask("GET", path`schema-registry/config/${subject}?defaultToGlobal=true`).catch(() => ({})),
     ]);
     const chosen = choice(versions.reverse().map((number) => [String(number), String(number)]));

@@ -65,7 +65,7 @@ export function stateTab(left, topic) {
 /** @type {(topic: string, one: Message, over: AbortSignal) => Promise<void>} */
 async function history(topic, one, over) {
   const key = one.key_bytes ?? one.key;
-  // Not every key can stand in a path: a browser resolves "..", and "" is nothing.
+  // Send the key in base64, because a browser resolves ".." in a path and "" would be no segment.
   const bytes = new TextEncoder().encode(typeof key === "string" ? key : "");
   const encoded = btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
   const base64 = key instanceof Object ? key.base64 : encoded || "=";

@@ -1,4 +1,4 @@
-// All topics, and the frame around the pages of one.
+// The list of topics, and the tabs of one topic.
 
 import { Problem, ask, path } from "./api.js";
 import { configuration } from "./config.js";
@@ -96,12 +96,15 @@ function remove(topic) {
   const typed = h("input", { required: true });
   const act = async () => {
     if (typed.value !== topic) {
-      throw new Problem({ detail: "that is another name", hint: `type ${topic}` });
+      throw new Problem({ detail: "the name does not match", hint: `type ${topic}` });
     }
     await ask("DELETE", path`admin/topics/${topic}`);
     location.hash = "#/topics";
   };
-  const content = [h("p", {}, "All its records are gone for good."), field("Type its name", typed)];
+  const content = [
+    h("p", {}, "All of its records will be permanently deleted."),
+    field("Type its name", typed),
+  ];
   dialogue(`Delete ${topic}`, content, ["Delete", act]);
 }
 
@@ -150,8 +153,8 @@ function partitions(left, topic) {
     ["Size", (one) => size(one.size_bytes), "number"],
   ];
   const problem = keepFresh(left, async () => {
-    const told = await ask("GET", path`admin/topics/${topic}`);
-    fill(list, table(told.partitions, columns));
+    const described = await ask("GET", path`admin/topics/${topic}`);
+    fill(list, table(described.partitions, columns));
   });
   return [problem, list];
 }

@@ -7,5 +7,5 @@ datasources:
     url: http://prometheus:9090
     isDefault: true
     jsonData:
-      # Prometheus' scrape_interval: the windows of rates follow from it.
+      # Must equal Prometheus' scrape_interval: Grafana derives its rate windows from it.
       timeInterval: 5s

@@ -1,4 +1,4 @@
-// What people do with the console, in Chromium against a new broker. The tests build on each other.
+// Tests of the console in Chromium, against a new broker. The tests build on each other.
 
 import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
@@ -221,7 +221,7 @@ test("subjects show their versions, and records are decoded with all digits", as
   await sees('"type": "int"');
   assert.equal(await page.locator("main img").count(), 0);
 
-  // 1 by the first schema, and the largest long by the second.
+  // The key is 1 in the first schema, and the value is the largest long in the second.
   await api("POST", "/produce/sums", {
     key: { base64: "AAAAAAEC" },
     value: { base64: "AAAAAAL+//////////8B" },
@@ -247,7 +247,7 @@ test("the routes are explained", async () => {
 test("the page of another site changes nothing, nor does one under its own name", async () => {
   const other = await browser.newPage();
   const rebound = SITE.replace("127.0.0.1", "other.test");
-  // An answer without a policy stands for that site's page.
+  // A response without a content security policy stands in for that site's page.
   await other.goto(`${rebound}/live`);
   await other.evaluate(
     async (sites) => {
@@ -271,7 +271,7 @@ test("a topic is deleted only by its name", async () => {
   await press("Delete topic");
   await field("Type its name").fill("order");
   await press("Delete");
-  await sees("that is another name");
+  await sees("the name does not match");
   await field("Type its name").fill("orders");
   await press("Delete");
   await sees("__consumer_offsets");

@@ -1,4 +1,4 @@
-// For scripts/bench http: from an empty cache to the first row of the list of topics.
+// For scripts/bench http: measures the time from an empty cache to the first row of the topic list.
 
 import { SITE, browser } from "./chromium.js";
 

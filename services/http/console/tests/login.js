@@ -1,4 +1,4 @@
-// The console of a broker that needs a login, as `reader`, who may read `shop-orders` only.
+// Tests the console of a broker that requires a login. User `reader` may read only `shop-orders`.
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
