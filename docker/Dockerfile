@@ -2,8 +2,8 @@
 #
 #   docker build -f docker/Dockerfile -t ottla .
 #
-# The running stage keeps `bash` and `sed`, because test modules written for Kafka's image start it
-# through a shell script of their own; cli/tests/image.rs holds this file against the code, and
+# The runtime stage keeps `bash` and `sed`, because test modules written for Kafka's image start it
+# through their own shell script. cli/tests/image.rs checks this file against the code, and
 # scripts/image-test builds and runs that stage.
 
 FROM rust:1.95-bookworm AS build
@@ -16,7 +16,8 @@ ENV OTTLA_CACHE=/cache
 RUN scripts/build && install -D /cache/target/release/ottla /out/ottla
 
 FROM debian:bookworm-slim
-# Authorities for archives, identity providers and links; openssl for the health check over HTTPS.
+# CA certificates for archives, identity providers and links; openssl for the health check over
+# HTTPS.
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends ca-certificates openssl \
     && rm -rf /var/lib/apt/lists/*
@@ -25,7 +26,7 @@ RUN groupadd --gid 1000 appuser \
     && install -d -o appuser -g appuser /var/lib/ottla /opt/kafka /mnt/shared/config \
         /etc/kafka/secrets /etc/confluent/docker /var/lib/kafka/data
 COPY --from=build /out/ottla /usr/local/bin/ottla
-# Also fails here, not at the first start, if this Debian lacks a library.
+# If this Debian lacks a library, the build fails here and not at the first start.
 RUN ottla install-scripts /opt/kafka/bin
 ENV PATH=$PATH:/opt/kafka/bin
 COPY docker/run /etc/kafka/docker/run
@@ -36,7 +37,7 @@ COPY --chown=appuser docker/prepared /etc/confluent/docker/configure
 COPY --chown=appuser docker/prepared /etc/confluent/docker/ensure
 RUN touch /etc/confluent/docker/bash-config
 COPY docker/healthy /usr/local/bin/ottla-healthy
-# A number, so that Kubernetes can tell that it is not root.
+# A numeric user id, so that Kubernetes can verify that it is not root.
 USER 1000
 WORKDIR /var/lib/ottla
 VOLUME ["/var/lib/ottla", "/mnt/shared/config", "/etc/kafka/secrets"]

@@ -1,4 +1,4 @@
-# Three brokers that are a cluster, each with its data in a volume, and Prometheus and Grafana:
+# A cluster of three brokers, each with its data in a volume, with Prometheus and Grafana:
 #   docker compose -f docker/compose.yaml up
 #
 # Programs on this machine use localhost:9092,localhost:9192,localhost:9292, other containers of this
@@ -6,7 +6,7 @@
 # alerts on localhost:9090/alerts. Stopping a broker is a clean shutdown, the volumes stay.
 x-broker: &broker
   image: ottla
-  # Built from this clone: an image of that name in a registry is somebody else's.
+  # Always build from this clone: an image of this name in a registry is not ours.
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 60s
@@ -64,7 +64,7 @@ services:
     restart: unless-stopped
     ports: ["127.0.0.1:3000:3000"]
     environment:
-      # Looking needs no login.
+      # Viewing the dashboards needs no login.
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/commitlog-cluster.json

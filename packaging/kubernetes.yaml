@@ -1,6 +1,6 @@
-# Three brokers that are a cluster:  kubectl apply -f packaging/kubernetes.yaml
+# A cluster of three brokers: kubectl apply -f packaging/kubernetes.yaml
 #
-# Clients in the namespace use ottla:9092. Nobody is asked for a password.
+# Clients in the namespace connect to ottla:9092. There is no authentication.
 apiVersion: v1
 kind: Service
 metadata:
@@ -31,9 +31,9 @@ metadata:
 spec:
   serviceName: ottla
   replicas: 3
-  # The first is not ready before the others are there.
+  # Start the pods in parallel: the first one cannot become ready without the others.
   podManagementPolicy: Parallel
-  # Time to catch up, before an update stops the next one.
+  # Time for a broker to catch up before a rolling update stops the next one.
   minReadySeconds: 30
   selector:
     matchLabels: { app.kubernetes.io/name: ottla }
@@ -42,7 +42,7 @@ spec:
       labels: { app.kubernetes.io/name: ottla }
       annotations: { prometheus.io/scrape: "true", prometheus.io/port: "8080" }
     spec:
-      # On SIGTERM a broker hands over what it leads, then closes its logs.
+      # On SIGTERM a broker transfers its partition leadership, then closes its logs.
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       # The variables of a service called kafka-something would be read as configuration.
@@ -61,8 +61,8 @@ spec:
             matchLabels: { app.kubernetes.io/name: ottla }
       containers:
         - name: ottla
-          # Built from docker/Dockerfile and loaded into the nodes. With a registry of yours, name
-          # the image there and take out the policy.
+          # Built from docker/Dockerfile and loaded into the nodes. If you use your own registry,
+          # name the image there and remove the pull policy.
           image: ottla
           imagePullPolicy: Never
           command:
@@ -70,7 +70,8 @@ spec:
             - -c
             - |
               export KAFKA_NODE_ID="${POD_NAME##*-}"
-              # The first three vote; pods beyond them only keep partitions.
+              # The first three pods are voters in the metadata quorum. Further pods only host
+              # partitions.
               [ "$KAFKA_NODE_ID" -lt 3 ] || export KAFKA_PROCESS_ROLES=broker
               exec /etc/kafka/docker/run
           env:
@@ -86,7 +87,7 @@ spec:
             - name: KAFKA_CONTROLLER_QUORUM_VOTERS
               value: 0@ottla-0.ottla:9093,1@ottla-1.ottla:9093,2@ottla-2.ottla:9093
             - { name: KAFKA_OTTLA_HTTP_LISTENERS, value: "http://0.0.0.0:8080" }
-            # HTTP answers under names that end in .svc or .local anyway; these are the short ones.
+            # HTTP always accepts host names that end in .svc or .local. These are the short names.
             - name: KAFKA_OTTLA_HTTP_HOSTS
               value: ottla.$(POD_NAMESPACE),$(POD_NAME).ottla,$(POD_NAME).ottla.$(POD_NAMESPACE)
             - { name: KAFKA_LOG_DIRS, value: /var/lib/ottla/data }
@@ -96,7 +97,7 @@ spec:
             - { name: clients, containerPort: 9092 }
             - { name: controller, containerPort: 9093 }
             - { name: http, containerPort: 8080 }
-          # Never /ready: a long recovery would be killed and begun again for ever.
+          # Do not use /ready here: a long log recovery would be killed and restarted forever.
           livenessProbe:
             httpGet: { path: /live, port: http }
             timeoutSeconds: 5

@@ -1,17 +1,17 @@
-# Sourced by the other scripts, and by hand (`. scripts/env.sh`): where builds go.
-# Everything big lives in one cache outside the clone, so that a fresh clone starts warm.
+# Sets the build directory. Sourced by the other scripts, and by hand (`. scripts/env.sh`). All
+# large files are in one cache outside the clone, so that a fresh clone can reuse them.
 
 OTTLA_CACHE="${OTTLA_CACHE:-$HOME/.cache/ottla}"
 export OTTLA_CACHE
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$OTTLA_CACHE/target}"
 
-# step TEXT: what is being done, on standard error, so that a long command shows progress.
+# step TEXT: prints the current step on standard error, so that a long command shows progress.
 step() {
     printf '\n== %s\n' "$*" >&2
 }
 
-# claim_target: call it in the clone before a build. Cargo judges freshness by the times of files,
-# so after a build from another clone it would take that clone's crates for this one's.
+# claim_target: call this in the clone before a build. Cargo checks freshness by file times, so
+# after a build from another clone it would mistake that clone's crates for this one's.
 claim_target() {
     local owner="$CARGO_TARGET_DIR/built-from"
     mkdir -p "$CARGO_TARGET_DIR"

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# Sourced by scripts/test and the scripts that it calls: what was not checked.
+# Reports the checks that were skipped. Sourced by scripts/test and the scripts that it calls.
 
-# not_checked WHAT WHY: the shell's side of testing/testkit/src/needs.rs. Fails if CI is set.
+# not_checked WHAT WHY: the shell equivalent of testing/testkit/src/needs.rs. Fails if CI is set.
 not_checked() {
     echo "NOT CHECKED: $1: $2" >&2
     [ -z "${OTTLA_NOT_CHECKED:-}" ] || printf '%s\t%s\n' "$2" "$1" >>"$OTTLA_NOT_CHECKED"
