@@ -1,10 +1,11 @@
-//! `APIS`: one row per API this broker serves. Dispatch, the ApiVersions answer, the version
-//! check, metric labels, the reference page of the APIs and the fuzz list are all derived from it.
+//! The `APIS` table, with one row per API that this broker serves. Request dispatch, the
+//! ApiVersions response, the version check, metric labels, the API reference page and the list of
+//! fuzz targets are all derived from it.
 //!
-//! A row is made by [`Api::of`] (through the `row!` macro: guard, decode, handler, encode) or by
-//! [`Api::raw`] for the hot paths that read their frames in place. Rows are sorted by key; a test
-//! checks that, and that every range lies inside what the codec decodes is checked while
-//! compiling.
+//! A row is built by [`Api::of`] (through the `row!` macro, which chains decoding, the
+//! authorization guard, the handler and encoding), or by [`Api::raw`] for hot paths that parse
+//! their frames in place. A test checks that the rows are sorted by key. A compile-time assertion
+//! checks that the codec can decode every version of a row.
 
 pub mod document;
 
@@ -37,7 +38,7 @@ pub struct Versions {
 
 impl Versions {
     pub const fn new(min: i16, max: i16) -> Versions {
-        assert!(min >= 0 && min <= max, "a version range is not empty");
+        assert!(min >= 0 && min <= max, "a version range must not be empty");
         Versions { min, max }
     }
 
@@ -51,12 +52,13 @@ type Run = fn(&RequestContext<'_>, BytesMut) -> Reply<Answer>;
 /// One row of [`APIS`].
 pub struct Api {
     pub key: i16,
-    /// Kafka's name without "Request": the metric label and the name in the docs.
+    /// Kafka's name for the API without the "Request" suffix. Used as the metric label and in the
+    /// docs.
     pub name: &'static str,
-    /// What is decoded and answered.
+    /// The request versions that the broker decodes and serves.
     pub serve: Versions,
-    /// What ApiVersions says. Wider than `serve` only where old clients need to see a 0 (Produce,
-    /// JoinGroup).
+    /// The versions advertised in ApiVersions. Wider than `serve` only where old clients need to
+    /// see a minimum version of 0 (Produce, JoinGroup).
     pub advertise: Versions,
     rights: &'static [Right],
     run: Run,
@@ -114,8 +116,9 @@ impl std::fmt::Debug for Api {
     }
 }
 
-/// `row!(Request, versions, bundle => handler)`: the handler gets the capability bundle that the
-/// broker's method of that name makes, so a row shows what its API may touch.
+/// `row!(Request, versions, bundle => handler)` builds a table row. The handler receives the
+/// capability bundle returned by the `Broker` method named `bundle`, so each row shows which parts
+/// of the broker its API can access.
 macro_rules! row {
     ($request:ident, $min:literal - $max:literal, $bundle:ident => $handler:path) => {
         Api::of::<messages::$request>(
@@ -130,9 +133,10 @@ macro_rules! row {
     };
 }
 
-/// Everything this broker answers.
+/// All APIs that this broker serves.
 pub const APIS: &[Api] = &[
-    // Old clients switch compression and groups off unless they see a minimum of 0 here.
+    // Old clients disable compression and consumer groups unless the advertised minimum version is
+    // 0.
     Api::raw(
         0,
         "Produce",
@@ -235,7 +239,8 @@ pub const APIS: &[Api] = &[
     row!(RemoveRaftVoterRequest, 0 - 0, cluster => cluster::raft_voters::remove),
 ];
 
-/// Metadata is read in place: names of a few letters would take too much memory as structs.
+/// Parses a Metadata request in place, because many short topic names would take too much memory if
+/// decoded into structs.
 fn metadata(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     let (version, correlation_id) = (ctx.version, ctx.correlation_id);
     match MetadataView::parse(&body, version) {
@@ -276,21 +281,21 @@ pub(crate) fn encode<T: messages::Response>(
     match encode_response(correlation_id, version, response) {
         Ok(bytes) => Answer::Bytes(bytes),
         Err(error) => {
-            tracing::warn!(version, %error, "an answer does not fit the protocol");
+            tracing::warn!(version, %error, "could not encode a response");
             Answer::Close(CloseReason::Unencodable)
         }
     }
 }
 
-/// The row of `key`.
+/// Returns the row for the API key `key`.
 pub fn find(key: i16) -> Option<&'static Api> {
     APIS.binary_search_by_key(&key, |api| api.key)
         .ok()
         .map(|index| &APIS[index])
 }
 
-/// What a connection knows about itself; the part of a request's context that is the same for all
-/// of them.
+/// The per-connection part of a request's context, which is the same for all requests on the
+/// connection.
 pub struct Caller<'a> {
     pub broker: &'a Arc<Broker>,
     pub client: &'a Client,
@@ -298,11 +303,13 @@ pub struct Caller<'a> {
     pub now: Instant,
 }
 
-/// Answers one frame (without its length prefix): header, version check, the row's handler. The
-/// row is `None` when the frame was refused before one was found.
+/// Handles one request frame (without its length prefix): parses the header, checks the version and
+/// calls the API's handler. The returned row is `None` if the frame was rejected before its API was
+/// identified.
 ///
-/// Given a [`Gather`], a simple produce is only gathered: the reply is `None` and comes from there.
-/// Whatever was gathered before is appended before another request is handled.
+/// If a [`ProduceCoalescer`] is passed, a simple Produce request is only queued in it. The returned
+/// reply is then `None`, and the `ProduceCoalescer` produces the response later. Queued Produce
+/// requests are appended before any other request is handled.
 pub fn dispatch(
     caller: &Caller<'_>,
     mut frame: BytesMut,
@@ -357,9 +364,9 @@ pub fn dispatch(
     (Some(api), Some((api.run)(&ctx, body)))
 }
 
-/// An ApiVersions request of a version we do not know is answered in version 0 with our list, so
-/// that newer clients find the common version; any other one ends the connection, because its
-/// answer would have a shape nobody here knows.
+/// Handles a request with an unsupported version. An ApiVersions request that is too new gets a
+/// version 0 response with the supported versions, so that newer clients can find a common version.
+/// Any other request closes the connection, because the broker does not know the response schema.
 fn refuse_version(
     caller: &Caller<'_>,
     api: &Api,

@@ -17,12 +17,13 @@ use serde_json::{Value, json};
 
 use crate::authorize::right::Right;
 
-/// Of each [`Kind`]: lines that wait, and events whose repeats are counted.
+/// The limit, per [`Kind`], on queued lines and on distinct events whose repeats are counted.
 const EVENTS_MAX: usize = 10_000;
-/// Of a name that a client has chosen.
+/// The maximum recorded length of a name chosen by a client.
 const NAME_BYTES_MAX: usize = 256;
 
-/// Each has its own room, so that a flood of refusals cannot hide what was done.
+/// The category of an event. Each category has its own buffer, so that a flood of denials cannot
+/// displace the records of allowed operations.
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Change,
@@ -32,14 +33,14 @@ enum Kind {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Event {
-    /// Of the resource, or of a login's mechanism.
+    /// The resource name, or the mechanism for a login.
     name: String,
     who: Identity,
     request: &'static str,
-    /// `None`: a login.
+    /// `None` for a login.
     right: Option<Right>,
     is_allowed: bool,
-    /// What a change of the cluster is about.
+    /// For a cluster-level change, a description of the change.
     detail: Option<String>,
 }
 
@@ -77,7 +78,7 @@ impl Audit {
         self.is_on
     }
 
-    /// Of a login that failed, `who` is what the client has claimed.
+    /// Records a login attempt. If the login failed, `who` is the identity that the client claimed.
     pub fn login(&self, who: &Identity, mechanism: &str, succeeded: bool) {
         self.note(who, "Login", None, (mechanism, None), succeeded);
     }
@@ -93,7 +94,8 @@ impl Audit {
         self.note(who, request, Some(right), (name, None), is_allowed);
     }
 
-    /// An allowed change of the cluster. The names in `detail` are [`bounded`].
+    /// Records an allowed cluster-level change. The caller must limit the names in `detail` with
+    /// [`bounded`].
     pub(crate) fn change(&self, who: &Identity, request: &'static str, right: Right, detail: &str) {
         self.note(who, request, Some(right), (CLUSTER, Some(detail)), true);
     }
@@ -142,7 +144,8 @@ impl Audit {
         }
     }
 
-    /// The lines that wait, and how many events found no room since the last call.
+    /// Drains the queued lines. Also returns the number of events dropped since the last call
+    /// because a buffer was full.
     pub fn take(&self, with_repeats: bool) -> (Vec<String>, usize) {
         let (mut events, mut lost) = (Vec::new(), 0);
         for room in &self.rooms {

@@ -1,9 +1,11 @@
-//! Who may ask what. [`table`] says which rights each API needs; its guard takes out of a request
-//! what is refused before the handler sees it, and puts the refusals into the answer.
+//! Request authorization. [`table`] lists the rights that each API requires. An API's guard removes
+//! the unauthorized parts of a request before the handler sees it, and adds the corresponding
+//! errors to the response.
 //!
-//! Produce, Fetch and Metadata are read in place, so their handlers call their guards themselves.
-//! A name is refused whether or not something has it. An id that the guard does not know is refused
-//! as unknown: a moment later the handler might know it.
+//! Produce, Fetch and Metadata requests are parsed in place, so their handlers call the guards
+//! themselves. Access to a name is denied whether or not the resource exists. A topic id that the
+//! guard cannot resolve is rejected as unknown, because the handler might resolve it a moment later
+//! and bypass the check.
 
 mod cluster;
 pub(crate) mod groups;
@@ -30,7 +32,8 @@ use crate::handlers::wire::OPERATIONS_NOT_ASKED;
 use crate::reply::Reply;
 pub(crate) use right::Right;
 
-/// For what HTTP answers without a Kafka request. The decision goes into the audit log.
+/// Authorizes an HTTP operation that is served without a Kafka request. The decision is recorded in
+/// the audit log.
 pub fn allows(
     broker: &Broker,
     who: &Identity,
@@ -64,7 +67,7 @@ fn decide(
         .is_allowed()
 }
 
-/// The sender of one request, under the ACLs of the moment when it came.
+/// The principal that sent a request, with the ACLs that were in effect when the request arrived.
 pub(crate) struct Asker {
     broker: Arc<Broker>,
     image: Arc<MetadataImage>,
@@ -74,7 +77,7 @@ pub(crate) struct Asker {
 }
 
 impl Asker {
-    /// `None`: there is no authorizer.
+    /// Returns `None` if no authorizer is configured.
     #[inline]
     pub(crate) fn of(ctx: &RequestContext<'_>) -> Option<Asker> {
         ctx.broker.config.rights.has_authorizer.then(|| Asker {
@@ -86,7 +89,7 @@ impl Asker {
         })
     }
 
-    /// Not recorded: for listings.
+    /// Checks a right without recording the decision in the audit log. Used to filter listings.
     fn has(&self, right: Right, name: &str) -> bool {
         decide(&self.broker, &self.image, &self.who, right, name)
     }
@@ -95,12 +98,14 @@ impl Asker {
         self.record(right, name, self.has(right, name))
     }
 
-    /// For the first of two ways to be allowed: to lack it is no refusal yet.
+    /// Checks the first of two alternative rights. Only a success is audited, because lacking this
+    /// right is not yet a denial.
     fn may_already(&self, right: Right, name: &str) -> bool {
         self.has(right, name) && self.record(right, name, true)
     }
 
-    /// By a right on the cluster, or on the resource itself, which is what is recorded.
+    /// Allows the operation if the principal has either the cluster-level right or the right on the
+    /// resource. The audit log records the right on the resource.
     fn may_either(&self, on_cluster: Right, right: Right, name: &str) -> bool {
         self.record(
             right,
@@ -134,7 +139,8 @@ impl Asker {
         }
     }
 
-    /// Leaves in a field of authorized operations those that the asker has.
+    /// Clears the bits of an authorized-operations field for the operations that the principal may
+    /// not perform.
     fn narrow(&self, operations: &mut i32, resource_type: ResourceType, name: &str) {
         for operation in Operation::ALL {
             let bit = 1 << *operation as i32;
@@ -144,7 +150,8 @@ impl Asker {
         }
     }
 
-    /// Those of the cluster are told only to who may describe it.
+    /// Filters the cluster's authorized operations. They are returned only to a principal that may
+    /// describe the cluster.
     fn narrow_cluster(&self, operations: &mut i32, describe: Right) {
         if *operations != OPERATIONS_NOT_ASKED && !self.has(describe, CLUSTER) {
             *operations = 0;
@@ -153,7 +160,8 @@ impl Asker {
     }
 }
 
-/// A request that has a row in [`table`]. No other can have one in [`crate::api::APIS`].
+/// A request type that has a row in [`table`]. Only such types can have a row in
+/// [`crate::api::APIS`].
 pub(crate) trait Guarded: Request {
     const RIGHTS: &[Right];
 
@@ -164,9 +172,10 @@ type Amend<T> = Box<dyn FnOnce(&mut T, &Asker) + Send>;
 
 pub(crate) enum Verdict<T> {
     Pass,
-    /// The handler is not called.
+    /// Send this response without calling the handler.
     Refuse(T),
-    /// The handler gets what is left of the request, and this changes its answer.
+    /// Call the handler with the authorized part of the request, then apply this function to its
+    /// response.
     Amend(Amend<T>),
 }
 
@@ -187,7 +196,8 @@ impl<T: 'static> Verdict<T> {
     }
 }
 
-/// Lets `handle` carry out as much of `request` as its sender may ask.
+/// Authorizes `request` and calls `handle` with the part of it that the sender is allowed to
+/// perform.
 pub(crate) fn guarded<R: Guarded>(
     ctx: &RequestContext<'_>,
     mut request: R,
@@ -209,7 +219,7 @@ where
     }
 }
 
-/// Takes out the entries for which `refusal` has an answer, and gives those answers.
+/// Removes the entries for which `refusal` returns an error result, and returns those results.
 fn take_refused<A, E>(asked: &mut Vec<A>, mut refusal: impl FnMut(&A) -> Option<E>) -> Vec<E> {
     let mut refused = Vec::new();
     asked.retain(|one| refusal(one).map(|answer| refused.push(answer)).is_none());
@@ -220,7 +230,7 @@ fn each<A, E>(asked: &[A], answer: impl FnMut(&A) -> E) -> Vec<E> {
     asked.iter().map(answer).collect()
 }
 
-/// As [`allows`], but not recorded: for listings.
+/// Like [`allows`], but does not record the decision in the audit log. Used to filter listings.
 pub fn would_allow(
     broker: &Broker,
     who: &Identity,

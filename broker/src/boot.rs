@@ -1,10 +1,11 @@
-//! From a configuration and a disk to a broker that has joined its cluster: the part of starting
-//! that needs no thread, socket or clock of its own, so that the simulator starts brokers the
-//! same way.
+//! Broker startup, from a configuration and a disk to a broker that has joined its cluster. This is
+//! the part of startup that needs no thread, socket or clock of its own, so the simulator can start
+//! brokers with the same code.
 //!
-//! The controller opens its log, the broker registers (which bumps the leader epochs of its
-//! partitions), and the core is put together. Opening the logs comes next, see `recovery.rs`. In
-//! company the quorum has to be there first; whoever starts the broker says how to wait for it.
+//! The controller opens the metadata log, the broker registers (which bumps the leader epochs of
+//! its partitions), and the broker core is assembled. The partition logs are opened afterwards; see
+//! `recovery.rs`. In a multi-node cluster the metadata quorum must be available first, and the
+//! caller decides how to wait for it.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -55,23 +56,24 @@ pub enum BootError {
     Unwanted(String),
 }
 
-/// The prepared directories: where they are and whose they are.
+/// The node's formatted metadata and log directories, and the id of the cluster they belong to.
 pub struct Home {
-    /// Of the directory with the metadata log.
+    /// The disk of the directory that holds the metadata log.
     pub metadata: Arc<dyn Disk>,
     pub cluster_id: String,
-    /// Of all log directories; those that cannot be used have failed already.
+    /// All log directories. Those that cannot be used are already marked as failed.
     pub log_dirs: Vec<Arc<LogDir>>,
-    /// Where images of internal topics are kept; `None`: nowhere.
+    /// The location of the state stores for internal topics, or `None` if there are no state
+    /// stores.
     pub images: Option<Arc<dyn ImageHome>>,
-    /// A log directory of an earlier start is no longer configured.
+    /// Whether a log directory used by an earlier run is no longer configured.
     pub has_dropped_dir: bool,
     /// The memory that the broker and its page cache may use, or 0 if that is unknown.
     pub memory_bytes: u64,
 }
 
 impl Home {
-    /// One directory for everything.
+    /// Uses a single directory for both the metadata log and the partition logs.
     pub fn single(path: &str, disk: Arc<dyn Disk>, identity: &Identity) -> Home {
         let dir = LogDir::new(Arc::from(path), identity.directory_id, Arc::clone(&disk));
         dir.set_has_metadata();
@@ -94,7 +96,7 @@ pub struct Environment {
     pub services: Services,
 }
 
-/// What the directories have to agree with.
+/// Returns the node id and cluster id that the directories must match.
 pub fn wanted(config: &Config) -> Wanted {
     Wanted {
         node_id: BrokerId(config.node_id),
@@ -103,7 +105,7 @@ pub fn wanted(config: &Config) -> Wanted {
     }
 }
 
-/// The ids that a new directory gets.
+/// Generates the cluster id and directory id for a newly formatted directory.
 pub fn new_ids(chance: &mut StdRng) -> NewIds {
     NewIds {
         cluster_id: DirectoryId(random_uuid(chance)).to_string(),
@@ -111,24 +113,25 @@ pub fn new_ids(chance: &mut StdRng) -> NewIds {
     }
 }
 
-/// What a broker among others needs to start.
+/// The additional startup inputs for a node in a multi-node cluster.
 pub struct Joining<'a> {
     pub company: Company,
-    /// It has no metadata, and a quorum is there that will have it.
+    /// True if this node has no metadata and will receive it from an existing quorum.
     pub joins: bool,
     pub others: &'a dyn Others,
 }
 
-/// The others, as a start waits for them.
+/// The peer nodes, as seen by a starting node that has to wait for them.
 pub trait Others {
-    /// From now on the controller hears what they say.
+    /// Starts delivering peer messages to the controller's event queue.
     fn tell(&self, mailbox: &Arc<Mailbox>);
-    /// Lets a little time pass; `what` there is to wait for. The error says why it is in vain.
+    /// Waits briefly. `what` describes the condition being waited for. Returns an error with the
+    /// reason if waiting cannot succeed.
     fn wait(&self, what: &str) -> Result<(), String>;
 }
 
-/// Opens the controller, registers and assembles. `port_of` says which port stands for an
-/// advertised listener; without `joining` the broker is alone.
+/// Opens the controller, registers the broker and assembles the broker core. `port_of` returns the
+/// port to advertise for a listener. If `joining` is `None`, the broker runs as a single node.
 pub fn boot(
     config: &Arc<Config>,
     home: &Home,
@@ -154,24 +157,25 @@ pub fn boot(
     Ok(arrival.assemble(config, home, environment, chance))
 }
 
-/// A broker on its way into its cluster: its controller takes part in the quorum, and it asks to
-/// be registered, which gives its partitions a new leader epoch each.
+/// The state of a broker that is joining its cluster. Its controller already takes part in the
+/// quorum while the broker requests registration, which gives each of its partitions a new leader
+/// epoch.
 pub struct Arrival {
     driver: ControllerDriver,
-    /// `None`: a node that is only a controller.
+    /// `None` on a controller-only node.
     registration: Option<RegisterBroker>,
     is_alone: bool,
     is_asked: bool,
-    /// Where the metadata log on this node's disk ended.
+    /// The end offset of the metadata log found on this node's disk at startup.
     found_to: Offset,
-    /// The broker's last registration, once the metadata here is current.
+    /// The broker's previous registration. Set once the local metadata is up to date.
     previous: Option<Option<Arc<BrokerImage>>>,
     answer: Arc<Mutex<Option<CommandReply>>>,
 }
 
 impl Arrival {
-    /// `company`: the others, and whether a quorum is there that will take in this node, which has
-    /// no metadata.
+    /// Opens the controller. `cluster_peers` holds the peers, and whether this node has no metadata
+    /// and is joining an existing quorum.
     pub fn begin(
         config: &Config,
         home: &Home,
@@ -217,8 +221,9 @@ impl Arrival {
         self.driver.mailbox()
     }
 
-    /// Lets the controller work. Says what it waits for; `None` once the broker is registered.
-    /// Alone it is answered at once or not at all.
+    /// Runs one iteration of the controller. Returns a description of the condition that startup is
+    /// waiting for, or `None` once the broker is registered. On a single node the registration
+    /// either completes immediately or fails.
     pub fn turn(&mut self, now: Instant, now_ms: i64) -> Result<Option<String>, BootError> {
         if let Some(registration) = &self.registration
             && !std::mem::replace(&mut self.is_asked, true)
@@ -227,7 +232,8 @@ impl Arrival {
             let done = move |reply| *answered.lock() = Some(reply);
             let command = match self.previous {
                 Some(_) => Command::RegisterBroker(registration.clone()),
-                // It changes nothing, and is answered when this node knows what the leader knows.
+                // A no-op command used as a barrier: it completes once this node has caught up with
+                // the quorum leader's metadata.
                 None => Command::elect_preferred(Vec::new()),
             };
             self.driver.mailbox().submit(command, Box::new(done));
@@ -266,7 +272,8 @@ impl Arrival {
         }
     }
 
-    /// The core of the registered broker, which knows what its controller knows.
+    /// Builds the core of the registered broker, starting from the controller's current metadata
+    /// image.
     pub fn assemble(
         self,
         config: &Arc<Config>,
@@ -305,7 +312,7 @@ impl Arrival {
             epoch: Some(previous.epoch),
             log_dirs: previous.log_dirs.clone(),
             may_lack_logs: home.has_dropped_dir || previous.log_dirs.iter().any(is_gone),
-            // A broker epoch is the position of its registration.
+            // A broker epoch is the metadata log offset of the broker's registration.
             is_metadata_older: self.found_to.0 < previous.epoch.0,
         }
     }
@@ -337,7 +344,7 @@ fn registration(
     }
 }
 
-/// What clients are told.
+/// Builds the endpoint that is advertised to clients.
 fn endpoint(listener: &Listener, port: u16) -> BrokerEndpoint {
     BrokerEndpoint {
         listener: Arc::clone(&listener.name.0),
@@ -352,7 +359,8 @@ fn endpoint(listener: &Listener, port: u16) -> BrokerEndpoint {
     }
 }
 
-/// Random, and never with a leading '-', which looks like an option on a command line.
+/// Returns a random UUID whose text form never starts with '-', which would look like a
+/// command-line option.
 fn random_uuid(chance: &mut StdRng) -> Uuid {
     let mut bytes: [u8; 16] = chance.random();
     bytes[0] &= 0x7f;

@@ -1,8 +1,8 @@
-//! The broker's core: everything the handlers share, and the small bundles through which they see
-//! it.
+//! The broker core: the state shared by all request handlers, and the small capability bundles
+//! through which handlers access it.
 //!
-//! It knows no tokio, no files and no clocks; whoever builds it hands in the seams. The tokio
-//! glue (`start.rs`, `net/`) and the simulator build the same core.
+//! The core does not use tokio, files or clocks directly; its creator injects these dependencies.
+//! The tokio runtime code (`start.rs`, `net/`) and the simulator build the same core.
 
 use std::sync::Arc;
 
@@ -51,10 +51,10 @@ use crate::telemetry::Subscriptions;
 use crate::traces::Traces;
 use crate::views::Views;
 
-/// What one broker is made of.
+/// The shared state of one broker.
 pub struct Broker {
     pub node_id: BrokerId,
-    /// As started; see [`Broker::live_config`].
+    /// The configuration at startup. For dynamic changes see [`Broker::live_config`].
     pub config: Arc<Config>,
     pub clock: Arc<dyn Clock>,
     pub metadata: Arc<MetadataCache>,
@@ -78,17 +78,18 @@ pub struct Broker {
     pub(crate) batch_times: BatchTimes,
     pub links: Option<Arc<dyn Runner>>,
     pub certificates: Arc<Certificates>,
-    /// What requests that are still arriving may take.
+    /// The memory budget for requests that are still being received.
     pub request_memory: Arc<RequestMemory>,
-    /// Clients that speak another protocol, so that the log can say so now and then.
+    /// Detects clients that use the wrong protocol for a listener, and logs them with rate
+    /// limiting.
     pub strangers: Strangers,
-    /// Records that were refused as invalid, which the log tells now and then, too.
+    /// Rate limiter for log messages about records that were rejected as invalid.
     pub refused: Seldom,
-    /// The only randomness of the core; seeded by whoever builds it.
+    /// The core's only source of randomness, seeded by its creator.
     pub rng: Arc<Mutex<StdRng>>,
 }
 
-/// Topics and their partitions in the metadata: Metadata, CreateTopics, DeleteTopics,
+/// Capability bundle for topic and partition metadata: Metadata, CreateTopics, DeleteTopics,
 /// CreatePartitions, DescribeTopicPartitions.
 #[derive(Clone, Copy)]
 pub struct Topics<'a> {
@@ -99,7 +100,8 @@ pub struct Topics<'a> {
     pub log_dirs: &'a LogDirs,
 }
 
-/// Configuration of topics and brokers: DescribeConfigs, AlterConfigs, IncrementalAlterConfigs.
+/// Capability bundle for topic and broker configuration: DescribeConfigs, AlterConfigs,
+/// IncrementalAlterConfigs.
 #[derive(Clone, Copy)]
 pub struct Configs<'a> {
     pub links: Option<&'a dyn Runner>,
@@ -109,7 +111,8 @@ pub struct Configs<'a> {
     pub controller: &'a dyn ControllerHandle,
 }
 
-/// The cluster as a whole: ApiVersions, DescribeCluster, DescribeQuorum, FindCoordinator.
+/// Capability bundle for cluster-level APIs: ApiVersions, DescribeCluster, DescribeQuorum,
+/// FindCoordinator.
 #[derive(Clone, Copy)]
 pub struct Cluster<'a> {
     pub node_id: BrokerId,
@@ -118,7 +121,8 @@ pub struct Cluster<'a> {
     pub controller: &'a dyn ControllerHandle,
 }
 
-/// Records: Produce, Fetch, ListOffsets, OffsetForLeaderEpoch, DeleteRecords, DescribeLogDirs.
+/// Capability bundle for partition logs: Produce, Fetch, ListOffsets, OffsetForLeaderEpoch,
+/// DeleteRecords, DescribeLogDirs.
 #[derive(Clone, Copy)]
 pub struct Logs<'a> {
     pub broker: &'a Broker,
@@ -136,7 +140,7 @@ pub struct Logs<'a> {
     pub rng: &'a Mutex<StdRng>,
 }
 
-/// Producer ids: InitProducerId.
+/// Capability bundle for producer ids: InitProducerId.
 #[derive(Clone, Copy)]
 pub struct Producers<'a> {
     pub node_id: BrokerId,
@@ -144,8 +148,8 @@ pub struct Producers<'a> {
     pub producer_ids: &'a ProducerIds,
 }
 
-/// Groups and their offsets: the APIs from OffsetCommit to ListGroups, DeleteGroups, OffsetDelete,
-/// ConsumerGroupHeartbeat and ConsumerGroupDescribe.
+/// Capability bundle for groups and their offsets: the APIs from OffsetCommit to ListGroups,
+/// DeleteGroups, OffsetDelete, ConsumerGroupHeartbeat and ConsumerGroupDescribe.
 #[derive(Clone, Copy)]
 pub struct Groups<'a> {
     pub config: &'a Arc<Config>,
@@ -154,28 +158,30 @@ pub struct Groups<'a> {
     pub metadata: &'a MetadataCache,
 }
 
-/// What a broker cannot make itself.
+/// The dependencies that are injected into a broker.
 pub struct Seams {
     pub last_run: LastRun,
     pub config: Arc<Config>,
     pub clock: Arc<dyn Clock>,
     pub metrics: Arc<Metrics>,
-    /// What is known of the cluster so far.
+    /// The current cluster metadata.
     pub image: Arc<MetadataImage>,
     pub controller: Arc<dyn ControllerHandle>,
     pub log_dirs: LogDirs,
-    /// Where images of the coordinators' logs are kept; `None`: nowhere.
+    /// The location of the state stores for the coordinators' logs, or `None` if there are no state
+    /// stores.
     pub images: Option<Arc<dyn ImageHome>>,
     /// The memory that the broker and its page cache may use, or 0 if that is unknown.
     pub memory_bytes: u64,
     pub certificates: Arc<Certificates>,
     pub services: Services,
-    /// All randomness of the core follows from it.
+    /// The seed for all randomness in the core.
     pub seed: u64,
 }
 
 impl Broker {
-    /// A broker without partitions: they come with recovery and with the metadata.
+    /// Creates a broker without partitions. Partitions are added by recovery and by metadata
+    /// updates.
     pub fn new(seams: Seams) -> Arc<Broker> {
         let config = seams.config;
         let mut chance = StdRng::seed_from_u64(seams.seed);
@@ -247,7 +253,8 @@ impl Broker {
             quota_buckets: Mutex::default(),
             logins: Logins::new(&config),
             subscriptions: Subscriptions::default(),
-            // Ids of traces are public: they must tell nothing of the other random numbers.
+            // Trace ids are public, so they use a separate generator and reveal nothing about the
+            // other random numbers.
             traces: Arc::new(Traces::new(
                 &config,
                 StdRng::seed_from_u64(!seams.seed).random(),
@@ -271,7 +278,7 @@ impl Broker {
         Arc::new(self.coordinators.clone())
     }
 
-    /// The configuration in force: `config` with what was changed while the broker runs.
+    /// Returns the effective configuration: `config` with dynamic changes applied.
     pub fn live_config(&self) -> Arc<Config> {
         self.replicas.live_config()
     }

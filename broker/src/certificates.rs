@@ -1,5 +1,6 @@
-//! The keys and certificates in force for each listener. They are replaced whole when their files
-//! or keys have changed and are sound; connections keep what they began with.
+//! The current TLS keys and certificates of each listener. They are replaced as a whole when their
+//! files or settings change and the new material is valid. Existing connections keep the ones they
+//! started with.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +16,7 @@ use rustls::ClientConfig;
 
 use crate::seldom::Seldom;
 
-/// See the module documentation.
+/// The TLS configuration of all listeners; see the module documentation.
 #[derive(Default)]
 pub struct Certificates {
     listeners: BTreeMap<ListenerName, OfListener>,
@@ -24,7 +25,7 @@ pub struct Certificates {
 
 struct OfListener {
     sides: ArcSwap<Sides>,
-    /// What was read last, and whether it was of use.
+    /// The material that was last read, and whether it was valid.
     last: Mutex<(Result<Material, TlsError>, bool)>,
 }
 
@@ -45,7 +46,8 @@ impl Sides {
     }
 }
 
-/// Whether this node accepts connections on a listener, and whether it makes them.
+/// Returns whether this node accepts connections on a listener, and whether it opens connections to
+/// that listener on other nodes.
 fn uses(config: &Config, name: &ListenerName) -> (bool, bool) {
     let replication = &config.replication;
     let reached = replication.controller_listener.as_ref();
@@ -76,7 +78,7 @@ impl Certificates {
         Ok(Certificates { listeners, refused })
     }
 
-    /// Reads the files, so it may wait for a disk.
+    /// Reloads the certificates. Reads files, so it may block on the disk.
     pub fn reload(&self, config: &Config) {
         for (name, settings) in &config.tls.listeners {
             if let Some(listener) = self.listeners.get(name) {
@@ -85,7 +87,7 @@ impl Certificates {
         }
     }
 
-    /// `None`: the listener has no TLS.
+    /// Returns `None` if the listener does not use TLS.
     pub fn server(&self, listener: &ListenerName) -> Option<Arc<Server>> {
         self.listeners.get(listener)?.sides.load().server.clone()
     }
@@ -110,8 +112,8 @@ impl Certificates {
         self.listeners.iter().filter_map(sample).collect()
     }
 
-    /// Logs now and then why a connection was not secured; false if it only broke, as that of
-    /// whoever probes a port.
+    /// Logs, with rate limiting, why a connection could not be secured. Returns false if the
+    /// connection merely broke, as happens with port probes.
     pub fn note_refusal(&self, peer: &str, error: &io::Error, now: Instant) -> bool {
         use io::ErrorKind::{InvalidData, PermissionDenied};
         let is_refusal = matches!(error.kind(), InvalidData | PermissionDenied);

@@ -1,12 +1,15 @@
-//! One client's connection as a machine: bytes in, answers out in the order of the requests.
+//! The state machine of one client connection: it consumes request bytes and produces responses in
+//! request order.
 //!
-//! It frames, dispatches, parks what must wait and bounds everything: requests in flight (then it
-//! stops reading), work per call (then it asks to be called again), the bytes of a frame, and how
-//! long a client may keep it waiting. It owns no socket and no clock: tokio's glue and the
-//! simulator drive the same machine. They feed `read_buffer` and say so (`note_received`), call
-//! `process` when bytes came, the signal was raised or `next_deadline` passed, send what
-//! `take_output` gives and say how that went (`note_sent`). When `close_reason` says something,
-//! what was taken is still sent and then the connection ends.
+//! It splits the input into frames, dispatches them and parks requests that must wait. It limits
+//! the requests in flight (it stops reading at the limit), the work per call (it asks to be called
+//! again), the frame size, and how long a client may stall. It owns no socket and no clock, so the
+//! tokio network code and the simulator drive the same state machine.
+//!
+//! The driver fills `read_buffer` and calls `note_received`. It calls `process` when bytes have
+//! arrived, the signal was raised or `next_deadline` has passed. It sends the data from
+//! `take_output` and reports the result with `note_sent`. When `close_reason` returns a reason, the
+//! driver sends the output already taken and then closes the connection.
 
 mod gate;
 mod input;
@@ -37,21 +40,22 @@ use gate::Gate;
 use input::Input;
 use patience::{Doing, Patience};
 
-/// Requests of one connection that are begun and not yet answered.
+/// The maximum number of in-flight requests (started but not yet answered) per connection.
 const IN_FLIGHT_MAX: usize = 64;
-/// A small produce counts as a fraction of a request: librdkafka sends one for each partition, and
-/// 64 for each sync of a slow disk are too few.
+/// The weight of a full request. A small Produce request counts as only a fraction of this, because
+/// librdkafka sends one per partition and 64 of them per fsync are too few on a slow disk.
 const REQUEST_WEIGHT: usize = 16;
 const PRODUCE_BYTES_PER_WEIGHT: usize = 16 << 10;
-/// Work per call of `process`, so that one connection never delays another.
+/// Limits on the work done in one `process` call, so that one connection cannot starve others.
 const FRAMES_PER_CALL: usize = 128;
 const BYTES_PER_CALL: usize = 1024 * 1024;
-/// How often a connection that waits for memory asks again.
+/// The retry interval for a connection that is waiting for request memory.
 const STARVED_RETRY: Duration = Duration::from_millis(20);
-/// With this much to send, no further request is begun and none is read.
+/// Once this many bytes are waiting to be sent, the connection neither starts nor reads further
+/// requests.
 pub const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 
-/// A begun request, in its place in the order of answers.
+/// An in-flight request. Its position in the queue determines the order of responses.
 struct InFlight {
     id: RequestId,
     api: Option<&'static Api>,
@@ -64,9 +68,9 @@ struct InFlight {
 enum Pending {
     Ready(Answer),
     Parked(Box<dyn Parked<Answer>>),
-    /// A produce that is appended together with what came behind it.
+    /// A Produce request that will be appended together with the requests that follow it.
     Gathered,
-    /// acks=0: nothing is sent.
+    /// A Produce request with acks=0, which gets no response.
     Silent,
 }
 
@@ -90,16 +94,16 @@ pub struct Connection {
     client: Arc<Client>,
     signal: Arc<ConnectionSignal>,
     input: Input,
-    /// On a listener with SASL.
+    /// The SASL authenticator. Present only on a SASL listener.
     gate: Option<Box<Gate>>,
     in_flight: VecDeque<InFlight>,
     in_flight_weight: usize,
     gather: Gather,
     throttle: Throttle,
-    /// When a parked request must be looked at, or memory asked for again.
+    /// The time at which a parked request must be checked or a memory allocation retried.
     work_deadline: Option<Instant>,
     patience: Patience,
-    /// Bytes of answers that were taken and have not left.
+    /// Response bytes that the driver has taken but not yet written to the socket.
     unsent_bytes: usize,
     output: Vec<Piece<RecordData>>,
     output_bytes: usize,
@@ -139,35 +143,37 @@ impl Connection {
         }
     }
 
-    /// Whom the client's certificate names.
+    /// Sets the client's principal from its TLS certificate.
     pub fn certified(&mut self, principal: Principal) {
         self.client
             .set_identity(Identity::new(principal, self.client.peer.ip()));
     }
 
-    /// Where received bytes go; always has room.
+    /// Returns the buffer to read into. It always has spare capacity.
     pub fn read_buffer(&mut self) -> &mut BytesMut {
         self.input.buffer()
     }
 
-    /// Bytes came.
+    /// Records that bytes were received.
     pub fn note_received(&mut self, now: Instant) {
         self.patience.note_received(now);
     }
 
-    /// What became of the answers: whether some of their bytes went out, how many are left, and
-    /// whether the socket takes no more of them for now.
+    /// Records the result of a write: whether any bytes were sent, how many remain unsent, and
+    /// whether the socket would block.
     pub fn note_sent(&mut self, now: Instant, progressed: bool, unsent: usize, blocked: bool) {
         self.unsent_bytes = unsent;
         self.patience.note_sent(now, progressed, blocked);
     }
 
-    /// False while enough requests are in flight or enough answers wait to be sent.
+    /// Whether the driver should read. False while too many requests are in flight or too many
+    /// response bytes are waiting to be sent.
     pub fn wants_read(&self) -> bool {
         self.close.is_none() && self.has_room() && !self.input.is_starved() && !self.is_held_back()
     }
 
-    /// The request begun last must get further before the next one may begin.
+    /// Whether the next request must not start yet: the previous request has to make progress
+    /// first, the connection is throttled, or the authenticator is closing it.
     fn is_held_back(&self) -> bool {
         let last = self.in_flight.back().map(|request| &request.answer);
         matches!(last, Some(Pending::Parked(parked)) if parked.holds_back())
@@ -183,7 +189,8 @@ impl Connection {
         self.gate.as_ref()?.deadline()
     }
 
-    /// Nothing is read until one of the requests in flight is answered.
+    /// Whether the in-flight limit is reached. Nothing is read until an in-flight request
+    /// completes.
     pub fn is_full(&self) -> bool {
         self.in_flight_weight >= IN_FLIGHT_MAX * REQUEST_WEIGHT
     }
@@ -193,15 +200,17 @@ impl Connection {
         !self.is_full() && to_send < OUTPUT_BYTES_MAX
     }
 
-    /// Handles what has arrived and what has become ready. True when it stopped only to let others
-    /// work or its output be taken: take it and call again without waiting.
+    /// Processes received requests and collects completed responses. Returns true if it stopped
+    /// early, to yield to other connections or to let its output be taken. The caller should then
+    /// take the output and call again without waiting.
     pub fn process(&mut self, now: Instant) -> bool {
         if self.close.is_some() {
             return false;
         }
         self.throttle.unmute_if_due(now);
         self.resume(now);
-        // Answers that are ready make room for requests that were read long ago.
+        // Collecting completed responses frees in-flight capacity for requests that are already
+        // buffered.
         self.collect(now);
         let more = self.begin_requests(now);
         self.append_gathered();
@@ -241,7 +250,7 @@ impl Connection {
                 Ok(None) => return false,
                 Err(error) => {
                     let peer = self.client.peer;
-                    tracing::debug!(%peer, %error, "closing: no frame can start here");
+                    tracing::debug!(%peer, %error, "closing the connection: invalid frame length");
                     if let Some(stranger) = Stranger::at_kafka(self.input.head()) {
                         self.broker.strangers.note(stranger, &peer, now);
                     }
@@ -252,8 +261,8 @@ impl Connection {
         false
     }
 
-    /// Ends the connection of a client that keeps it waiting too long. `process` does it, too; this
-    /// is for when nothing can be processed because the client does not take its answers.
+    /// Closes the connection if the client has exceeded a timeout. `process` does this too; call
+    /// this method when nothing can be processed because the client is not reading its responses.
     pub fn watch_client(&mut self, now: Instant) {
         let reason = self.patience.check(now, self.doing());
         let shut = self.shut().filter(|_| self.in_flight.is_empty());
@@ -288,7 +297,8 @@ impl Connection {
             Some(gate) => gate.pass(&caller, frame, &mut self.input),
             None => Err(frame),
         };
-        // Strangers must not use up a quota that the logins of others would then wait for.
+        // Unauthenticated clients must not consume a quota that would then throttle other clients'
+        // logins.
         let is_user = self.login_deadline().is_none();
         let ordinary = taken.as_ref().err().filter(|_| is_user);
         let meter = ordinary.and_then(|frame| self.throttle.begin(&caller, frame));
@@ -317,7 +327,7 @@ impl Connection {
         self.settle_gathered();
     }
 
-    /// Appends the produces that came together.
+    /// Appends the coalesced Produce requests.
     fn append_gathered(&mut self) {
         if !self.gather.is_empty() {
             self.gather.append(&self.signal);
@@ -325,7 +335,7 @@ impl Connection {
         }
     }
 
-    /// Gives the answers of gathered requests their places.
+    /// Assigns the replies of coalesced Produce requests to their entries in the in-flight queue.
     fn settle_gathered(&mut self) {
         let gathered = self
             .in_flight
@@ -339,7 +349,7 @@ impl Connection {
         }
     }
 
-    /// Looks again at the parked requests that were fired or whose time is over.
+    /// Resumes the parked requests whose waiter has fired or whose deadline has passed.
     fn resume(&mut self, now: Instant) {
         let due = self.work_deadline.is_some_and(|at| at <= now);
         if !self.signal.take() && !due {
@@ -360,7 +370,7 @@ impl Connection {
         }
     }
 
-    /// Moves answers from the front of the queue to the output, as far as they are ready.
+    /// Moves completed responses from the front of the in-flight queue to the output.
     fn collect(&mut self, now: Instant) {
         while let Some(mut request) = self
             .in_flight
@@ -398,7 +408,7 @@ impl Connection {
         self.output.push(piece);
     }
 
-    /// Moves everything there is to send to the end of `into`.
+    /// Appends all pending output to `into`.
     pub fn take_output(&mut self, into: &mut Vec<Piece<RecordData>>) {
         self.output_bytes = 0;
         into.append(&mut self.output);
@@ -420,10 +430,11 @@ impl Connection {
         parked.chain(retry).min()
     }
 
-    /// When `process` must be called at the latest.
+    /// Returns the latest time at which `process` must be called.
     pub fn next_deadline(&self) -> Option<Instant> {
         let client = self.patience.deadline(self.doing());
-        // Without room nothing is processed, and a deadline that has passed would ring on and on.
+        // Nothing is processed while the connection is at its limits, so an expired throttle
+        // deadline would cause a busy loop.
         let unmuted = self.throttle.muted_until().filter(|_| self.has_room());
         self.work_deadline
             .into_iter()
@@ -433,28 +444,28 @@ impl Connection {
             .min()
     }
 
-    /// When bytes last came.
+    /// Returns the time at which bytes were last received.
     pub fn last_received(&self) -> Instant {
         self.patience.last_received()
     }
 
-    /// Requests begun and not yet answered.
+    /// Returns the number of requests that have started and have not been answered.
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
-    /// True between requests: nothing begun, nothing half received.
+    /// True between requests: none is in flight and none is partially received.
     pub fn is_idle(&self) -> bool {
         self.in_flight.is_empty() && self.input.is_empty() && self.output.is_empty()
     }
 
-    /// Nothing arrived for a while: gives back buffers that hold nothing.
+    /// Releases empty buffers. Called when nothing has been received for a while.
     pub fn release_buffers(&mut self) {
         self.input.release();
         self.in_flight.shrink_to(IN_FLIGHT_MAX);
     }
 
-    /// True while [`Connection::release_buffers`] would give something back.
+    /// Whether [`Connection::release_buffers`] would free any memory.
     pub fn holds_buffers(&self) -> bool {
         self.input.is_releasable()
     }

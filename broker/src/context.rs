@@ -18,28 +18,30 @@ use crate::errors::TimedOut;
 use crate::observe::clients::Client;
 use crate::reply::{Parked, Reply};
 
-/// One request's surroundings. Handlers get it beside the capability bundle that their row names.
+/// The context of one request. A handler receives it together with the capability bundle named in
+/// its API row.
 pub struct RequestContext<'a> {
     pub broker: &'a Arc<Broker>,
-    /// Later connections have larger numbers.
+    /// The connection id. Later connections have larger ids.
     pub connection: u64,
-    /// The name of its row.
+    /// The API's name in the `APIS` table.
     pub api: &'static str,
     pub version: i16,
     pub correlation_id: i32,
-    /// As the client sent it: any text, at most a frame long. Never a metric label.
+    /// The client id as sent: arbitrary text, up to the size of a frame. Never use it as a metric
+    /// label.
     pub client_id: Option<&'a str>,
     pub client: &'a Client,
     pub peer: SocketAddr,
     pub listener: &'a ListenerName,
     pub now: Instant,
-    /// To make waiters from.
+    /// The connection's wake-up signal, used to create waiters.
     pub signal: &'a Arc<ConnectionSignal>,
 }
 
 impl RequestContext<'_> {
-    /// Hands `command` to the controller and answers with what `translate` makes of its reply.
-    /// The reply comes after the change is durable and visible in this broker's metadata.
+    /// Submits `command` to the controller and builds the response from its reply with `translate`.
+    /// The reply arrives after the change is durable and visible in this broker's metadata.
     pub fn submit<T: Send + 'static>(
         &self,
         command: Command,
@@ -49,7 +51,8 @@ impl RequestContext<'_> {
         self.submit_watched(command, timeout_ms, |_| {}, translate)
     }
 
-    /// `watch` sees the reply even if the client has stopped waiting for it.
+    /// Like `submit`, but also passes the reply to `watch`, even if the request has already timed
+    /// out.
     pub(crate) fn submit_watched<T: Send + 'static>(
         &self,
         command: Command,

@@ -40,73 +40,77 @@ use crate::peers::{Greeting, Standing};
 use crate::publisher::{Publisher, concerns_partitions};
 use crate::suspects::Suspects;
 
-/// How long a command may look for a leader.
+/// How long a command may wait for a quorum leader.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// A node that did nothing for so long was frozen, or waited for its disk.
+/// A gap this long between iterations means that the process was paused or blocked on its disk.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How often a fenced broker asks to be let back in.
+/// The interval between a fenced broker's requests to be unfenced.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
-/// How long an unclean election waits for running replicas to report their logs.
+/// How long an unclean leader election waits for live replicas to report their log ends.
 const REPORTS_WAIT: Duration = Duration::from_secs(2);
-/// How often the leader looks for disks that hang or are full.
+/// How often the quorum leader checks for stalled or full disks.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// A node without others has nobody to send heartbeats to.
+/// The extra tick delay on an idle single node, which has no peers to send heartbeats to.
 const REST: Duration = Duration::from_secs(1);
 
-/// What became of a command that was passed on.
+/// The outcome of forwarding a command to the quorum leader.
 pub enum Passed {
-    /// Answered; this node has to know the metadata up to there before it repeats the answer.
+    /// The leader replied. This node must apply the metadata up to this offset before it relays the
+    /// reply.
     Answered(Offset, CommandReply),
-    /// It never left.
+    /// The command was never sent.
     NotSent,
-    /// It left, and no answer came.
+    /// The command was sent, but no reply arrived.
     Lost,
 }
 
-/// The way to the other controllers.
+/// The transport to the other controllers.
 pub trait Peers: Send + Sync {
-    /// A message of raft; it may be lost.
+    /// Sends a Raft message. Delivery is not guaranteed.
     fn send(&self, to: BrokerId, message: Vec<u8>);
     fn pass_on(&self, to: BrokerId, command: &Command, done: Box<dyn FnOnce(Passed) + Send>);
-    /// Greets everybody before the time: a heartbeat would say something new.
+    /// Sends a heartbeat to all peers ahead of schedule, because its content has changed.
     fn greet(&self);
 }
 
-/// What others have to tell a controller.
+/// An event for the controller from another thread or node.
 pub enum News {
     Raft {
         from: BrokerId,
         message: Vec<u8>,
     },
     Greeted(Box<Greeting>),
-    /// Its process does not run.
+    /// The node's process is no longer running.
     Ended(BrokerId),
-    /// Of a command that was passed on.
+    /// The outcome of a forwarded command, with its ticket.
     Passed(u64, Passed),
-    /// This node is about to stop: another one leads the quorum from now on, if one can.
+    /// This node is shutting down and should hand the quorum leadership to another node, if
+    /// possible.
     Leaves,
-    /// Somebody looks into the past.
+    /// A request to read the metadata history.
     WantsHistory(Lent),
 }
 
-/// A command on its way.
+/// A command that has been submitted and not yet completed.
 pub struct Posted {
     command: Command,
     done: Done,
-    /// Another node's: it is answered here or not at all, and told nobody else.
+    /// Whether the command came from another node. Such a command is handled locally or rejected,
+    /// and never forwarded again.
     is_foreign: bool,
     give_up_at: Option<Instant>,
-    /// An unclean election waits until then for the reports of running replicas.
+    /// The deadline until which an unclean leader election waits for the reports of live replicas.
     reports_due: Option<Instant>,
 }
 
-/// Where commands and news wait for the controller, and where its quorum can be looked at.
+/// The controller's queue of commands and events. It also publishes the quorum state to other
+/// threads.
 pub struct Mailbox {
     /// `None` once the controller has stopped.
     posted: Mutex<Option<Vec<Posted>>>,
     news: Mutex<Vec<News>>,
     quorum: ArcSwap<QuorumState>,
-    /// As the leader sees it, which is another node.
+    /// The quorum state as reported by the leader, if that is another node.
     seen_by_leader: ArcSwap<Option<QuorumState>>,
     versions: ArcSwap<ClusterVersions>,
     applied: AtomicI64,
@@ -153,8 +157,8 @@ impl Mailbox {
         self.notifier.notify();
     }
 
-    /// A node is there, however busy this one's controller and its disk are. True if it should be
-    /// greeted at once: it has no lease yet.
+    /// Records a peer's heartbeat immediately, however busy this node's controller and disk are.
+    /// Returns true if the peer has no lease yet and should be sent a heartbeat right away.
     pub fn greeted(&self, greeting: Greeting, now: Instant) -> bool {
         let from = (greeting.node, greeting.incarnation);
         let heartbeat = greeting.heartbeat.clone();
@@ -163,34 +167,34 @@ impl Mailbox {
         is_first
     }
 
-    /// The position of the metadata that this node knows.
+    /// Returns the metadata log offset that this node has applied.
     pub fn applied(&self) -> Offset {
         Offset(self.applied.load(Ordering::Acquire))
     }
 
-    /// The leader has told how far everybody is.
+    /// Stores the replication progress of all nodes, as reported by the quorum leader.
     pub fn seen_by_leader(&self, quorum: Option<QuorumState>) {
         if quorum.is_some() {
             self.seen_by_leader.store(Arc::new(quorum));
         }
     }
 
-    /// How far this node has come, for others.
+    /// Returns this node's membership state, which is reported to its peers.
     pub fn standing(&self) -> Standing {
         *self.standing.lock()
     }
 
-    /// Where this node's metadata log ends, for others.
+    /// Returns the end of this node's metadata log, which is reported to its peers.
     pub fn log_end(&self) -> LogEnd {
         *self.log_end.lock()
     }
 
-    /// This broker is about to stop: it does not ask to be let back in.
+    /// Marks this broker as shutting down, so that it does not ask to be unfenced.
     pub fn set_stopping(&self) {
         self.stopping.store(true, Ordering::Release);
     }
 
-    /// A command of another node, for this one as the leader.
+    /// Submits a command that another node forwarded to this node as the quorum leader.
     pub fn submit_foreign(&self, command: Command, done: Done) {
         self.post(Posted {
             command,
@@ -228,7 +232,7 @@ impl Mailbox {
         self.posted.lock().as_ref().is_none_or(Vec::is_empty) && self.news.lock().is_empty()
     }
 
-    /// Nobody will read it any more: everything in it and everything to come is refused.
+    /// Closes the queue. All queued and future commands are rejected.
     fn close(&self) {
         let waiting = self.posted.lock().take().unwrap_or_default();
         for posted in waiting {
@@ -256,7 +260,7 @@ impl ControllerHandle for Mailbox {
         let own = self.quorum.load();
         let seen = self.seen_by_leader.load();
         let seen = seen.as_ref().as_ref();
-        // Another term's leader may have seen something else.
+        // Ignore a report from the leader of a different term.
         let same = |seen: &&QuorumState| {
             (seen.leader, seen.leader_epoch) == (own.leader, own.leader_epoch)
         };
@@ -284,30 +288,31 @@ impl ControllerHandle for Mailbox {
     }
 }
 
-/// The other nodes, as the driver of one of them needs them.
+/// The driver's view of the other nodes in a multi-node cluster.
 pub struct Company {
     pub peers: Arc<dyn Peers>,
-    /// Who founds the quorum, and may vote in it; empty: it is there, and whoever says so may.
+    /// The configured voters. Empty when this node joins an existing quorum: then any node that
+    /// announces itself as a voter is accepted.
     pub voters: Vec<BrokerId>,
-    /// How long a broker may be silent.
+    /// The broker session timeout: how long a broker may go without a heartbeat.
     pub session: Duration,
-    /// Of this process, as its greetings name it.
+    /// The incarnation id of this process, as sent in its heartbeats.
     pub incarnation: Uuid,
 }
 
-/// The controller and the answers it owes.
+/// The controller together with its commands that await a reply.
 pub struct ControllerDriver {
     controller: Controller,
     mailbox: Arc<Mailbox>,
     owed: BTreeMap<u64, (Option<Command>, Posted)>,
-    /// `None`: a quorum of one.
+    /// `None` in a single-node cluster.
     company: Option<Company>,
-    /// Commands for a leader that is not known yet.
+    /// Commands that are waiting for a quorum leader to be known.
     leaderless: Vec<Posted>,
-    /// Nodes whose process has ended, as far as this one knows.
+    /// Nodes whose process is known to have exited.
     ended: BTreeSet<BrokerId>,
-    /// When this node last did something, and since when it does so without a long pause: what was
-    /// said meanwhile may not have been heard yet.
+    /// The time of the last iteration, and the time since which this node has run without a long
+    /// pause. Heartbeats sent during a pause may not have been received yet.
     last_turn: Option<Instant>,
     awake_since: Option<Instant>,
     asked_back_at: Option<Instant>,
@@ -349,13 +354,13 @@ impl ControllerDriver {
         &self.controller
     }
 
-    /// The broker of this node is registered under that epoch.
+    /// Records the broker epoch with which this node's broker is registered.
     pub fn registered(&mut self, epoch: BrokerEpoch) {
         self.registered = Some(epoch);
     }
 
-    /// Takes what was posted, lets the controller work and hands on what follows. After an error
-    /// the controller has stopped for good.
+    /// Runs one iteration: drains the event queue, polls the controller and dispatches its output.
+    /// After an error the controller is permanently stopped.
     pub fn turn(&mut self, now: Instant, now_ms: i64) -> Result<(), ControllerError> {
         self.controller.note_wall_time(now_ms);
         let news = std::mem::take(&mut *self.mailbox.news.lock());
@@ -426,7 +431,8 @@ impl ControllerDriver {
         }
     }
 
-    /// With what the leader has heard of the others.
+    /// Returns the quorum state. On the leader, it includes the time since each node's last
+    /// heartbeat.
     fn quorum(&self, now: Instant) -> QuorumState {
         let mut quorum = self.controller.quorum();
         if self.controller.is_leader() {
@@ -447,16 +453,17 @@ impl ControllerDriver {
                 self.ended.remove(&from);
                 match self.controller.step(from, &message) {
                     Ok(()) => {}
-                    // Too late to matter, too early, or not for a node that is only coming.
+                    // The message is stale, premature, or not meant for a node that is still
+                    // joining.
                     Err(
                         error @ (StepError::Raft(_)
                         | StepError::NotTakenIn
                         | StepError::ElectionWaits),
                     ) => {
-                        tracing::trace!(%from, %error, "a message of the quorum was dropped");
+                        tracing::trace!(%from, %error, "dropped a Raft message");
                     }
                     Err(error) => {
-                        tracing::warn!(%from, %error, "a message of the quorum was refused");
+                        tracing::warn!(%from, %error, "rejected a Raft message");
                     }
                 }
             }
@@ -491,11 +498,11 @@ impl ControllerDriver {
         }
     }
 
-    /// What follows for a command that was passed on.
+    /// Handles the outcome of a forwarded command.
     fn settle(&mut self, posted: Posted, passed: Passed) {
         match passed {
             Passed::Answered(position, reply) => match reply {
-                // Nothing has come of it.
+                // The command had no effect, so it is safe to retry.
                 CommandReply::Refused(Refusal::NotLeader { .. }) => self.leaderless.push(posted),
                 reply => self
                     .mailbox
@@ -510,7 +517,8 @@ impl ControllerDriver {
         }
     }
 
-    /// Has a command decided: here, by the leader, or when there is one.
+    /// Routes a command: executes it locally, forwards it to the quorum leader, or queues it until
+    /// there is a leader.
     fn place(&mut self, mut posted: Posted, now: Instant, now_ms: i64) {
         let (leader, own) = (self.controller.leader(), self.controller.node_id());
         if self.company.is_none() || self.controller.is_leader() || posted.is_foreign {
@@ -546,7 +554,8 @@ impl ControllerDriver {
         }
     }
 
-    /// Gives a command what only the active controller has heard. False: reports are missing.
+    /// Adds the information that only the active controller has (replica log ends and disk
+    /// problems) to a leader election command. Returns false if reports are still missing.
     fn add_reports(&mut self, command: &mut Command, now: Instant) -> bool {
         let image = self.controller.image();
         match command {
@@ -566,7 +575,8 @@ impl ControllerDriver {
         true
     }
 
-    /// The leader moves leaderships off disks that hang or are full, its own of the quorum too.
+    /// On the quorum leader, moves partition leadership away from stalled or full disks. It also
+    /// gives up the quorum leadership if its own metadata disk is affected.
     fn watch_disks(&mut self, now: Instant, now_ms: i64) {
         if !self.controller.is_leader() || now < self.disks_checked_at + DISK_CHECK_INTERVAL {
             return;
@@ -579,7 +589,7 @@ impl ControllerDriver {
             self.controller.hand_over(is_sound);
         }
         if !troubles.0.is_empty() {
-            // Nobody waits for the reply: the next check repeats what is still to do.
+            // The reply is ignored, because the next check repeats any remaining work.
             self.controller.submit(Command::HandOver(troubles), now_ms);
         }
     }
@@ -595,7 +605,8 @@ impl ControllerDriver {
                     (CommandReply::Refused(Refusal::NotLeader { .. }), Some(command)) => {
                         self.leaderless.push(Posted { command, ..posted });
                     }
-                    // Others know what they know by themselves.
+                    // The forwarding node waits for its own metadata to catch up, so reply
+                    // immediately.
                     (reply, _) if posted.is_foreign => (posted.done)(reply),
                     (reply, _) => {
                         let waits = concerns_partitions(&posted.command);
@@ -605,7 +616,7 @@ impl ControllerDriver {
             }
             Event::Send { to, message } => match &self.company {
                 Some(company) => company.peers.send(to, message),
-                None => tracing::error!(%to, "a message to an unknown controller"),
+                None => tracing::error!(%to, "cannot send a Raft message to an unknown controller"),
             },
         }
     }
@@ -618,7 +629,7 @@ impl ControllerDriver {
         }
     }
 
-    /// The leader fences who is silent.
+    /// On the quorum leader, fences brokers whose session has expired or whose process has exited.
     fn watch_brokers(&mut self, now: Instant, now_ms: i64) {
         if !self.controller.is_leader() {
             return;
@@ -632,7 +643,7 @@ impl ControllerDriver {
             if !heartbeats.condemns(id, has_ended, awake_since, now) {
                 continue;
             }
-            tracing::warn!(broker = %id, has_ended, "a broker is gone: others lead in its place");
+            tracing::warn!(broker = %id, has_ended, "fencing an unreachable broker; new leaders will be elected for its partitions");
             self.ended.remove(&id);
             let mailbox = Arc::clone(&self.mailbox);
             let fence = Posted {
@@ -641,7 +652,8 @@ impl ControllerDriver {
                     broker_epoch: broker.epoch,
                 },
                 done: Box::new(move |_| mailbox.heartbeats.judged(id)),
-                // Another leader judges by what it has heard itself.
+                // Never forward this command: another quorum leader must decide from the heartbeats
+                // that it has received.
                 is_foreign: true,
                 give_up_at: None,
                 reports_due: None,
@@ -650,7 +662,7 @@ impl ControllerDriver {
         }
     }
 
-    /// This broker was taken for dead, and is not.
+    /// Asks the controller to unfence this broker if it was fenced while still running.
     fn ask_back(&mut self, now: Instant) {
         let own = self.controller.node_id();
         let image = self.controller.image();
@@ -663,12 +675,13 @@ impl ControllerDriver {
         {
             return;
         }
-        // It would get a lease while its partitions still believe that they lead.
+        // Wait until the fencing is applied locally. Otherwise the broker would get a lease while
+        // its partitions still act as leaders.
         if !self.mailbox.publisher.has_caught_up() {
             return;
         }
         self.asked_back_at = Some(now);
-        tracing::warn!("this broker was taken for dead: it asks to be let back in");
+        tracing::warn!("this broker was fenced while running; asking the controller to unfence it");
         let unfence = Command::UnfenceBroker {
             broker_id: own,
             broker_epoch: broker.epoch,
@@ -676,7 +689,7 @@ impl ControllerDriver {
         self.mailbox.submit(unfence, Box::new(drop));
     }
 
-    /// Refuses everything that waits.
+    /// Stops the driver and fails all pending commands.
     pub fn stop(&mut self) {
         self.mailbox.close();
         let leaderless = std::mem::take(&mut self.leaderless).into_iter();
@@ -693,14 +706,15 @@ impl ControllerDriver {
         }
     }
 
-    /// When [`ControllerDriver::turn`] has something to do without a post.
+    /// Returns the time at which [`ControllerDriver::turn`] must run even if nothing is posted.
     pub fn next_tick(&self) -> Instant {
         let is_idle = self.owed.is_empty() && self.leaderless.is_empty();
         let rests = is_idle && self.company.is_none() && self.controller.is_leader();
         self.controller.next_tick() + if rests { REST } else { Duration::ZERO }
     }
 
-    /// The disk takes nothing for the metadata log: for who does not want to wait for it.
+    /// Returns an error if the disk does not accept writes to the metadata log. For callers that do
+    /// not want to wait for it to recover.
     pub fn fail_if_stalled(&mut self) -> Result<(), ControllerError> {
         self.controller.fail_if_stalled()
     }

@@ -10,25 +10,27 @@ use ottla_replica::lease::Lease;
 
 use crate::suspects::Suspects;
 
-/// Called once with the controller's answer, after the change is durable and visible in the
-/// metadata cache.
+/// A callback invoked once with the controller's reply, after the change is durable and visible in
+/// the metadata cache.
 pub type Done = Box<dyn FnOnce(CommandReply) + Send>;
 
-/// Called on the controller's thread, unless the controller has stopped.
+/// A callback that receives the metadata history on the controller's thread. It is not called if
+/// the controller has stopped.
 pub type Lent = Box<dyn FnOnce(Result<History, ControllerError>) + Send>;
 
-/// The way to the cluster's controller, wherever it runs.
+/// A handle to the cluster's controller, whichever node it runs on.
 pub trait ControllerHandle: Send + Sync {
     fn submit(&self, command: Command, done: Done);
     fn quorum(&self) -> QuorumState;
-    /// The finalised `ottla.version`, and the versions of the nodes.
+    /// Returns the finalised `ottla.version` and the version of each node.
     fn versions(&self) -> Arc<ClusterVersions>;
-    /// This node's own copy of the metadata log.
+    /// Passes this node's local copy of the metadata log to the callback.
     fn history(&self, lent: Lent);
-    /// For how long this broker is a leader for others.
+    /// The lease that limits how long this broker may act as a partition leader.
     fn lease(&self) -> &Arc<Lease>;
-    /// This node cannot write its metadata log, so its metadata may be stale.
+    /// Whether this node is unable to write its metadata log, in which case its metadata may be
+    /// stale.
     fn is_stalled(&self, now: Instant) -> bool;
-    /// Brokers that may be dead.
+    /// The brokers that are suspected of having failed.
     fn suspects(&self) -> &Suspects;
 }

@@ -1,9 +1,9 @@
-//! What every error of the crates below means to a Kafka client: one exhaustive mapping per error
+//! Maps the errors of the lower crates to Kafka error codes, with one exhaustive match per error
 //! enum.
 //!
-//! A new variant does not compile until it has a code here, and the table test does not pass until
-//! it has a row. Codes are chosen by what the client can do: the ones it retries by itself only
-//! where a retry helps.
+//! A new variant does not compile until it has a code here, and the table test fails until it has a
+//! row. Codes are chosen by how the client should react: a retriable code is used only where a
+//! retry can help.
 
 mod partition;
 
@@ -22,17 +22,17 @@ use ottla_protocol::topic_name::TopicNameError;
 use ottla_replica::log_dirs::NoRoom;
 use ottla_security::quota::QuotaError;
 
-/// The controller did not answer in the time the client gave; what was asked may still happen.
+/// The controller did not reply within the client's timeout. The command may still take effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the controller did not answer in time; the change may still be made")]
 pub struct TimedOut;
 
-/// An error that has an answer in Kafka's protocol.
+/// An error that maps to a Kafka error code.
 pub trait ToErrorCode: Error {
     fn error_code(&self) -> ErrorCode;
 }
 
-/// What the client is told about one thing that it asked for and did not get.
+/// The error code and message returned to a client for one failed item of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     pub code: ErrorCode,
@@ -47,11 +47,11 @@ impl Failure {
         }
     }
 
-    /// The controller said nothing about something it was asked: a defect of ours.
+    /// An internal error: the controller's reply had no result for a requested item.
     pub fn unanswered() -> Failure {
         Failure::new(
             ErrorCode::UNKNOWN_SERVER_ERROR,
-            "the controller gave no answer",
+            "internal error: the controller returned no result",
         )
     }
 }
@@ -92,7 +92,7 @@ impl ToErrorCode for Refusal {
     fn error_code(&self) -> ErrorCode {
         match self {
             Refusal::NotLeader { .. } => ErrorCode::NOT_CONTROLLER,
-            // It may have happened: the client must look before it asks again.
+            // The command may have taken effect, so the client must check before retrying.
             Refusal::LeadershipLost { .. } => ErrorCode::REQUEST_TIMED_OUT,
             Refusal::Overloaded | Refusal::Throttled => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
             Refusal::TooLarge { .. } => ErrorCode::POLICY_VIOLATION,
@@ -179,7 +179,7 @@ impl ToErrorCode for AlterConfigsError {
     fn error_code(&self) -> ErrorCode {
         match self {
             AlterConfigsError::UnknownTopic { .. } => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            // Tools know this one from asking the wrong broker.
+            // Tools expect this code when they send the request to the wrong broker.
             AlterConfigsError::UnknownBroker(_) => ErrorCode::INVALID_REQUEST,
             AlterConfigsError::EmptyGroupName
             | AlterConfigsError::DuplicateResource

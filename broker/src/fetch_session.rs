@@ -1,11 +1,12 @@
-//! Incremental fetch sessions (KIP-227): a consumer that polls many partitions names only what
-//! changed, and is told only what changed.
+//! Incremental fetch sessions (KIP-227). A consumer that polls many partitions sends only the
+//! partitions that changed, and the response contains only those that changed.
 //!
-//! A session is an ordered list of partitions with what the client was told last; partitions that
-//! returned records move to the end, so that a small response limit serves all of them in turn. The
-//! cache is bounded; a session is evicted when it was idle for two minutes, or for a more valuable
-//! one (a follower's, then a larger one). Pure: ids come from the caller's generator, time is an
-//! argument. The global lock covers a lookup; a session's own lock covers its update.
+//! A session is an ordered list of partitions with the state last sent to the client. Partitions
+//! that returned records move to the end, so that all are served in turn even with a small response
+//! limit. The cache is bounded: a session can be evicted after two idle minutes, or in favour of a
+//! more valuable one (a follower's first, then a larger one). The module is deterministic: the
+//! caller supplies the time and the random ids. The global lock covers lookups, and a session's own
+//! lock covers its updates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,16 +21,16 @@ use parking_lot::Mutex;
 use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::Partition;
 
-/// The first version in which topics are given by id.
+/// The first Fetch version that identifies topics by id.
 const TOPIC_ID_FROM: i16 = 13;
-/// The epoch of a request without a session, and of one that closes its session.
+/// The session epoch of a request that uses no session or closes its session.
 const FINAL_EPOCH: i32 = -1;
-/// The epoch of a request that asks for a new session.
+/// The session epoch of a request that creates a new session.
 const INITIAL_EPOCH: i32 = 0;
-/// A session idle for this long may be evicted for any other.
+/// A session that has been idle this long may be evicted in favour of any other.
 const EVICTION_IDLE: Duration = Duration::from_secs(120);
 
-/// One partition a client wants to read.
+/// One partition that a client wants to fetch.
 #[derive(Debug, Clone)]
 pub struct Target {
     pub topic: TopicKey,
@@ -38,11 +39,12 @@ pub struct Target {
     pub max_bytes: u32,
     pub current_leader_epoch: LeaderEpoch,
     pub last_fetched_epoch: LeaderEpoch,
-    /// Found once and kept while the session lives; a closed one is looked up again.
+    /// The local partition, cached for the lifetime of the session. It is looked up again if it has
+    /// been closed.
     pub hosted: Option<Arc<Partition>>,
-    /// The place in the session's order; unused without a session.
+    /// The position in the session's partition order. Unused without a session.
     place: u64,
-    /// What the client was told last; `None` before the first answer.
+    /// The state last sent to the client, or `None` before the first response.
     told: Option<Told>,
 }
 
@@ -53,18 +55,19 @@ struct Told {
     error: bool,
 }
 
-/// What an answer says about a partition, as far as sessions care.
+/// The parts of a partition's fetch response that matter to the session.
 #[derive(Debug, Clone, Copy)]
 pub struct Said {
     pub has_records: bool,
-    /// An error, a diverging epoch or anything else that must be told however often it repeats.
+    /// Whether the response has an error, a diverging epoch or anything else that must be sent even
+    /// if unchanged.
     pub must_be_told: bool,
     pub high_watermark: Offset,
     pub log_start_offset: Offset,
 }
 
 impl Target {
-    /// True when an incremental answer must contain this partition.
+    /// Whether an incremental fetch response must include this partition.
     pub fn is_news(&self, said: &Said) -> bool {
         let now = Told::from(said);
         said.has_records || said.must_be_told || self.told != Some(now)
@@ -81,25 +84,25 @@ impl From<&Said> for Told {
     }
 }
 
-/// A client's session.
+/// A client's fetch session.
 #[derive(Debug)]
 struct Session {
-    /// The epoch the next request must carry.
+    /// The session epoch that the next request must carry.
     next_epoch: i32,
     uses_topic_ids: bool,
-    /// By place: the order in which partitions are served.
+    /// The partitions keyed by position, which is the order in which they are served.
     partitions: BTreeMap<u64, Target>,
     places: BTreeMap<(TopicKey, i32), u64>,
     places_made: u64,
 }
 
-/// How a request is to be answered.
+/// The partitions that a fetch request reads, and the session it belongs to.
 #[derive(Debug, Default)]
 pub struct Plan {
     pub targets: Vec<Target>,
-    /// 0: no session.
+    /// 0 if there is no session.
     pub session_id: i32,
-    /// Only news are told.
+    /// Whether the response includes only partitions that changed.
     pub incremental: bool,
     session: Option<SharedSession>,
 }
@@ -110,15 +113,15 @@ struct Slot {
     session: SharedSession,
     created: Instant,
     last_used: Instant,
-    /// A follower's session.
+    /// Whether the session belongs to a follower.
     privileged: bool,
-    /// As of its last request.
+    /// The number of partitions as of the session's last request.
     size: usize,
-    /// Known only with an authorizer.
+    /// The principal that owns the session. Set only if an authorizer is configured.
     owner: Option<Principal>,
 }
 
-/// All sessions of this broker.
+/// The fetch session cache of this broker.
 pub struct FetchSessions {
     slots: Mutex<BTreeMap<i32, Slot>>,
     slots_max: usize,
@@ -140,7 +143,8 @@ impl FetchSessions {
         self.len() == 0
     }
 
-    /// A session belongs to the first who claims it. False: that was somebody else.
+    /// Binds the session to the first principal that claims it. Returns false if it belongs to a
+    /// different principal.
     pub(crate) fn claim(&self, id: i32, who: &Principal) -> bool {
         let mut slots = self.slots.lock();
         slots
@@ -148,8 +152,9 @@ impl FetchSessions {
             .is_none_or(|slot| slot.owner.get_or_insert_with(|| who.clone()) == who)
     }
 
-    /// Decides what a request reads. `asked` are the partitions it names, `forgotten` those that
-    /// leave its session; `random` makes ids. An error is the answer to the whole request.
+    /// Determines which partitions a request reads. `asked` holds the partitions listed in the
+    /// request, `forgotten` those to remove from its session, and `random` generates session ids.
+    /// An error applies to the whole request.
     pub fn plan(
         &self,
         request: &FetchRequest,
@@ -276,8 +281,8 @@ impl FetchSessions {
 }
 
 impl Plan {
-    /// Remembers what the client is told about the `index`-th target and moves it to the end of the
-    /// order when it got records.
+    /// Records the state sent to the client for the target at `index`, and moves the target to the
+    /// end of the order if it returned records.
     pub fn told(&self, index: usize, said: &Said) {
         let (Some(session), Some(target)) = (&self.session, self.targets.get(index)) else {
             return;
@@ -285,7 +290,7 @@ impl Plan {
         session.lock().told(target, said);
     }
 
-    /// Whether anything is remembered between requests.
+    /// Whether the request has a fetch session.
     pub fn has_session(&self) -> bool {
         self.session.is_some()
     }
@@ -302,7 +307,8 @@ impl Session {
         }
     }
 
-    /// Adds a partition at the end, or changes what is asked of a known one.
+    /// Adds a partition at the end of the order, or updates the fetch parameters of an existing
+    /// one.
     fn put(&mut self, target: Target) {
         let key = (target.topic.clone(), target.partition);
         if let Some(known) = self
@@ -378,7 +384,8 @@ impl Target {
     }
 }
 
-/// Makes room for a session of that kind and size; false when every present one is worth more.
+/// Evicts a session to make room for one with the given privilege and size. Returns false if every
+/// existing session is more valuable.
 fn evict(slots: &mut BTreeMap<i32, Slot>, privileged: bool, size: usize, now: Instant) -> bool {
     let idle = |slot: &Slot| now.saturating_duration_since(slot.last_used) > EVICTION_IDLE;
     let old = |slot: &Slot| now.saturating_duration_since(slot.created) > EVICTION_IDLE;

@@ -1,7 +1,8 @@
-//! Commands that were sent to the active controller and wait for its answer.
+//! Tracks commands that were forwarded to the active controller and await its reply.
 //!
-//! A controller whose disk hangs keeps its connections and answers nothing. So a command is given
-//! up soon after that node has lost the leadership, and after a timeout in any case.
+//! A controller with a stalled disk keeps its connections open but does not reply. A command
+//! therefore expires soon after that node loses the quorum leadership, and after a timeout in any
+//! case.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,10 +10,10 @@ use std::time::{Duration, Instant};
 use ottla_protocol::types::BrokerId;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
-/// A former leader that works answers within this time.
+/// A healthy former leader replies within this time.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// See the module documentation.
+/// The forwarded commands that await a reply; see the module documentation.
 pub(crate) struct Forwarded<T> {
     waiting: BTreeMap<u64, (BrokerId, Instant, T)>,
     next_ticket: u64,
@@ -26,7 +27,7 @@ impl<T> Forwarded<T> {
         }
     }
 
-    /// Returns the ticket that its answer must name.
+    /// Adds a command and returns the ticket that identifies its reply.
     pub(crate) fn add(&mut self, to: BrokerId, command: T, now: Instant) -> u64 {
         self.next_ticket += 1;
         let entry = (to, now + ANSWER_TIMEOUT, command);
@@ -34,12 +35,12 @@ impl<T> Forwarded<T> {
         self.next_ticket
     }
 
-    /// `None` if it was given up.
+    /// Removes and returns the command for `ticket`, or `None` if it has expired.
     pub(crate) fn answered(&mut self, ticket: u64) -> Option<T> {
         self.waiting.remove(&ticket).map(|(.., command)| command)
     }
 
-    /// Takes those that are given up now, when `leader` is the active controller.
+    /// Removes and returns the expired commands. `leader` is the current active controller.
     pub(crate) fn expire(&mut self, leader: Option<BrokerId>, now: Instant) -> Vec<T> {
         let is_over = |_: &u64, (to, deadline, _): &mut (BrokerId, Instant, T)| {
             if leader != Some(*to) {

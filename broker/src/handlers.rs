@@ -1,5 +1,6 @@
-//! One file per API, in folders by subject: translate the wire's words into ours, call, translate
-//! back. No state lives here, and differences between versions are handled here and nowhere below.
+//! The request handlers, one file per API, grouped into folders by subject. A handler converts the
+//! request to internal types, calls the broker and converts the result to a response. Handlers hold
+//! no state, and all differences between API versions are handled here rather than in lower layers.
 
 pub mod cluster;
 pub mod configs;

@@ -107,7 +107,7 @@ impl Drop for Call {
 /// The entries that wait for each broker. All entries for one broker are sent as one request.
 type Batches<T, R> = BTreeMap<BrokerId, (Vec<T>, Vec<Callback<R, ErrorCode>>)>;
 
-/// See the module documentation.
+/// The peer network of this node; see the module documentation.
 pub struct InterBroker {
     node_id: BrokerId,
     clock: Arc<dyn Clock>,

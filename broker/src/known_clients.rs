@@ -1,36 +1,37 @@
-//! Software that is known to write compressed batches, and what their headers say, right.
+//! Client software that is known to write correct compressed batches and batch headers.
 //!
-//! To open a compressed batch costs more than everything else that is done with it, so those of
-//! the clients below stay closed (`ottla_storage::log::RecordWork`). A row is here because
-//! `compat-tests/tests/known_clients.rs` has seen what the unmodified client writes, with mixed,
-//! old and missing timestamps; nobody is added on their word. The lowest version is the oldest one
-//! that was seen so, or the one that mended it.
+//! Decompressing a batch for log validation costs more than all other work on it, so batches from
+//! these clients are not decompressed (`ottla_storage::log::RecordWork`). A client is listed only
+//! after `compat-tests/tests/known_clients.rs` has checked the unmodified client's output with
+//! mixed, old and missing timestamps. The minimum version is the oldest one tested, or the one that
+//! fixed the client's output.
 //!
-//! Never here, because they write the largest timestamp wrong in some cases: kafkajs, kafka-go.
-//! They do not name themselves; software without a name is always opened. What a false claim does
-//! is in `docs/adr/0014-produce-walks-the-records.md`.
+//! kafkajs and kafka-go must never be listed, because they sometimes write a wrong maximum
+//! timestamp. They do not send a software name, and batches from unnamed software are always
+//! decompressed. `docs/adr/0014-produce-walks-the-records.md` describes the effect of a false
+//! software name.
 
-/// By the name that it gives in ApiVersions, and its lowest good version.
+/// Each client's software name, as sent in ApiVersions, and its minimum trusted version.
 const KNOWN: &[(&str, [u32; 3])] = &[
     ("apache-kafka-java", [2, 8, 2]),
-    // Python's binding of librdkafka; the version is its own.
+    // The Python binding of librdkafka. It reports its own version, not librdkafka's.
     ("confluent-kafka-python", [2, 16, 1]),
     ("kafka-python", [3, 0, 12]),
     // franz-go.
     ("kgo", [1, 22, 3]),
-    // As kcat has it.
+    // The version that kcat uses.
     ("librdkafka", [2, 0, 2]),
-    // Up to 1.45.0 the largest timestamp is always missing.
+    // Versions up to 1.45.0 never set the maximum timestamp.
     ("sarama", [1, 45, 1]),
 ];
 
-/// Whether compressed batches of this software may stay closed.
+/// Whether compressed batches from this software may be appended without being decompressed.
 pub fn writes_right(name: &str, version: &str) -> bool {
     let row = KNOWN.iter().find(|(known, _)| *known == name);
     row.is_some_and(|(_, lowest)| numbers(version).is_some_and(|version| version >= *lowest))
 }
 
-/// The three numbers at the start: `4.4.0`, `v1.61.1`, `2.16.1-rc1`.
+/// Parses the three leading numbers of a version such as `4.4.0`, `v1.61.1` or `2.16.1-rc1`.
 fn numbers(version: &str) -> Option<[u32; 3]> {
     let version = version.strip_prefix('v').unwrap_or(version);
     let mut parts = version.split(['.', '-']).map(|part| part.parse().ok());

@@ -1,5 +1,6 @@
-//! What the leader of partitions, and the leader of the quorum, has to ask the controller for:
-//! other ISRs, leaders after an unclean start, and leaders where the operator wanted them.
+//! The ISR updates and leader elections that a broker requests from the controller: ISR shrinking
+//! and expansion (AlterPartition), leader election after an unclean shutdown, and preferred leader
+//! election. It also raises the replication factor of internal topics.
 
 mod reassignments;
 
@@ -25,7 +26,7 @@ use ottla_replica::trust::Trust;
 
 use crate::controller_handle::ControllerHandle;
 
-/// So many partitions are asked for at once.
+/// The maximum number of partitions in one controller command.
 const PARTITIONS_MAX: usize = 1_000;
 
 /// How often a leader checks whether the ISR must shrink because followers have fallen behind.
@@ -127,8 +128,9 @@ impl Task for PreferredElectionTask {
     }
 }
 
-/// Proposes the ISRs that this broker's partitions want; `all`: also where followers may have
-/// fallen silent.
+/// Submits the pending ISR changes (shrink or expand) of this broker's partitions to the
+/// controller. If `all` is set, every partition is checked, so that the ISR also shrinks when a
+/// follower has stopped fetching.
 fn propose_isr(parts: &Parts, all: bool, now: Instant) {
     let mut changes = parts.isr_changes.take(all, now);
     let image = parts.metadata.image();
@@ -155,8 +157,9 @@ fn propose_isr(parts: &Parts, all: bool, now: Instant) {
     }
 }
 
-/// What the controller has to hear of this broker's logs: which of them may have lost committed
-/// records, and where those end that have no leader. Repeated until the metadata shows it.
+/// Builds the reports that the controller needs for leader election: which local logs may have lost
+/// committed records, and the log ends of partitions without a leader. They are repeated until the
+/// metadata reflects them.
 fn reports_of_logs(parts: &Parts) -> Vec<Command> {
     let doubted = isr_changes::doubted(&parts.partitions);
     let doubts = [Trust::Suspect, Trust::Unproven]
@@ -203,7 +206,8 @@ fn log_ends(parts: &Parts) -> Vec<LogEnds> {
             ends.push(LogEnds {
                 topic_id: replica.topic_id,
                 partition: index,
-                // The replica's own: it may still be fetching in an earlier one.
+                // Report the replica's own leader epoch, because it may still be fetching in an
+                // earlier epoch than the metadata's.
                 leader_epoch: from.map_or(p.leader_epoch, |from| from.leader_epoch),
                 replicas: vec![ReplicaEnd {
                     broker_id: own.id,
@@ -219,8 +223,8 @@ fn log_ends(parts: &Parts) -> Vec<LogEnds> {
     ends
 }
 
-/// Leads partitions back to their first replicas, where they are led elsewhere. One broker does it
-/// for all.
+/// Runs a preferred leader election for partitions that are not led by their first replica. Only
+/// one broker does this for the whole cluster.
 fn elect_preferred(parts: &Parts) {
     let config = parts.live_config.get();
     if !config.replication.leader_rebalance || !speaks_for_all(parts) {
@@ -233,14 +237,14 @@ fn elect_preferred(parts: &Parts) {
     }
     tracing::info!(
         partitions = partitions.len(),
-        "partitions are given back to their preferred leaders"
+        "starting a preferred leader election"
     );
     let command = Command::elect_preferred(partitions);
     parts.controller.submit(command, Box::new(drop));
 }
 
-/// Gives the topics of coordinators and schemas the replicas that they should have, as brokers
-/// join: their first broker made them alone.
+/// Raises the replication factor of the coordinator and schema topics towards the configured value
+/// as brokers join. These topics may have been created when fewer brokers existed.
 fn grow_internal_topics(parts: &Parts) {
     if speaks_for_all(parts) {
         grow(parts, SCHEMAS_TOPIC, &parts.live_config.get().offsets_topic);
@@ -280,7 +284,7 @@ fn grow(parts: &Parts, topic: &'static str, wanted: &InternalTopic) {
     tracing::info!(
         topic = &*topic.name,
         replicas = wanted,
-        "a topic gets more replicas"
+        "increasing the replication factor of an internal topic"
     );
     let command = Command::Reassign {
         partitions,
@@ -289,14 +293,14 @@ fn grow(parts: &Parts, topic: &'static str, wanted: &InternalTopic) {
     parts.controller.submit(command, Box::new(drop));
 }
 
-/// The first of the brokers that are there looks after what belongs to none.
+/// Whether this broker runs the cluster-wide background tasks. They fall to the first live broker.
 fn speaks_for_all(parts: &Parts) -> bool {
     let image = parts.metadata.image();
     let first = image.brokers.alive().next().map(|first| first.id);
     first == Some(parts.node_id)
 }
 
-/// Partitions whose first replica is in sync and does not lead.
+/// Returns the partitions whose preferred replica is in the ISR but is not the leader.
 fn misplaced(image: &MetadataImage) -> Vec<(TopicId, i32)> {
     let topics = image.topics.iter();
     let misplaced = topics.flat_map(|topic| {

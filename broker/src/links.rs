@@ -1,6 +1,7 @@
-//! Where links to other clusters are kept, and the door to whoever runs them on this node.
+//! Storage of links to other clusters, and the interface to the link runner on this node.
 //!
-//! The broker does not know what a link does. It keeps the keys and guards the secret ones.
+//! The broker does not implement links. It only stores their configuration and protects the secret
+//! keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,16 +11,20 @@ use ottla_controller::record::ConfigResource;
 pub use ottla_metrics::LinkSample;
 use ottla_protocol::link::FROM;
 
-/// As with subscriptions (`telemetry.rs`), the name of a group: earlier versions can read that.
+/// Like telemetry subscriptions (`telemetry.rs`), a link is stored as the config of a group with
+/// this name prefix, which earlier versions can read.
 const STORED_PREFIX: &str = "\0link/";
 
 pub trait Runner: Send + Sync {
-    /// Configurations have changed. Called on the metadata thread: it must not wait.
+    /// Notifies the runner that configurations have changed. Called on the metadata thread, so it
+    /// must not block.
     fn look_again(&self);
     fn report(&self, link: &str) -> Vec<String>;
-    /// Of a copy that is led here: it has all that its source had at this time.
+    /// For a mirror partition led by this broker, the time up to which it has all records of its
+    /// source.
     fn copied_ms(&self, topic: &str, partition: i32) -> Option<i64>;
-    /// Up to this time the source's topic had no partition that the copy lacks.
+    /// The time up to which the source topic is known to have had no partitions that the mirror
+    /// lacks.
     fn counted_ms(&self, topic: &str, partition: i32) -> Option<i64>;
     fn samples(&self) -> Vec<LinkSample>;
 }
@@ -28,7 +33,7 @@ pub(crate) fn resource(name: &str) -> ConfigResource {
     ConfigResource::Group(format!("{STORED_PREFIX}{name}").into())
 }
 
-/// The name of the link that is kept there, if it is one.
+/// Returns the link's name if `resource` stores a link.
 pub(crate) fn link_name(resource: &ConfigResource) -> Option<&str> {
     match resource {
         ConfigResource::Group(name) => name.strip_prefix(STORED_PREFIX),
@@ -36,7 +41,9 @@ pub(crate) fn link_name(resource: &ConfigResource) -> Option<&str> {
     }
 }
 
-/// With the secret ones. A change that crossed the deletion of its link may have left others.
+/// Returns a link's keys, including the secret ones, or `None` if the link does not exist. Keys
+/// without a source address are ignored: a change that raced with the link's deletion may have left
+/// them behind.
 pub fn keys<'a>(image: &'a MetadataImage, name: &str) -> Option<&'a BTreeMap<Arc<str>, Arc<str>>> {
     Some(image.configs.of(&resource(name))).filter(|keys| keys.contains_key(FROM))
 }

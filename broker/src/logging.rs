@@ -1,10 +1,10 @@
-//! Logs: JSON lines for programs, text for people at a terminal; levels that change while the
-//! broker runs; and a limit on repeated warnings, so that one problem does not bury the others.
+//! Logging: JSON lines for programs, text for terminals, log levels that can change at runtime, and
+//! a rate limit on repeated warnings so that one problem does not hide others.
 //!
-//! Owns the process's one subscriber and its levels ([`levels`]), which the broker-logger config
-//! resource, HTTP and the command line share. Everything else of the broker only says
-//! `tracing::warn!`. Lines are written as they happen, by the thread they happen on. Whatever the
-//! process says is such a line, a panic included (`broker/src/panics.rs`).
+//! This module owns the process's only subscriber and its levels ([`levels`]), which are shared by
+//! the broker-logger config resource, the HTTP API and the command line. The rest of the broker
+//! just calls macros such as `tracing::warn!`. Lines are written synchronously by the thread that
+//! logs them. All output of the process takes this form, including panics (`broker/src/panics.rs`).
 
 mod format;
 mod levels;
@@ -29,12 +29,12 @@ use format::{JsonLines, TextLines};
 use ottla_config::LogFormat;
 use repeats::Repeats;
 
-/// Where the lines go.
+/// The destination of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// What a server does: its log is its output.
+    /// For a server, whose output is its log.
     Stdout,
-    /// What a command does: its output is data.
+    /// For a command, whose standard output is data.
     Stderr,
 }
 
@@ -46,7 +46,7 @@ pub enum LoggingError {
     AlreadySetUp,
 }
 
-/// Sets up the process's logging. `level` is the grammar of `ottla.log.level`.
+/// Initializes logging for the process. `level` uses the syntax of `ottla.log.level`.
 pub fn init(
     format: LogFormat,
     level: &str,
@@ -64,7 +64,8 @@ pub fn init(
     }
 }
 
-/// Has a line go to standard error, in the format of the log, also before there is one.
+/// Runs `say` with its log lines going to standard error in the given format. Works even before
+/// logging is initialized.
 pub fn on_stderr(format: LogFormat, say: impl FnOnce()) {
     let shape = Shape::of(format, std::io::stderr().is_terminal(), None);
     let targets = Targets::new().with_default(LevelFilter::INFO);
@@ -108,7 +109,7 @@ where
     Ok(())
 }
 
-/// The subscriber and the handle that changes its levels.
+/// Builds the subscriber and the handle for changing its levels.
 fn subscriber<W>(
     shape: Shape,
     targets: Targets,

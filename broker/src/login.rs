@@ -1,5 +1,5 @@
-//! What the logins of all connections share, and the same users for HTTP. The steps of one Kafka
-//! connection are in `connection/gate.rs`.
+//! Authentication state shared by all connections, and authentication of the same users over HTTP.
+//! The SASL exchange of a single Kafka connection is in `connection/gate.rs`.
 
 pub mod logins;
 
@@ -12,7 +12,7 @@ use crate::broker::Broker;
 
 use logins::http_offers;
 
-/// Lends whom a listener knows at this moment.
+/// Calls `check` with the credentials that a listener currently accepts.
 pub(crate) fn with_known<T>(
     broker: &Broker,
     listener: &ListenerName,
@@ -29,8 +29,8 @@ pub(crate) fn with_known<T>(
     })
 }
 
-/// A user of PLAIN or SCRAM, if a listener for clients offers that mechanism. May compute for
-/// milliseconds.
+/// Authenticates a PLAIN or SCRAM user by password, if a client listener offers that mechanism. May
+/// use milliseconds of CPU time.
 pub fn by_password(broker: &Broker, user: &str, password: &Secret) -> Option<Principal> {
     let (config, image, none) = (&broker.config, broker.metadata.image(), Offer::default());
     let of_brokers = config
@@ -50,7 +50,7 @@ pub fn by_password(broker: &Broker, user: &str, password: &Secret) -> Option<Pri
     (is_plain || (is_scram(Sha256) | is_scram(Sha512))).then(|| Principal::user(user))
 }
 
-/// The subject of a token that any listener for clients accepts.
+/// Returns the subject of a bearer token, if any client listener accepts the token.
 pub fn by_bearer(broker: &Broker, token: &str) -> Option<Principal> {
     http_offers(&broker.config).find_map(|(listener, offer)| {
         let user = with_known(broker, listener, offer, |known| known.bearer(token));

@@ -1,5 +1,5 @@
-//! The broker as `/metrics` looks at it: a sample of its partitions, its cluster and its caches,
-//! taken when somebody asks.
+//! Collects the broker's state for `/metrics`: an on-demand sample of its partitions, its cluster
+//! and its caches.
 
 pub(crate) mod changes;
 pub mod clients;
@@ -23,7 +23,7 @@ use ottla_replica::partition::map::HostedTopic;
 
 use crate::broker::Broker;
 
-/// Looks at everything once. Each partition's lock is taken for a moment, one after another.
+/// Takes a sample of the whole broker. Each partition's lock is held briefly, one at a time.
 pub fn observe(broker: &Broker) -> Observation {
     let image = broker.metadata.image();
     let image_lag_records = broker.coordinators.groups.state_store_lag();
@@ -31,7 +31,7 @@ pub fn observe(broker: &Broker) -> Observation {
     let (open_transactions, oldest_transaction_ms) = open_transactions(broker);
     Observation {
         node_id: broker.node_id.0,
-        // Whoever knows how far the start has come fills this in.
+        // The caller, which knows the startup progress, fills this in.
         ready: false,
         partitions: image
             .topics
@@ -51,7 +51,7 @@ pub fn observe(broker: &Broker) -> Observation {
             .as_ref()
             .map_or_else(Vec::new, |all| all.samples()),
         state_jobs: broker.states.jobs.count(),
-        // Asked for apart: not everybody who looks wants them.
+        // Groups are sampled separately, because not every caller needs them.
         groups: GroupsSample::default(),
         tail_bytes: broker.replicas.tail_budget.used_bytes() as u64,
         dirty: broker
@@ -90,7 +90,7 @@ fn quorum(broker: &Broker) -> QuorumSample {
     }
 }
 
-/// How many there are, and for how long the oldest is open.
+/// Returns the number of open transactions and the age of the oldest one.
 fn open_transactions(broker: &Broker) -> (usize, i64) {
     let now_ms = broker.coordinators.transactions.now_ms(broker.clock.now());
     let (mut count, mut oldest_ms) = (0, 0);
@@ -103,7 +103,7 @@ fn open_transactions(broker: &Broker) -> (usize, i64) {
     (count, oldest_ms)
 }
 
-/// The state of each log directory. It waits for no disk.
+/// Returns the state of each log directory, without blocking on any disk.
 pub fn log_dirs(broker: &Broker) -> Vec<LogDirSample> {
     let (dirs, now) = (broker.replicas.log_dirs.iter(), broker.clock.now());
     dirs.map(|dir| log_dir(dir, now)).collect()
@@ -136,7 +136,8 @@ fn samples(broker: &Broker, topic: &Arc<TopicImage>) -> Vec<PartitionSample> {
         .zip(&topic.partitions)
         .map(|(index, assigned)| {
             let partition = hosted.as_ref().and_then(|topic| topic.partition(index));
-            // A write that hangs holds the partition's lock, and the scrape must report that disk.
+            // Skip partitions on a stalled disk: a stalled write holds the partition's lock, and
+            // the scrape must complete to report that disk.
             let readable = partition.filter(|partition| !partition.log_dir().is_hung(now));
             let followers = readable.map(|partition| partition.lags(now));
             let followers = followers.unwrap_or_default().into_iter();

@@ -14,10 +14,11 @@ use parking_lot::Mutex;
 use ottla_metrics::Metrics;
 use ottla_replica::clock::Clock;
 
-/// A codec may have to remember all that came out so far; above this, one batch at a time.
+/// Batches that may decompress to more than this are processed one at a time, because a codec may
+/// need to keep all of its output in memory.
 const LARGE_BYTES: u64 = 24 << 20;
 
-/// The work on one batch.
+/// The validation job for one batch.
 struct Job {
     plain_bytes_max: u64,
     work: Box<dyn FnOnce() + Send>,
@@ -35,7 +36,7 @@ pub struct Openers {
 }
 
 impl Openers {
-    /// The clock is for the metrics only.
+    /// The clock is used only for metrics.
     pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Openers {
         Openers {
             jobs: Mutex::default(),
@@ -48,7 +49,8 @@ impl Openers {
         }
     }
 
-    /// Has `work` carried out; it opens a batch that may expand to so many bytes.
+    /// Submits `work`, which validates a batch that may decompress to at most `plain_bytes_max`
+    /// bytes.
     pub fn push(&self, plain_bytes_max: u64, work: impl FnOnce() + Send + 'static) {
         let work = Box::new(work);
         let job = Job {
@@ -63,7 +65,7 @@ impl Openers {
         self.notifier.notify();
     }
 
-    /// Takes one job and carries it out; false when there was none.
+    /// Runs one queued job. Returns false if there was none.
     pub fn run_one(&self) -> bool {
         let Some(job) = self.jobs.lock().pop_front() else {
             return false;
@@ -75,7 +77,8 @@ impl Openers {
     fn run(&self, job: Job) {
         let began = self.clock.now();
         let _alone = (job.plain_bytes_max > LARGE_BYTES).then(|| self.large.lock());
-        // One client's batch must not end the broker: the request is told when `work` is dropped.
+        // One client's batch must not crash the broker. The request is notified when `work` is
+        // dropped.
         crate::panics::catch(job.work);
         let took = self.clock.now().saturating_duration_since(began);
         self.metrics.opened(took);

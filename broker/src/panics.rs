@@ -17,8 +17,8 @@ thread_local! {
     static IS_CATCHING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Logs every panic from now on, and ends the process unless the panic will be caught.
-/// `is_caught_elsewhere` answers for crates that cannot call [`catch`].
+/// Installs a hook that logs every panic and terminates the process unless the panic will be
+/// caught. `is_caught_elsewhere` reports this for crates that cannot call [`catch`].
 pub fn install_hook(is_caught_elsewhere: fn() -> bool) {
     std::panic::set_hook(Box::new(move |panic| {
         log(panic);
@@ -28,13 +28,15 @@ pub fn install_hook(is_caught_elsewhere: fn() -> bool) {
         tracing::error!(
             target: ALWAYS,
             thread = std::thread::current().name(),
-            // The limit on repeated lines may have dropped the line above.
+            // Repeat the panic message, because the log rate limit may have dropped the previous
+            // line.
             panic = %panic,
             "fatal error: a thread panicked, so the process is terminated; start it again, and \
              report the panic as a bug"
         );
-        // A clean shutdown would wait for the thread that panicked, and would mark logs as clean
-        // that may be half changed. `exit` would run RocksDB's destructors under running threads.
+        // Abort, because a clean shutdown would wait for the panicking thread and would mark
+        // possibly inconsistent logs as clean. `exit` would run RocksDB's destructors while other
+        // threads are still running.
         std::process::abort();
     }));
 }
@@ -52,7 +54,7 @@ fn log(panic: &PanicHookInfo<'_>) {
     );
 }
 
-/// Runs the work for one client; `None` if it panicked.
+/// Runs work for a single client. Returns `None` if it panicked.
 pub fn catch<T>(work: impl FnOnce() -> T) -> Option<T> {
     let was_catching = IS_CATCHING.replace(true);
     let result = catch_unwind(AssertUnwindSafe(work));
@@ -60,7 +62,7 @@ pub fn catch<T>(work: impl FnOnce() -> T) -> Option<T> {
     result.ok()
 }
 
-/// [`catch`] for a future. The tasks that it spawns are not covered.
+/// Like [`catch`], for a future. Tasks that the future spawns are not covered.
 pub fn catch_async<F: Future>(work: F) -> impl Future<Output = Option<F::Output>> {
     let mut work = Box::pin(work);
     poll_fn(move |context| match catch(|| work.as_mut().poll(context)) {

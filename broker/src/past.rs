@@ -1,5 +1,5 @@
-//! The cluster's topics and configurations at an earlier time, from this node's metadata log.
-//! Values that DescribeConfigs keeps secret are not told here either.
+//! Metadata history: returns the cluster's topics and configurations as of an earlier time, from
+//! this node's metadata log. Values that DescribeConfigs hides are hidden here too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::telemetry::subscription_name;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// `None`: the request has no such question.
+/// Handles a metadata history query. Returns `None` if the request does not contain one.
 pub(crate) fn handle(
     ctx: &RequestContext<'_>,
     request: &ListOffsetsRequest,
@@ -51,7 +51,8 @@ pub(crate) fn handle(
     }))
 }
 
-/// The controller says where its log lies, and a thread that may wait for the disk replays it.
+/// Gets the metadata log's location from the controller and replays the log on a thread that may
+/// block on the disk.
 fn look_back(ctx: &RequestContext<'_>, time_ms: i64) -> Reply<Told> {
     let (slot, waiter) = (Arc::new(Mutex::new(None)), Waiter::new(ctx.signal));
     let (wanted, bell) = (Arc::downgrade(&slot), Arc::clone(&waiter));
@@ -88,7 +89,7 @@ fn describe(image: &MetadataImage, time_ms: i64) -> ClusterThen {
     });
     let others = image.configs.resources();
     let others = others.filter(|other| !matches!(other, ConfigResource::Topic(_)));
-    // Links hold passwords.
+    // Omit links, because their configuration contains passwords.
     let others = others.filter(|other| crate::links::link_name(other).is_none());
     let others = others.map(|other| resource(image, other));
     let resources = topics.chain(others).collect();
@@ -105,7 +106,7 @@ fn resource(image: &MetadataImage, resource: &ConfigResource) -> Resource {
     };
     let set = image.configs.of(resource);
     let configs = match resource {
-        // Only brokers have keys that are secret, and keep keys that they do not know.
+        // Only broker configurations can contain secret or unknown keys.
         ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
             let entries = describe_broker_defaults(set).into_iter();
             entries.map(|entry| (entry.name, entry.value)).collect()

@@ -1,13 +1,13 @@
-//! Producer ids for idempotent producers, handed out of blocks that the controller gave this
-//! broker. A block is asked for when the last one is used up; ids of a block that a restart cuts
-//! short are lost, never reused.
+//! Producer ids for idempotent producers, allocated from blocks that the controller assigns to this
+//! broker. A new block is requested when the last one is used up. Ids that are unused at a restart
+//! are lost and never reused.
 
 use std::collections::VecDeque;
 
 use ottla_protocol::types::ProducerId;
 use parking_lot::Mutex;
 
-/// The ids this broker may still hand out.
+/// The producer ids that this broker can still allocate.
 #[derive(Debug, Default)]
 pub struct ProducerIds {
     blocks: Mutex<VecDeque<Block>>,
@@ -20,7 +20,7 @@ struct Block {
 }
 
 impl ProducerIds {
-    /// `None` when a new block must be asked for.
+    /// Allocates the next id, or returns `None` if a new block must be requested.
     pub fn take(&self) -> Option<ProducerId> {
         let mut blocks = self.blocks.lock();
         let block = blocks.front_mut()?;
@@ -32,12 +32,12 @@ impl ProducerIds {
         Some(id)
     }
 
-    /// Whether [`ProducerIds::take`] would find one now.
+    /// Whether [`ProducerIds::take`] would currently return an id.
     pub fn has_some(&self) -> bool {
         !self.blocks.lock().is_empty()
     }
 
-    /// Adds a block that the controller allocated to this broker and nobody else.
+    /// Adds a block that the controller allocated exclusively to this broker.
     pub fn add(&self, first: ProducerId, count: i32) {
         let Some(end) = first.0.checked_add(i64::from(count)) else {
             return;

@@ -1,4 +1,5 @@
-//! Lets another broker's connection, or one of this broker's own, speak for a user of HTTP.
+//! Lets an inter-broker connection, from another broker or from this one, act on behalf of an HTTP
+//! user.
 
 use ottla_client::proxy;
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
@@ -8,12 +9,14 @@ use ottla_security::acl::{CLUSTER, Operation, ResourceType};
 use crate::authorize::allows;
 use crate::context::RequestContext;
 
-/// `None`: it is an ordinary ListOffsets.
+/// Handles a request to act on behalf of a user. Returns `None` for an ordinary ListOffsets
+/// request.
 pub(crate) fn handle(
     ctx: &RequestContext<'_>,
     request: &ListOffsetsRequest,
 ) -> Option<ListOffsetsResponse> {
-    // No route makes delegation tokens, so nobody gets one this way.
+    // Mark the identity as token-based, so that it cannot obtain a delegation token. No HTTP route
+    // needs to create one.
     let user = Identity {
         by_token: true,
         ..proxy::claim(request)?

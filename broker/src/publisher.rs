@@ -1,9 +1,9 @@
-//! Makes changes of the metadata true on this broker, in their order: partitions are told before
-//! the image is published, and the image is published before the command that made it is answered.
+//! Applies metadata changes to this broker in order. Partitions are updated before the new image is
+//! published, and the image is published before the command that caused the change is answered.
 //!
-//! That may open logs and load coordinators, so it has a thread of its own: the controller's goes
-//! on electing meanwhile. While a start opens the logs, changes of partitions wait here, and so do
-//! the answers to whoever asked for them.
+//! Applying a change may open logs and load coordinators, so it runs on its own thread and the
+//! controller's thread can keep running elections. While startup is opening the logs, partition
+//! changes and the replies to their commands are queued here.
 
 use ottla_replica::listener::PartitionListener;
 use ottla_replica::manager::ReplicaManager;
@@ -24,7 +24,7 @@ use crate::controller_handle::Done;
 use crate::links::Runner;
 use crate::observe::changes;
 
-/// So many steps wait for a start to end.
+/// The maximum number of steps that may be queued during startup.
 const HELD_MAX: usize = 1_000;
 
 enum Step {
@@ -33,24 +33,24 @@ enum Step {
         delta: Arc<MetadataDelta>,
     },
     Answer {
-        /// The metadata up to there comes first.
+        /// The metadata must be applied up to this offset before the reply is delivered.
         position: Offset,
         reply: CommandReply,
         done: Done,
     },
 }
 
-/// See the module documentation.
+/// The metadata publisher; see the module documentation.
 #[derive(Default)]
 pub struct Publisher {
     steps: Mutex<VecDeque<Step>>,
     held: AtomicBool,
-    /// One thread at a time.
+    /// Ensures that only one thread applies steps at a time.
     running: Mutex<()>,
     notifier: Arc<Notifier>,
 }
 
-/// Everything but what leaves all partitions as they are.
+/// Whether a command may affect partitions. False only for the commands that never do.
 pub(crate) fn concerns_partitions(command: &Command) -> bool {
     !matches!(
         command,
@@ -59,23 +59,23 @@ pub(crate) fn concerns_partitions(command: &Command) -> bool {
 }
 
 impl Publisher {
-    /// From now on changes wait: the logs are being opened.
+    /// Suspends applying changes while the logs are being opened.
     pub fn hold(&self) {
         self.held.store(true, Ordering::Release);
     }
 
-    /// The logs are open: what waited is carried out, in its order.
+    /// Resumes after the logs are open. The queued steps are applied in order.
     pub fn release(&self) {
         self.held.store(false, Ordering::Release);
         self.notifier.notify();
     }
 
-    /// Too much waits already.
+    /// Whether too many steps are queued while the publisher is suspended.
     pub fn is_overloaded(&self) -> bool {
         self.held.load(Ordering::Acquire) && self.steps.lock().len() >= HELD_MAX
     }
 
-    /// Partitions know all that was applied.
+    /// Whether all changes applied by the controller have reached the partitions.
     pub(crate) fn has_caught_up(&self) -> bool {
         let is_change = |step: &Step| matches!(step, Step::Applied { .. });
         !self.steps.lock().iter().any(is_change) && !self.running.is_locked()
@@ -90,8 +90,8 @@ impl Publisher {
         self.push(Step::Applied { image, delta });
     }
 
-    /// The answer to a command of this broker, after everything that was applied before it. What
-    /// concerns no partition need not wait while a start holds the rest.
+    /// Queues the reply to a local command behind all changes applied before it. While the
+    /// publisher is suspended, a reply that affects no partition is delivered immediately.
     pub(crate) fn answer(&self, reply: CommandReply, done: Done, concerns_partitions: bool) {
         if !concerns_partitions && self.held.load(Ordering::Acquire) {
             done(reply);
@@ -100,7 +100,8 @@ impl Publisher {
         self.answer_at(Offset(0), reply, done);
     }
 
-    /// The same for one that another node has answered, which knew the metadata up to `position`.
+    /// Queues a reply from another node, to be delivered once the local metadata has reached
+    /// `position`.
     pub(crate) fn answer_at(&self, position: Offset, reply: CommandReply, done: Done) {
         self.push(Step::Answer {
             position,
@@ -109,8 +110,8 @@ impl Publisher {
         });
     }
 
-    /// While there is no broker yet: answers who has to wait for nothing more than the metadata,
-    /// which the broker will begin with.
+    /// Used before the broker exists. Delivers the replies whose metadata has been applied, and
+    /// drops the queued changes, because the broker will start from the latest image.
     pub(crate) fn answer_before_start(&self, applied: Offset) {
         let steps = std::mem::take(&mut *self.steps.lock());
         for step in steps {
@@ -126,7 +127,7 @@ impl Publisher {
         }
     }
 
-    /// Carries out what there is to do.
+    /// Applies the queued steps.
     fn run(&self, targets: &Targets, now: Instant) {
         let _alone = self.running.lock();
         let mut early = Vec::new();
@@ -155,7 +156,8 @@ impl Publisher {
                         links.look_again();
                     }
                     if !same_acls {
-                        // The regular expressions of groups may match other topics now.
+                        // After an ACL change, the regex subscriptions of groups may match
+                        // different topics.
                         targets.replicas.metadata.topics_changed();
                     }
                     let suspects = targets.controller.suspects();
@@ -167,7 +169,7 @@ impl Publisher {
                     reply,
                     done,
                 } => {
-                    // This node has not heard yet of what it was told.
+                    // Defer the reply if this node has not applied the metadata that it refers to.
                     if position > targets.replicas.metadata.image().applied {
                         early.push(Step::Answer {
                             position,

@@ -1,8 +1,9 @@
-//! Quotas at work: what this broker's clients have used, and how long they pause for it.
+//! Quota enforcement: tracks the usage of this broker's clients and computes their throttle times.
 //!
-//! As in Kafka, a request above a quota is carried out and answered at once. The answer says how
-//! long to pause, and the connection is not read for so long (`quotas/throttle.rs`). Only changes
-//! of topics and new connections are ever refused. Each broker counts for itself.
+//! As in Kafka, a request that exceeds a quota is still executed and answered immediately. The
+//! response carries the throttle time, and the connection is not read for that long
+//! (`quotas/throttle.rs`). Only topic mutations and new connections are ever rejected. Each broker
+//! tracks usage independently.
 
 mod mutations;
 pub mod stamp;
@@ -17,10 +18,10 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 pub(crate) use throttle::{Meter, Throttle};
 
-/// A connection that would have to wait longer is closed.
+/// A new connection that would have to wait longer than this is closed.
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Counts `amount`, and answers how long its spender is above the quota.
+/// Records `amount` against a quota and returns the resulting throttle time.
 fn spend(broker: &Broker, limit: &Limit, amount: f64, now: Instant) -> Duration {
     let windows = match limit.kind {
         Kind::Mutations => broker.config.quotas.mutations,
@@ -29,7 +30,8 @@ fn spend(broker: &Broker, limit: &Limit, amount: f64, now: Instant) -> Duration 
     let drained_after = broker.quota_buckets.lock().spend(limit, amount, now);
     let pause = drained_after.saturating_sub(windows.all());
     match limit.kind {
-        // A stall of the broker is not the client's doing, and must not cost it its session.
+        // Cap the throttle time, because a broker stall is not the client's fault and must not make
+        // its session expire.
         Kind::RequestTime => pause.min(windows.one()),
         _ => pause,
     }
@@ -45,7 +47,8 @@ fn limit_of(ctx: &RequestContext<'_>, kind: Kind) -> Option<Limit> {
         .of_client(kind, identity.principal.name(), ctx.client_id.unwrap_or(""))
 }
 
-/// One window's worth, so that a consumer pauses often and briefly instead of once for minutes.
+/// Limits a fetch response to one quota window's worth of bytes, so that a consumer is throttled
+/// often and briefly rather than once for minutes.
 pub(crate) fn fetch_bytes_max(ctx: &RequestContext<'_>, is_follower: bool) -> u32 {
     let limit = limit_of(ctx, Kind::Fetch).filter(|_| !is_follower);
     limit.map_or(u32::MAX, |limit| {
@@ -54,7 +57,7 @@ pub(crate) fn fetch_bytes_max(ctx: &RequestContext<'_>, is_follower: bool) -> u3
     })
 }
 
-/// How long a new connection waits before it is served; `None`: it is closed.
+/// Returns how long a new connection must wait before it is served, or `None` if it must be closed.
 pub fn connection_wait(broker: &Broker, ip: IpAddr) -> Option<Duration> {
     let Some(limit) = broker.metadata.image().quotas.of_address(ip) else {
         return Some(Duration::ZERO);
@@ -65,14 +68,16 @@ pub fn connection_wait(broker: &Broker, ip: IpAddr) -> Option<Duration> {
         broker.metrics.throttled(limit.kind.key());
     }
     if wait > CONNECTION_WAIT_MAX {
-        // Or a client that keeps trying would never get in again.
+        // Refund the rejected connection. Otherwise a client that keeps retrying would never be
+        // admitted again.
         spend(broker, &limit, -1.0, now);
         return None;
     }
     Some(wait)
 }
 
-/// Counts work that no Kafka request caused against `request_percentage`, and answers the pause.
+/// Charges work that did not come from a Kafka request to `request_percentage`, and returns the
+/// throttle time.
 pub fn pause_after(broker: &Broker, user: &str, client_id: &str, worked: Duration) -> Duration {
     let image = broker.metadata.image();
     let Some(limit) = image.quotas.of_client(Kind::RequestTime, user, client_id) else {

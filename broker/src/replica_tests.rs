@@ -1,5 +1,4 @@
-//! The replica manager through the eyes of clients: tests that need requests, groups or a whole
-//! broker around it.
+//! Tests of the replica manager that need requests, groups or a complete broker.
 
 mod assignments;
 mod compacted_offsets;

@@ -1,8 +1,9 @@
-//! What a handler gives back: an answer now, an answer later, none, or the end of the connection.
+//! The result of a handler: an immediate response, a delayed response, no response, or closing the
+//! connection.
 //!
-//! A parked reply is polled by its connection when its waiter fired or its deadline passed;
-//! replies leave in request order whatever order they become ready in. Nothing here blocks or
-//! spawns.
+//! A connection polls a parked reply when its waiter has fired or its deadline has passed.
+//! Responses are sent in request order, regardless of the order in which they complete. Nothing in
+//! this module blocks or spawns.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,45 +14,45 @@ use ottla_storage::disk::RecordData;
 
 use ottla_replica::purgatory::Waiter;
 
-/// The answer of a handler.
+/// The result of a handler.
 pub enum Reply<T> {
-    /// Ready.
+    /// The response is ready.
     Now(T),
-    /// Waits for something; see [`Parked`].
+    /// The response is delayed; see [`Parked`].
     Parked(Box<dyn Parked<T>>),
-    /// The client expects none (acks=0).
+    /// The client expects no response (acks=0).
     NoReply,
-    /// The connection is closed instead.
+    /// Close the connection instead of responding.
     Close(CloseReason),
 }
 
-/// A request that waits. Dropping it (the connection went away) must take it out of whatever it
-/// waits on.
+/// A delayed request. Dropping it, which happens when the connection closes, must unregister it
+/// from everything it waits on.
 pub trait Parked<T>: Send {
     fn waiter(&self) -> &Arc<Waiter>;
-    /// When it is resumed at the latest; `None` waits for the waiter only.
+    /// The latest time at which to resume the request, or `None` to wait only for the waiter.
     fn deadline(&self) -> Option<Instant>;
-    /// Called when the waiter fired or the deadline passed. `None`: not yet, keep waiting. Past
-    /// the deadline it must answer.
+    /// Called when the waiter has fired or the deadline has passed. Returns `None` to keep waiting.
+    /// Once the deadline has passed, it must either respond or replace the deadline.
     fn resume(&mut self, now: Instant) -> Option<T>;
-    /// True while no later request of the connection may begin: what this one does with its
-    /// partitions is not done yet, and its client counts on the order.
+    /// True while later requests on the connection must not start, because this request has not
+    /// finished with its partitions and the client relies on the order.
     fn holds_back(&self) -> bool {
         false
     }
 }
 
-/// One encoded answer as the connection sends it: length prefix, header and body included.
+/// An encoded response as sent on the connection, including the length prefix, header and body.
 #[derive(Debug)]
 pub enum Answer {
     Bytes(Bytes),
     Pieces(Vec<Piece<RecordData>>),
-    /// The answer could not be made (it does not fit the protocol); the client is better off
-    /// reconnecting.
+    /// Close the connection, for example because the response could not be encoded. The client then
+    /// reconnects.
     Close(CloseReason),
 }
 
-/// Why a connection was closed by this broker; one counter each.
+/// The reason why a connection was closed. Each reason has its own counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum CloseReason {
     #[error("the client closed the connection")]
@@ -64,27 +65,27 @@ pub enum CloseReason {
     UnknownApi,
     #[error("a version this broker does not serve")]
     UnsupportedVersion,
-    #[error("a request body that is not what its version says")]
+    #[error("a request body cannot be decoded in its version")]
     BadRequest,
     #[error("a produce request with acks=0 failed")]
     ProduceFailedWithoutAcks,
-    #[error("an answer does not fit the protocol")]
+    #[error("a response cannot be encoded")]
     Unencodable,
     #[error("no request for connections.max.idle.ms")]
     Idle,
-    #[error("a request does not arrive")]
+    #[error("timed out waiting for the rest of a request")]
     SlowSender,
-    #[error("the client does not read its answers")]
+    #[error("timed out waiting for the client to read its responses")]
     SlowReader,
     #[error("too many connections")]
     TooManyConnections,
-    #[error("the handshake of TLS failed")]
+    #[error("the TLS handshake failed")]
     TlsHandshake,
-    #[error("the broker shuts down")]
+    #[error("the broker is shutting down")]
     Shutdown,
-    #[error("an error of the network")]
+    #[error("a network error")]
     Network,
-    #[error("a defect of the broker")]
+    #[error("internal error: a request handler panicked")]
     Panic,
     #[error("the client did not log in")]
     NoLogin,
@@ -95,7 +96,7 @@ pub enum CloseReason {
 }
 
 impl CloseReason {
-    /// Every reason, in the order of the enum: for metric rows.
+    /// All reasons in declaration order, used to create the metric series.
     pub const ALL: &[CloseReason] = &[
         CloseReason::ClientClosed,
         CloseReason::BadFrameLength,
@@ -145,7 +146,7 @@ impl CloseReason {
 }
 
 impl<T: 'static> Reply<T> {
-    /// Translates the answer, now or when it comes.
+    /// Transforms the response, immediately or when it becomes ready.
     pub fn map<U: 'static>(self, translate: impl FnOnce(T) -> U + Send + 'static) -> Reply<U> {
         match self {
             Reply::Now(answer) => Reply::Now(translate(answer)),
@@ -160,8 +161,8 @@ impl<T: 'static> Reply<T> {
 }
 
 impl<T: Send + 'static> Reply<T> {
-    /// What `look` finds: now, or after `waiter` was fired. Told that it is late, it must find
-    /// something.
+    /// Responds with the result of `look`, which is polled now and whenever `waiter` fires. Its
+    /// argument is true once the deadline has passed, and it must then return a result.
     pub(crate) fn when(
         waiter: Arc<Waiter>,
         deadline: Instant,
@@ -177,7 +178,7 @@ impl<T: Send + 'static> Reply<T> {
         }
     }
 
-    /// Goes on with another step, now or when the answer comes; for steps that answer.
+    /// Chains another step after this one completes. Only for steps that produce a response.
     pub fn then<U: Send + 'static>(
         self,
         now: Instant,
@@ -255,7 +256,7 @@ where
                 *self = Chained::Second(second);
                 None
             }
-            // A step that has no answer has nothing to go on with.
+            // Chained steps must produce a response, so there is nothing to continue with.
             Reply::NoReply | Reply::Close(_) => None,
         }
     }

@@ -9,7 +9,7 @@ thread_local! {
     static CURRENT: Cell<Option<RequestId>> = const { Cell::new(None) };
 }
 
-/// Which request of which connection.
+/// Identifies a request by its connection and its sequence number on that connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestId {
     pub(crate) salt: u64,
@@ -18,27 +18,27 @@ pub(crate) struct RequestId {
 }
 
 impl RequestId {
-    /// The request that this thread works on.
+    /// Returns the request that this thread is working on.
     pub(crate) fn current() -> Option<RequestId> {
         CURRENT.get()
     }
 
-    /// This thread works on it until the result is dropped.
+    /// Makes this the thread's current request until the returned guard is dropped.
     pub(crate) fn enter(self) -> Entered {
         Entered(CURRENT.replace(Some(self)))
     }
 
-    /// Of the span of the whole request.
+    /// Returns the ids of the span that covers the whole request.
     pub(crate) fn ids(self) -> SpanIds {
         let place = u128::from(self.connection) << 64 | u128::from(self.number);
         let trace = XxHash3_128::oneshot_with_seed(self.salt, &place.to_be_bytes());
-        // Never zero, and with room for those of its children behind it.
+        // The span id is never zero, and leaves room for the consecutive ids of its child spans.
         let span = (trace >> 65) as u64 + 1;
         SpanIds { trace, span }
     }
 }
 
-/// Has the request that the thread worked on before.
+/// A guard that restores the thread's previous request when dropped.
 pub(crate) struct Entered(Option<RequestId>);
 
 impl Drop for Entered {

@@ -1,13 +1,13 @@
-//! A bound on the memory of requests that are still arriving, over all connections
-//! (`queued.max.request.bytes`). A connection has a few KiB for nothing and claims what it needs
-//! beyond: for a larger request before it receives it, and for a larger buffer to read into. While
-//! there is no room for a request it does not read, so its client waits and nobody else does.
+//! Limits the memory used by requests that are still being received, across all connections
+//! (`queued.max.request.bytes`). Each connection gets a few KiB without accounting and must claim
+//! anything more: memory for a larger request before receiving it, and for a larger read buffer. A
+//! connection stops reading while there is no memory for its request, so only its own client waits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Kafka's default is no bound at all. This one only makes clients wait, and is never reached by
-/// requests of usual sizes.
+/// Kafka's default is unlimited. This default only delays clients and is never reached with typical
+/// request sizes.
 const DEFAULT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub struct RequestMemory {
     claimed_bytes: AtomicU64,
 }
 
-/// The right to hold so many bytes; given back when dropped.
+/// A reservation of request memory, released on drop.
 #[derive(Debug)]
 pub struct Claim {
     memory: Arc<RequestMemory>,
@@ -32,7 +32,8 @@ impl RequestMemory {
         })
     }
 
-    /// `None` while others hold too much. A request larger than the whole bound gets through alone.
+    /// Claims memory, or returns `None` if too much is in use. A request larger than the whole
+    /// limit is admitted when no other memory is claimed.
     pub fn claim(self: &Arc<Self>, bytes: usize) -> Option<Claim> {
         let bytes = bytes as u64;
         self.claim_if(bytes, |claimed| {
@@ -40,7 +41,8 @@ impl RequestMemory {
         })
     }
 
-    /// For what is only faster: leaves half of the memory to those who cannot do without.
+    /// Claims memory that only improves performance. It leaves half of the limit for required
+    /// claims.
     pub fn claim_spare(self: &Arc<Self>, bytes: usize) -> Option<Claim> {
         let bytes = bytes as u64;
         self.claim_if(bytes, |claimed| claimed + bytes <= self.bytes_max / 2)

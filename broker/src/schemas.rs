@@ -1,8 +1,9 @@
-//! Topics that take only records which name a schema of their subject.
+//! Schema validation, for topics that accept only records that reference a schema registered under
+//! their subject.
 //!
-//! A batch passes by what this node has in memory. It is refused only after the node has caught up
-//! with the registry's log, since its schema may have been registered at another node a moment ago.
-//! That waits for a broker, so such batches queue for a thread of their own.
+//! A batch is accepted based on this node's in-memory registry. It is rejected only after the node
+//! has caught up with the registry's log, because its schema may have just been registered on
+//! another node. Catching up waits for a broker, so such batches are queued for a dedicated thread.
 
 use ottla_replica::task::{Executor, Notifier, Task};
 use std::sync::Arc;
@@ -15,23 +16,25 @@ use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_replica::partition::Partition;
 use parking_lot::Mutex;
 
-/// So many records of a batch are named in its refusal.
+/// The maximum number of invalid records listed when a batch is rejected.
 const NAMED_MAX: usize = 100;
 
 /// This node's copy of the schema registry.
 pub trait Catalog: Send + Sync {
-    /// `None` for an unknown id. Does not wait.
+    /// Whether schema `id` is registered under `subject`, or `None` if the id is unknown. Does not
+    /// block.
     fn belongs(&self, id: SchemaId, subject: &str) -> Option<bool>;
-    /// The same for the subjects named `prefix` and a record of the schema. That takes parsing it
-    /// once, so without `may_parse` the answer can be `None` for a known id.
+    /// Like `belongs`, for subjects named `prefix` followed by a record name from the schema. This
+    /// requires parsing the schema once, so without `may_parse` the result can be `None` even for a
+    /// known id.
     fn belongs_by_record(&self, id: SchemaId, prefix: &str, may_parse: bool) -> Option<bool>;
-    /// Waits until it has all that was registered before the call.
+    /// Blocks until this copy has every schema registered before the call.
     fn catch_up(&self) -> Result<(), String>;
 }
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SchemaRefusal {
-    /// Places in the batch, and why; never empty.
+    /// The index in the batch and the error message of each invalid record. Never empty.
     #[error("record {}: {}", .0[0].0, .0[0].1)]
     Records(Vec<(i32, String)>),
     #[error(transparent)]
@@ -60,7 +63,8 @@ impl Schemas {
         }
     }
 
-    /// For the threads of the data path, which open no codec and parse no schema for this.
+    /// The fast check for network threads, which must not decompress batches or parse schemas.
+    /// Returns false if the batch needs the full check.
     pub(crate) fn passes_at_once(&self, partition: &Partition, batch: &RecordBatch) -> bool {
         let is_plain = || batch.header().compression() == Ok(Compression::None);
         !partition.validates_schemas()
@@ -132,7 +136,7 @@ impl Schemas {
         self.notifier.notify();
     }
 
-    /// All that wait share one round trip.
+    /// Catches up with the registry and completes all pending lookups, which share one round trip.
     pub(crate) fn settle_doubts(&self) {
         let doubts = std::mem::take(&mut *self.doubts.lock());
         if !doubts.is_empty() {
@@ -166,9 +170,10 @@ impl Task for SchemaLookupTask {
 struct Rule {
     part: Part,
     is_by_record: bool,
-    /// If it is named by record, what comes before the record's name.
+    /// The subject or, for a record name strategy, the prefix before the record name.
     subject: String,
-    /// The records of a batch mostly have one schema.
+    /// The last schema id that passed. Cached because the records of a batch usually share one
+    /// schema.
     last_passed: Option<SchemaId>,
 }
 
@@ -186,7 +191,8 @@ impl Rule {
         }
     }
 
-    /// A tombstone has no schema, and neither has a missing key.
+    /// Returns the reason why the record violates this rule, if it does. A null value (tombstone)
+    /// or a null key needs no schema.
     fn broken_by(
         &mut self,
         record: &RecordRef<'_>,

@@ -1,5 +1,5 @@
-//! Lines of the log that a client could cause without end: at most one in ten seconds, which tells
-//! how many were left out before it.
+//! A rate limiter for log lines that clients could trigger without limit. It allows one line every
+//! ten seconds, and that line reports how many were suppressed before it.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 pub const INTERVAL: Duration = Duration::from_secs(10);
 
-/// When such a line was last written.
+/// The rate limiter for one kind of log line.
 #[derive(Debug, Default)]
 pub struct Seldom(Mutex<Said>);
 
@@ -18,7 +18,8 @@ struct Said {
 }
 
 impl Seldom {
-    /// How many were left out before this one; `None` leaves this one out.
+    /// Returns the number of lines suppressed since the last one if this line may be written, or
+    /// `None` if it must be suppressed.
     pub fn admit(&self, now: Instant) -> Option<u64> {
         let mut said = self.0.lock();
         let lately = |last: Instant| now.saturating_duration_since(last) < INTERVAL;

@@ -1,7 +1,7 @@
-//! This broker's part in rebuilding states: it answers [`ottla_state`]'s questions about its
-//! replicas, and keeps their snapshots and indexes of keys.
+//! This broker's part in rebuilding topic states: it answers [`ottla_state`] queries about its
+//! replicas, and maintains their snapshots and key indexes.
 //!
-//! Everything here may wait for the disk. Questions from the network queue in [`jobs`].
+//! Everything here may block on the disk. Queries from the network are queued in [`jobs`].
 
 pub(crate) mod client;
 mod indexes;
@@ -62,7 +62,8 @@ pub struct States {
     pub(crate) inter_broker: Arc<InterBroker>,
     links: Option<Arc<dyn Runner>>,
     pub(crate) archive: Option<Arc<dyn Archive>>,
-    /// Held by the one I/O thread that may wait for its store: the others are for the logs.
+    /// Held by the single I/O thread that may block on the archive's store. The other I/O threads
+    /// stay available for the logs.
     pub(crate) archive_turn: Mutex<()>,
     rng: Mutex<StdRng>,
     pub(crate) jobs: Jobs,
@@ -122,7 +123,8 @@ impl States {
     }
 }
 
-/// Of one topic or of all, as this broker knows them.
+/// Returns the partitions and replicas of one topic or of all topics, according to this broker's
+/// metadata.
 pub fn layout(states: &States, topic: Option<&str>) -> Vec<TopicLayout> {
     let image = states.metadata.image();
     let replicas = |one: &PartitionImage| Replicas {
@@ -141,19 +143,19 @@ pub fn layout(states: &States, topic: Option<&str>) -> Vec<TopicLayout> {
     }
 }
 
-/// On the caller's thread, past the queue.
+/// Answers a query on the calling thread, bypassing the queue.
 pub fn answer(states: &States, question: &Question) -> Result<Answer, Refusal> {
     by_index(states, question, &|_| true)
         .unwrap_or_else(|| by_log(states, question, &|_| true, None))
 }
 
-/// `None`: no index has the answer.
+/// Answers a query from a key index. Returns `None` if no index can answer it.
 fn by_index(
     states: &States,
     question: &Question,
     watch: Watch<'_>,
 ) -> Option<Result<Answer, Refusal>> {
-    // Their lanes have no threads then.
+    // Without an authorizer or an archive, the lanes for these queries have no threads.
     if (matches!(question.ask, Ask::Torn(..) | Ask::Decided(_)) && !states.queries_other_brokers())
         || (question.ask.is_for_archive() && states.archive.as_ref().is_none())
     {
@@ -231,7 +233,8 @@ fn by_log(
     }
 }
 
-/// The error may name a topic that is hidden from who asks.
+/// Logs the error and returns a generic one, because the original may name a topic that the client
+/// is not allowed to see.
 fn hidden(topic: &TopicLayout, error: &StateError) -> Refusal {
     tracing::info!(topic = topic.name, %error, "a cut cannot be made");
     not_now("the transactions at the cut are not known; the broker's log says why")

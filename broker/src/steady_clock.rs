@@ -1,5 +1,5 @@
-//! The wall clock as it stood when the broker was made, plus what the monotonic clock has counted
-//! since: what ends after a time does not end because somebody set the clock.
+//! A clock that returns the wall time at the broker's creation plus the monotonic time since then,
+//! so that timeouts do not expire because the system clock was adjusted.
 
 use std::time::{Duration, Instant};
 

@@ -1,27 +1,29 @@
-//! Who came to the wrong door: the first bytes of HTTP, TLS and Kafka are told apart, so that the
-//! log can say what to change instead of "bad frame", seldom for each mistake.
+//! Detects HTTP, TLS or Kafka bytes on a listener of another protocol, so that the log can name the
+//! setting to change instead of reporting a bad frame. Each kind of mismatch is logged with rate
+//! limiting.
 
 use std::time::Instant;
 
 use crate::seldom::Seldom;
 
-/// Beyond the keys of today, and far below what text looks like as a number.
+/// An upper bound on API keys: above all current keys, and far below any value that ASCII text
+/// decodes to.
 const API_KEY_MAX: i16 = 1_000;
 
-/// A protocol that is not spoken where it came.
+/// A mismatch between the client's protocol and the listener's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stranger {
     HttpToKafka,
     TlsToKafka,
     KafkaToHttp,
     TlsToHttp,
-    /// Told by its requests, not by its first bytes.
+    /// SASL mismatches are detected from requests rather than from the first bytes.
     SaslToPlain,
     PlainToSasl,
 }
 
 impl Stranger {
-    /// By the first bytes of what came instead of a Kafka request.
+    /// Identifies the protocol from the first bytes received instead of a Kafka request.
     pub fn at_kafka(head: &[u8]) -> Option<Stranger> {
         const METHODS: [&[u8]; 9] = [
             b"GET ", b"POST", b"HEAD", b"PUT ", b"DELE", b"OPTI", b"PATC", b"CONN", b"PRI ",
@@ -33,7 +35,7 @@ impl Stranger {
         }
     }
 
-    /// By the first bytes of what came instead of an HTTP request.
+    /// Identifies the protocol from the first bytes received instead of an HTTP request.
     pub fn at_http(head: &[u8]) -> Option<Stranger> {
         let [0, _, _, _, key @ ..] = head else {
             return is_tls(head).then_some(Stranger::TlsToHttp);
@@ -73,19 +75,19 @@ impl Stranger {
     }
 }
 
-/// A handshake record of any TLS version.
+/// Whether the bytes start a handshake record of any TLS version.
 fn is_tls(head: &[u8]) -> bool {
     matches!(head, [0x16, 3, minor, ..] if *minor <= 4)
 }
 
-/// What was said lately, by kind.
+/// One log rate limiter for each kind of protocol mismatch.
 #[derive(Debug, Default)]
 pub struct Strangers {
     said: [Seldom; 6],
 }
 
 impl Strangers {
-    /// Says it in the log, if that was not done lately.
+    /// Logs the mismatch, unless the same kind was logged recently.
     pub fn note(&self, stranger: Stranger, peer: &dyn std::fmt::Display, now: Instant) {
         if let Some(left_out) = self.said[stranger as usize].admit(now) {
             tracing::warn!(%peer, left_out, "{}", stranger.hint());

@@ -1,11 +1,12 @@
-//! Brokers whose connection was just lost: probably dead, and still leaders by the metadata. A
-//! client that lost its connection at the same moment asks at once who leads now; told the old
-//! leader, it asks again only after a second. So its answer waits for the verdict, which takes some
-//! milliseconds, but never long.
+//! Tracks brokers whose peer connection was just lost. They have probably failed, but the metadata
+//! still lists them as leaders. A client that lost its connection at the same moment requests
+//! metadata immediately, and if it gets the old leader it retries only after a second. Its response
+//! is therefore delayed until the broker is fenced or reconnects. That usually takes milliseconds,
+//! and the delay is bounded.
 //!
-//! For a moment after the verdict Metadata still names the address of the dead one, as Kafka does
-//! for the length of a session: librdkafka lets go of a broker that is not named, and loses the new
-//! leader of its partitions with it until it asks again a second later.
+//! For a short time after fencing, Metadata still lists the failed broker's address, as Kafka does
+//! for the length of a session. librdkafka drops a broker that is not listed, and then also loses
+//! the new leaders of that broker's partitions until it refreshes a second later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,9 +19,9 @@ use parking_lot::Mutex;
 
 use crate::reply::{Parked, Reply};
 
-/// How long an answer waits for a verdict.
+/// How long a response waits for a suspected broker to be fenced or to reconnect.
 const WAIT_MAX: Duration = Duration::from_millis(300);
-/// How long the dead are still named.
+/// How long a fenced broker is still listed in Metadata responses.
 const NAMED: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -30,7 +31,7 @@ struct State {
     gone: BTreeMap<BrokerId, Instant>,
 }
 
-/// See the module documentation.
+/// The brokers suspected of having failed; see the module documentation.
 #[derive(Default)]
 pub struct Suspects(Mutex<State>);
 
@@ -39,13 +40,13 @@ impl Suspects {
         self.0.lock().nodes.insert(node);
     }
 
-    /// It is there after all.
+    /// Clears the suspicion, because the broker has reconnected.
     pub fn clear(&self, node: BrokerId) {
         self.settle(|suspect| suspect != node);
     }
 
-    /// Whoever is known to be dead is not suspected any more. `changed` are the brokers of which
-    /// there is news.
+    /// Removes the suspects that the metadata shows as no longer alive. `changed` holds the brokers
+    /// whose registration changed.
     pub fn judged(&self, image: &MetadataImage, changed: &BTreeSet<BrokerId>, now: Instant) {
         let mut state = self.0.lock();
         for node in changed {
@@ -58,7 +59,7 @@ impl Suspects {
         self.settle(|suspect| image.brokers.is_alive(suspect));
     }
 
-    /// Those that died a moment ago.
+    /// Returns the brokers that were fenced recently.
     pub fn just_gone(&self, now: Instant) -> BTreeSet<BrokerId> {
         let mut state = self.0.lock();
         let recently = |since: Instant| now.saturating_duration_since(since) < NAMED;
@@ -77,13 +78,13 @@ impl Suspects {
         waiting.iter().for_each(|waiter| waiter.fire());
     }
 
-    /// Whether one of those that an answer would name is suspected.
+    /// Whether any broker that a response would name is suspected.
     pub fn include(&self, named: impl FnOnce() -> BTreeSet<BrokerId>) -> bool {
         let state = self.0.lock();
         !state.nodes.is_empty() && !state.nodes.is_disjoint(&named())
     }
 
-    /// Answers with what `answer` makes when there is a verdict.
+    /// Delays the response built by `answer` until a suspicion is resolved or the wait times out.
     pub fn wait<T: Send + 'static>(
         &self,
         signal: &Arc<ConnectionSignal>,

@@ -1,7 +1,8 @@
-//! The metrics of clients (KIP-714): which subscriptions there are, and what they ask of a client.
+//! Client metrics (KIP-714): the subscriptions, and the metrics that they request from each client.
 //!
-//! Nothing is remembered of a client between its requests. The id of what it was asked is a hash of
-//! it, so every broker can check a push, and a changed subscription makes the client ask again.
+//! No subscription state is kept per client between requests. The subscription id is a hash of the
+//! requested metrics and interval, so any broker can validate a push, and a changed subscription
+//! makes the client fetch it again.
 
 pub(crate) mod pushed;
 
@@ -20,19 +21,19 @@ use uuid::Uuid;
 
 use crate::observe::clients::Client;
 
-/// The metadata keeps a subscription as the configuration of a group whose name begins so. A new
-/// kind of resource would be a record that brokers of earlier versions cannot read.
+/// A subscription is stored in the metadata as the config of a group whose name has this prefix. A
+/// new resource type would need a record that earlier broker versions cannot read.
 const STORED_PREFIX: &str = "\0client-metrics/";
-/// When a client that no subscription is for asks again.
+/// The interval after which a client that matches no subscription asks again.
 const ASK_AGAIN_MS: i32 = 300_000;
 const EVERYTHING: &str = "*";
 
-/// Where the keys of the subscription of that name are kept.
+/// Returns the config resource that stores the subscription `name`.
 pub(crate) fn resource(name: &str) -> ConfigResource {
     ConfigResource::Group(format!("{STORED_PREFIX}{name}").into())
 }
 
-/// The name of the subscription that is kept there, if it is one.
+/// Returns the subscription's name if `resource` stores a subscription.
 pub(crate) fn subscription_name(resource: &ConfigResource) -> Option<&str> {
     match resource {
         ConfigResource::Group(name) => name.strip_prefix(STORED_PREFIX),
@@ -40,14 +41,15 @@ pub(crate) fn subscription_name(resource: &ConfigResource) -> Option<&str> {
     }
 }
 
-/// What all subscriptions together ask of one client.
+/// The combined request of all subscriptions that match one client.
 pub(crate) struct Asked {
     pub(crate) id: i32,
     pub(crate) metrics: BTreeSet<String>,
     pub(crate) interval_ms: i32,
 }
 
-/// The subscriptions with their patterns compiled, and the configurations they were read from.
+/// A cache of the subscriptions with their compiled patterns, and of the configuration they were
+/// read from.
 #[derive(Default)]
 pub struct Subscriptions(Mutex<(Arc<ConfigsImage>, Arc<[Subscription]>)>);
 
@@ -71,7 +73,7 @@ impl Subscriptions {
             .iter()
             .flat_map(|one| one.metrics.clone())
             .collect();
-        // Clients know the star only when it stands alone.
+        // Clients recognize `*` only if it is the sole entry.
         if metrics.contains(EVERYTHING) {
             metrics.retain(|prefix| prefix == EVERYTHING);
         }

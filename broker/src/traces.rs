@@ -1,9 +1,9 @@
-//! Traces: every request has ids, which the log lines about it carry; a sample of Produce and Fetch
-//! requests also leaves spans for a collector.
+//! Request tracing. Every request has trace and span ids, which appear in its log lines. A sample
+//! of Produce and Fetch requests also produces spans for a collector.
 //!
-//! Ids follow from the number of the connection and of the request, and are worked out only when
-//! somebody wants them. Spans wait in a bounded queue, which `start/collector.rs` empties: a
-//! collector that is slow or gone costs spans and nothing else.
+//! The ids are derived from the connection id and the request number, and are computed only on
+//! demand. Spans wait in a bounded queue that `start/collector.rs` drains, so a slow or unavailable
+//! collector causes only the loss of spans.
 
 mod links;
 pub mod otlp;
@@ -18,9 +18,9 @@ use parking_lot::Mutex;
 use crate::request_id::{RequestId, SpanIds};
 use otlp::Attribute;
 
-/// Spans that wait for the collector; what comes beyond is dropped.
+/// The maximum number of spans queued for the collector. Further spans are dropped.
 const QUEUE_MAX: usize = 8192;
-/// Of a request with more partitions, the first so many are shown.
+/// The maximum number of partitions per request that get their own span.
 const PARTITIONS_MAX: usize = 32;
 
 pub struct Span {
@@ -34,11 +34,11 @@ pub struct Span {
     error: ErrorCode,
 }
 
-/// What is sampled, and the spans that are not sent yet.
+/// The sampling configuration and the spans not yet sent.
 pub struct Traces {
-    /// Makes the ids of this process differ from those of others.
+    /// Makes this process's ids differ from those of other processes.
     salt: u64,
-    /// A request is sampled if the low half of its trace id is below this.
+    /// A request is sampled if the low 64 bits of its trace id are below this value.
     threshold: u64,
     queue: Mutex<Vec<Span>>,
 }

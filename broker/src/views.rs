@@ -29,18 +29,19 @@ use crate::reply::Reply;
 pub(crate) use page::Page;
 pub use view::{NOT_YET, REFUSED, View};
 
-/// Names are remembered in two generations of this size: some thousands each.
+/// The size of each of the two generations of the name cache. Each holds a few thousand names.
 const GENERATION_BYTES: usize = 2 << 20;
 const CHECKS_WAITING_MAX: usize = 4096;
 const CHECKERS_MAX: usize = 4;
-/// States that are built or kept at once. Readers of further views get empty answers until then.
+/// The maximum number of view states being built or kept at once. Readers of further views get
+/// empty responses until a slot is free.
 const STATES_MAX: usize = 32;
-/// How long an answer waits for the cut of a view.
+/// How long a request waits for a view's cut to be resolved.
 const CHECK_WAIT: Duration = Duration::from_secs(3);
 
-/// What a client means by a name or an id: a topic, or a view of it.
+/// The topic, or view of a topic, that a client's name or id refers to.
 pub struct Named<'a> {
-    /// Whose partitions, leaders and rights it has.
+    /// The topic whose partitions, leaders and ACLs apply.
     pub topic: &'a TopicImage,
     pub view: Option<Arc<View>>,
 }
@@ -70,11 +71,11 @@ impl<'a> Named<'a> {
     }
 }
 
-/// For a thread of its own.
+/// Work that needs its own thread.
 pub enum Work {
-    /// Finds the cuts of views as long as there are any to check.
+    /// Resolves the cuts of views until none is left to check.
     Check(Checker),
-    /// Builds the state of a view, and keeps it while it is read.
+    /// Builds a view's state and keeps it while it is being read.
     Keep(Keeper),
 }
 
@@ -87,7 +88,7 @@ pub struct Views {
     pub notifier: Arc<Notifier>,
 }
 
-/// What is asked for again becomes young; when the young are too many, the old are forgotten.
+/// A two-generation LRU cache of views, bounded in bytes.
 #[derive(Default)]
 struct Heard {
     young: BTreeMap<TopicId, Arc<View>>,
@@ -150,8 +151,8 @@ impl Views {
         })
     }
 
-    /// Has the other brokers told the name, and the cut found and held against the window, unless
-    /// that was done a moment ago.
+    /// Schedules a check of the view, unless one ran recently. The check announces the name to the
+    /// other brokers, resolves the cut and validates it against the window.
     pub fn check(&self, view: &Arc<View>, now: Instant) {
         let mut busy = self.busy.lock();
         if busy.to_check.len() < CHECKS_WAITING_MAX && view.begin_check(now) {
@@ -164,7 +165,7 @@ impl Views {
         }
     }
 
-    /// Ready when the cut of each view is known or refused, or that takes too long.
+    /// Completes when the cut of each view is resolved or rejected, or on timeout.
     pub fn when_checked(
         &self,
         views: Vec<Arc<View>>,
@@ -184,7 +185,7 @@ impl Views {
         })
     }
 
-    /// `None` while it is built, or waits for its turn.
+    /// Returns the view's state, or `None` while it is being built or waiting for a free slot.
     pub fn state(&self, view: &Arc<View>, now: Instant) -> Option<Arc<State>> {
         let state = view.ask_for_state(now);
         let mut busy = self.busy.lock();
@@ -213,7 +214,8 @@ impl TopicResolver for Views {
     }
 }
 
-/// One of the places of those who check; it is given back with the last view, or when dropped.
+/// A permit for one checker thread, which yields the views to check. It is released after the last
+/// view or on drop.
 pub struct Checker(Option<Arc<Mutex<Busy>>>);
 
 impl Iterator for Checker {
@@ -239,14 +241,14 @@ impl Drop for Checker {
     }
 }
 
-/// One of the places for a state; the state goes when it is dropped.
+/// A permit to keep one view's state in memory. Dropping it discards the state.
 pub struct Keeper {
     pub view: Arc<View>,
     busy: Arc<Mutex<Busy>>,
 }
 
 impl Keeper {
-    /// Readers of other views may be waiting for this place.
+    /// Whether all slots are in use, so that readers of other views may be waiting for this one.
     pub fn is_crowded(&self) -> bool {
         self.busy.lock().keepers == STATES_MAX
     }

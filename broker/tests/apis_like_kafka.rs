@@ -1,6 +1,6 @@
-//! What we tell clients in ApiVersions against what Apache Kafka 4.4.0 itself tells them. The facts
-//! in `broker/tests/data/kafka_4_4_api_versions.tsv` were measured on the client listener of a
-//! freshly formatted single node; every difference is named below with its reason.
+//! Compares this broker's ApiVersions response with that of Apache Kafka 4.4.0. The data in
+//! `broker/tests/data/kafka_4_4_api_versions.tsv` was captured from the client listener of a
+//! freshly formatted single node. Every difference is listed below with its reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +9,15 @@ use ottla_broker::handlers::cluster::telemetry;
 
 const FACTS: &str = include_str!("data/kafka_4_4_api_versions.tsv");
 
-/// Lower highest versions than Kafka's: (key, ours, why).
+/// APIs whose maximum version is lower than Kafka's, as (key, Ottla's maximum, reason).
 const LOWER: &[(i16, i16, &str)] = &[
-    // Version 2 says in a field what a tag of ours says between our brokers.
+    // Version 2 has a field for information that Ottla's brokers exchange in a private tagged
+    // field.
     (27, 1, "the generation of a marker"),
     (28, 5, "offsets of transactions by topic id"),
 ];
 
-/// What Kafka serves and this broker does not yet.
+/// APIs that Kafka serves and this broker does not serve yet.
 const ABSENT: &[(&[i16], &str)] = &[
     (
         &[76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92],
@@ -26,7 +27,7 @@ const ABSENT: &[(&[i16], &str)] = &[
     (&[94], "controllers that can leave the quorum"),
 ];
 
-/// Key, name, lowest and highest version.
+/// Returns Kafka's APIs by key, each with its name and its minimum and maximum version.
 fn facts() -> BTreeMap<i16, (String, i16, i16)> {
     let rows = FACTS.lines().skip(1).map(|line| {
         let columns: Vec<&str> = line.split('\t').collect();
@@ -40,7 +41,7 @@ fn facts() -> BTreeMap<i16, (String, i16, i16)> {
 fn every_api_is_told_with_kafkas_name_and_versions() {
     let facts = facts();
     let lower: BTreeMap<i16, i16> = LOWER.iter().map(|(key, max, _)| (*key, *max)).collect();
-    // Neither tells of telemetry before an operator has asked for it.
+    // Neither broker advertises the telemetry APIs until an operator creates a subscription.
     let is_always_told = |api: &&Api| !telemetry::KEYS.contains(&api.key);
     for api in APIS.iter().filter(is_always_told) {
         let (name, min, max) = facts.get(&api.key).expect("Kafka serves it too");

@@ -1,12 +1,12 @@
-//! The reference pages equal the tables they are generated from. `UPDATE=1 cargo test -p
-//! ottla-broker --test it docs::` rewrites them.
+//! Checks that the reference pages match the tables they are generated from. `UPDATE=1 cargo test
+//! -p ottla-broker --test it docs::` rewrites them.
 
 use std::fs;
 use std::path::Path;
 
 use ottla_broker::api;
 
-/// Compares a page with what its table generates, or rewrites it.
+/// Compares a page with the generated text, or rewrites it if `UPDATE` is set.
 fn check(page: &str, generated: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../docs/reference")
@@ -51,7 +51,7 @@ fn the_fuzz_targets_are_the_apis_that_are_served() {
     );
 }
 
-/// The rules of clients are written by hand: what is checked is that their tests are there.
+/// The client rules are written by hand, so this checks only that the tests they name exist.
 #[test]
 fn every_test_named_by_the_client_rules_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
@@ -92,7 +92,8 @@ fn all_sources(root: &Path) -> String {
     sources
 }
 
-/// What the broker promises about data is written by hand: each row has tests that exist.
+/// The durability guarantees are written by hand, so this checks that each row has tests and that
+/// they exist.
 #[test]
 fn every_promise_about_durability_has_a_test() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
@@ -114,7 +115,7 @@ fn every_promise_about_durability_has_a_test() {
     }
 }
 
-/// The first column of all tables, without their heads.
+/// Returns the first column of all tables, without their header rows.
 fn first_cells(text: &str) -> Vec<&str> {
     let lines: Vec<&str> = text.lines().chain([""]).collect();
     let rows = lines.windows(2).filter(|pair| {

@@ -1,4 +1,4 @@
-//! The integration tests of this crate, as one binary. Each file of this folder is a module.
+//! This crate's integration tests, built as one binary. Each file in this folder is a module.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,

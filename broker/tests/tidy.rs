@@ -1,7 +1,8 @@
-//! The house rules as tests: each failure names the place and what to write instead.
+//! The project's style rules as tests. Each failure gives the location and the expected fix.
 //!
-//! Owns no behaviour of the product. Everything here reads the work tree as text and is fast; what
-//! needs types is left to clippy (`clippy.toml` closes the doors of clock, disk, threads, chance).
+//! These tests cover no product behaviour. They read the work tree as text and are fast. Rules that
+//! need type information are left to clippy (`clippy.toml` forbids direct use of clocks, disks,
+//! threads and randomness).
 
 use std::fmt::Write as _;
 use std::fs;
@@ -14,7 +15,7 @@ mod source;
 use ottla_protocol::private_tags;
 use source::{SourceFile, files, root, test_files};
 
-/// Fails with all `findings`, one a line, and what is wanted instead.
+/// Fails with all `findings`, one per line, and a description of the expected fix.
 fn expect_none(findings: &[String], wanted: &str) {
     let mut report = String::new();
     for finding in findings {
@@ -27,7 +28,7 @@ fn expect_none(findings: &[String], wanted: &str) {
     );
 }
 
-/// `path:line` for every line of `text` that `is_bad`.
+/// Returns `path:line` for every line of `text` that matches `is_bad`.
 fn lines_where(path: &str, text: &str, is_bad: impl Fn(&str) -> bool) -> Vec<String> {
     let numbered = text.lines().enumerate().filter(|(_, line)| is_bad(line));
     numbered
@@ -52,8 +53,8 @@ fn every_source_file_starts_by_saying_what_it_is() {
 fn source_lines_fit_in_100_columns() {
     let mut long = Vec::new();
     for file in files(&[".rs", ".sh", ".py", ".mjs", ".cjs", "Justfile"]) {
-        // TOML is left out (its inline tables cannot be wrapped); so is a single long word, and a
-        // long text in quotes, which rustfmt does not break either.
+        // TOML is exempt, because its inline tables cannot be wrapped. So are a single long word
+        // and a long string literal, which rustfmt does not break either.
         let quoted = |line: &str| {
             line.split('"')
                 .skip(1)
@@ -96,7 +97,7 @@ fn links_lead_to_files_and_headings_that_exist() {
     assert_eq!(found, ["docs/lost.md: #b", "docs/lost.md: e.md"]);
 }
 
-/// Two decisions written at the same time easily take the same number.
+/// Two ADRs written at the same time can easily get the same number.
 #[test]
 fn decisions_are_numbered_without_repetition() {
     let mut seen = Vec::new();
@@ -122,7 +123,7 @@ fn decisions_are_numbered_without_repetition() {
 
 #[test]
 fn no_leftovers_are_committed() {
-    // Put together here, so that this file does not find itself.
+    // The words are concatenated so that this file does not match itself.
     let words = [
         ["to", "do!("].concat(),
         ["db", "g!("].concat(),
@@ -197,7 +198,8 @@ fn every_module_file_is_declared_by_its_parent() {
     );
 }
 
-/// Cargo does not look for test files in a crate that has one integration binary.
+/// Cargo does not discover test files automatically in a crate with a single integration test
+/// binary.
 #[test]
 fn every_test_file_is_a_module_or_a_test_target() {
     let mut unused = Vec::new();
@@ -280,7 +282,7 @@ fn every_private_tag_is_listed_with_its_level() {
     expect_none(&unlisted, "Add a row to docs/formats.md");
 }
 
-/// Kafka's own tags are small numbers; ours begin at 10,000.
+/// Kafka's own tags are small numbers. Ottla's private tags start at 10,000.
 #[test]
 fn private_tags_are_declared_only_in_their_table() {
     let is_private_tag = |line: &str| {
@@ -376,7 +378,7 @@ fn a_planted_cycle_is_found() {
     );
 }
 
-/// The rules would be worthless if the reading of the text were wrong: pin it.
+/// Pins the lexer's behaviour, because all the other rules depend on it.
 #[test]
 fn strings_and_comments_are_told_apart_from_code() {
     let file = SourceFile {

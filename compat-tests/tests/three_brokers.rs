@@ -229,7 +229,7 @@ fn controllers_may_be_apart_and_a_topic_gets_more_replicas() -> Result<()> {
     std::thread::sleep(Duration::from_millis(500));
     let (code, said) = ottla(&bootstrap, &["cluster", "can-stop", "3"])?;
     ensure!(
-        code == 8 && said.contains("nobody else could lead"),
+        code == 8 && said.contains("no other broker could lead"),
         "{code}: {said}"
     );
     ensure!(client::read_all(&bootstrap, "t", 0)?.len() == 500);

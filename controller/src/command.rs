@@ -1,8 +1,8 @@
-//! What the controller can be asked, and what it answers: plain domain values, no wire structs.
+//! The controller's commands and replies, as plain domain values without wire structs.
 //!
-//! A command covers one request; where Kafka answers per topic or per resource, so does the reply,
-//! in the order asked. Every refusal is a variant named after what was wrong; Kafka's codes are the
-//! broker's business. Brokers send each other both as JSON: a field that is added needs a default.
+//! A command covers one request. Where Kafka answers per topic or per resource, the reply does too,
+//! in request order. Each error variant is named after its cause; the broker maps it to a Kafka
+//! error code. Brokers exchange commands and replies as JSON, so a new field needs a default.
 
 mod security;
 
@@ -27,41 +27,45 @@ pub enum Command {
     UnregisterBroker {
         broker_id: BrokerId,
     },
-    /// The broker is silent, or about to stop: others lead in its place.
+    /// Fences a broker that has missed its heartbeats or is shutting down, and elects new leaders
+    /// for its partitions.
     FenceBroker {
         broker_id: BrokerId,
         broker_epoch: BrokerEpoch,
     },
-    /// A broker that was taken for dead is there.
+    /// Unfences a fenced broker that is sending heartbeats again.
     UnfenceBroker {
         broker_id: BrokerId,
         broker_epoch: BrokerEpoch,
     },
     AlterPartitions(AlterPartitions),
-    /// Gives partitions back to their first replicas, where these are in sync.
+    /// Preferred leader election: elects the first replica of each partition if it is in the ISR.
     ElectPreferred {
         partitions: Vec<(TopicId, i32)>,
         /// Filled in on the active controller.
         #[serde(skip)]
         troubles: DiskTroubles,
     },
-    /// Partitions without a leader get one, even if it misses records.
+    /// Unclean leader election: elects a leader for leaderless partitions, even one that lacks
+    /// records.
     ElectUnclean {
         partitions: Vec<(TopicId, i32)>,
         /// The reports for each partition; filled in on the active controller.
         #[serde(skip)]
         ends: Vec<Vec<ReplicaEnd>>,
     },
-    /// The broker may have lost committed records of these partitions.
+    /// Reports possible data loss: the broker may have lost committed records of these partitions.
     DoubtLogs {
         broker_id: BrokerId,
         partitions: Vec<(TopicId, i32)>,
-        /// The broker knows of no loss, but cannot prove these logs current: it asks for a
-        /// comparison before it leads them. A controller of level 0 takes that for a loss.
+        /// The broker knows of no data loss, but cannot prove that these logs are current, and
+        /// requests a log comparison before it leads them. A controller at level 0 treats this as
+        /// data loss.
         #[serde(default)]
         is_intact: bool,
     },
-    /// Partitions that compare their logs get the longest as leader, once all ends are known.
+    /// Elects the replica with the longest log for partitions that are comparing logs, once all log
+    /// ends are known.
     ElectLongest {
         partitions: Vec<LogEnds>,
     },
@@ -81,7 +85,7 @@ pub enum Command {
         resources: Vec<ConfigAlteration>,
         validate_only: bool,
     },
-    /// A block of producer ids that nobody else ever gets.
+    /// Allocates a block of producer ids that is never allocated again.
     AllocateProducerIds {
         broker_id: BrokerId,
         broker_epoch: BrokerEpoch,
@@ -93,8 +97,8 @@ pub enum Command {
     AlterSecurity {
         changes: Vec<SecurityChange>,
     },
-    /// Moves leaderships off disks that hang or are full. The active controller gives it to itself;
-    /// it is never sent to another node.
+    /// Moves leaderships off stalled or full disks. The active controller submits this command to
+    /// itself; it is never sent to another node.
     #[serde(skip)]
     HandOver(DiskTroubles),
 }
@@ -116,12 +120,12 @@ impl Command {
     }
 }
 
-/// Sent by every broker process when it starts, and again with the same `incarnation_id` when it is
-/// unsure.
+/// Sent by every broker process at startup, and repeated with the same `incarnation_id` if the
+/// outcome is unknown.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RegisterBroker {
     pub broker_id: BrokerId,
-    /// Refused if the cluster is called otherwise; `None` joins whatever cluster this is.
+    /// The registration is rejected if the cluster has a different id. `None` joins any cluster.
     pub cluster_id: Option<Arc<str>>,
     pub incarnation_id: Uuid,
     pub endpoints: Vec<BrokerEndpoint>,
@@ -130,7 +134,7 @@ pub struct RegisterBroker {
     pub log_dirs: Vec<Uuid>,
 }
 
-/// A leader wants other replicas to count as in sync.
+/// A leader's request to shrink or expand the ISR of its partitions (Kafka's AlterPartition).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AlterPartitions {
     pub broker_id: BrokerId,
@@ -143,24 +147,24 @@ pub struct IsrChange {
     pub topic_id: TopicId,
     pub partition: i32,
     pub leader_epoch: LeaderEpoch,
-    /// What the leader knows; refused if there is news.
+    /// The partition epoch that the leader knows. The change is rejected if it is stale.
     pub partition_epoch: PartitionEpoch,
-    /// Each with the registration under which it was seen to be in sync: after a restart it may
-    /// have lost what it had.
+    /// The new ISR. Each member carries the broker epoch in which the leader saw it in sync,
+    /// because a broker may lose records in a restart.
     pub isr: Vec<(BrokerId, BrokerEpoch)>,
 }
 
-/// Where the logs of a partition without a leader end.
+/// The log ends of the replicas of a leaderless partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LogEnds {
     pub topic_id: TopicId,
     pub partition: i32,
     pub leader_epoch: LeaderEpoch,
-    /// A broker names its own; [`crate::decide::ReportedEnds`] adds the others.
+    /// A broker reports its own replica; [`crate::decide::ReportedEnds`] adds the others.
     pub replicas: Vec<ReplicaEnd>,
-    /// Offline replicas outside the ELR were waited for long enough.
+    /// Whether the wait for offline replicas outside the ELR has timed out.
     pub is_overdue: bool,
-    /// Since the first report; filled in on the active controller.
+    /// The time since the first report; filled in on the active controller.
     #[serde(skip)]
     pub waited: Duration,
 }
@@ -171,7 +175,7 @@ pub struct ReplicaEnd {
     pub broker_epoch: BrokerEpoch,
     /// `None`: the log is offline.
     pub log: Option<LogEnd>,
-    /// The broker knows of no loss of records that this replica had confirmed.
+    /// The broker knows of no loss of records that this replica had acknowledged.
     #[serde(default)]
     pub is_intact: bool,
 }
@@ -179,24 +183,24 @@ pub struct ReplicaEnd {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LogEnd {
     pub start_offset: Offset,
-    /// Of the last record; `NONE` without any.
+    /// The leader epoch of the last record; `NONE` if the log is empty.
     pub last_epoch: LeaderEpoch,
     pub end_offset: Offset,
 }
 
-/// Other replicas for a partition.
+/// A request to reassign a partition to other replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Reassignment {
     pub topic_id: TopicId,
     pub partition: i32,
-    /// `None`: as they were before the reassignment that is under way.
+    /// The target replicas. `None` cancels the ongoing reassignment.
     pub replicas: Option<Vec<BrokerId>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CreateTopics {
     pub topics: Vec<NewTopic>,
-    /// What -1 in `NewTopic` means.
+    /// The values that replace -1 in `NewTopic`.
     pub defaults: TopicDefaults,
     pub validate_only: bool,
 }
@@ -210,13 +214,13 @@ pub struct TopicDefaults {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NewTopic {
     pub name: Arc<str>,
-    /// -1: the default, or as many as `assignments` has.
+    /// -1 means the default, or the length of `assignments`.
     pub partitions: i32,
-    /// -1: the default, or as `assignments` says.
+    /// -1 means the default, or the replication factor of `assignments`.
     pub replication_factor: i16,
-    /// Replicas per partition, placed by the client; empty leaves it to us.
+    /// The client's replica assignment per partition. If empty, the controller places the replicas.
     pub assignments: Vec<(i32, Vec<BrokerId>)>,
-    /// Already checked by the caller, who knows the keys.
+    /// Already validated by the caller, which knows the configuration keys.
     pub configs: BTreeMap<Arc<str>, Arc<str>>,
 }
 
@@ -229,9 +233,9 @@ pub enum TopicRef {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MorePartitions {
     pub name: Arc<str>,
-    /// The total afterwards, not how many to add.
+    /// The total number of partitions afterwards, not the number to add.
     pub count: i32,
-    /// Replicas of each added partition, in order; `None` leaves it to us.
+    /// The replicas of each added partition, in order. If `None`, the controller places them.
     pub assignments: Option<Vec<Vec<BrokerId>>>,
 }
 
@@ -241,12 +245,13 @@ pub struct ConfigAlteration {
     pub change: ConfigChange,
 }
 
-/// Values are checked by the caller, who knows the keys.
+/// A configuration change. The caller validates the values, because only it knows the keys.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ConfigChange {
-    /// The whole set; what is not named goes back to its default. A key twice is refused.
+    /// Replaces the whole configuration; omitted keys revert to their defaults. Duplicate keys are
+    /// rejected.
     Replace(Vec<(Arc<str>, Arc<str>)>),
-    /// A key twice is refused.
+    /// Changes individual keys. Duplicate keys are rejected.
     Incremental(Vec<(Arc<str>, ConfigOp)>),
 }
 
@@ -254,12 +259,13 @@ pub enum ConfigChange {
 pub enum ConfigOp {
     Set(Arc<str>),
     Delete,
-    /// Adds the elements that are missing; `default` is what the list is while nothing is set.
+    /// Appends the elements that the list lacks. `default` is the list's value while the key is
+    /// unset.
     Append {
         elements: Vec<Arc<str>>,
         default: Arc<str>,
     },
-    /// Takes the elements out; `default` as above.
+    /// Removes the elements from the list. `default` is the list's value while the key is unset.
     Subtract {
         elements: Vec<Arc<str>>,
         default: Arc<str>,
@@ -269,7 +275,7 @@ pub enum ConfigOp {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FeatureUpdate {
     pub name: Arc<str>,
-    /// 0 takes the finalised level back.
+    /// Level 0 removes the finalised level.
     pub level: i16,
     pub mode: FeatureUpdateMode,
 }
@@ -281,18 +287,18 @@ pub enum FeatureUpdateMode {
     UnsafeDowngrade,
 }
 
-/// The answer to a command, given once what it promises is committed.
+/// The reply to a command, sent once the command's records are committed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum CommandReply {
     BrokerRegistered(Result<BrokerEpoch, RegisterBrokerError>),
     BrokerUnregistered(Result<(), BrokerNotRegistered>),
-    /// Of `FenceBroker` and `UnfenceBroker`.
+    /// The reply to `FenceBroker` and `UnfenceBroker`.
     FencingChanged(Result<(), FencingError>),
-    /// In the order asked.
+    /// One result per partition, in request order.
     PartitionsAltered(Vec<Result<(), AlterPartitionError>>),
-    /// In the order asked.
+    /// One result per partition, in request order.
     LeadersElected(Vec<Result<(), ElectLeaderError>>),
-    /// In the order asked.
+    /// One result per partition, in request order.
     PartitionsReassigned(Vec<Result<(), ReassignError>>),
     TopicsCreated(Vec<(Arc<str>, Result<CreatedTopic, CreateTopicError>)>),
     TopicsDeleted(Vec<(TopicRef, Result<DeletedTopic, DeleteTopicError>)>),
@@ -300,9 +306,9 @@ pub enum CommandReply {
     ConfigsAltered(Vec<(ConfigResource, Result<(), AlterConfigsError>)>),
     ProducerIdsAllocated(Result<ProducerIdBlock, AllocateProducerIdsError>),
     FeaturesUpdated(Result<(), UpdateFeaturesError>),
-    /// In the order asked.
+    /// One result per change, in request order.
     SecurityAltered(Vec<Result<SecurityChanged, SecurityError>>),
-    /// The command as a whole was not carried out here.
+    /// This node did not execute the command as a whole.
     Refused(Refusal),
 }
 
@@ -321,25 +327,26 @@ pub struct DeletedTopic {
     pub name: Arc<str>,
 }
 
-/// `count` ids from `first`.
+/// A block of `count` producer ids that starts at `first`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ProducerIdBlock {
     pub first: ProducerId,
     pub count: i32,
 }
 
-/// Why this controller did not carry out a command at all.
+/// The reason why this controller rejected a whole command.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum Refusal {
-    /// Nothing happened; ask the leader.
+    /// The command had no effect; retry it at the leader.
     #[error("this node does not lead the metadata quorum")]
     NotLeader { leader: Option<BrokerId> },
-    /// The command was under way when leadership was lost: it may still take effect.
+    /// Leadership was lost while the command was in flight. The command may still take effect.
     #[error("leadership of the metadata quorum was lost before the command was committed")]
     LeadershipLost { leader: Option<BrokerId> },
     #[error("too many commands are waiting for the metadata log")]
     Overloaded,
-    /// Said by the broker that was asked, which counts its own clients.
+    /// Returned by the broker that received the request, which enforces the quota for its own
+    /// clients.
     #[error("the quota controller_mutation_rate is used up; try again later")]
     Throttled,
     #[error("the change needs {size_bytes} bytes, the metadata log takes {size_bytes_max} at once")]
@@ -349,7 +356,7 @@ pub enum Refusal {
     },
     #[error("this needs ottla.version {needed}: see `ottla cluster upgrade`")]
     NotFinalized { needed: Level },
-    /// Only a node of a later release gets this answer.
+    /// Only a node of a later release can receive this reply.
     #[error("the release of the metadata quorum's leader does not know this command")]
     UnknownCommand,
 }
@@ -376,22 +383,22 @@ pub struct BrokerNotRegistered(pub BrokerId);
 pub enum FencingError {
     #[error(transparent)]
     UnknownBroker(#[from] BrokerNotRegistered),
-    #[error("the broker has registered anew since")]
+    #[error("stale broker epoch: the broker has registered again")]
     StaleBrokerEpoch,
 }
 
-/// Why the ISR of a partition stays as it is.
+/// The reason why an ISR change was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum AlterPartitionError {
     #[error("there is no such partition")]
     UnknownPartition,
     #[error("the broker does not lead the partition, or no longer in that leader epoch")]
     NotLeader,
-    #[error("the partition has changed since")]
+    #[error("the partition epoch is stale")]
     Outdated,
-    #[error("an ISR has the leader in it, and only replicas")]
+    #[error("the ISR must contain the leader, and only replicas of the partition")]
     InvalidIsr,
-    #[error("broker {broker} is fenced, or has registered anew since")]
+    #[error("broker {broker} is fenced, or its broker epoch is stale")]
     Ineligible { broker: BrokerId },
 }
 
@@ -401,9 +408,9 @@ pub enum ElectLeaderError {
     UnknownPartition,
     #[error("the partition has the leader it should have")]
     NotNeeded,
-    #[error("the preferred replica is not there, not in sync, or its disk takes no records")]
+    #[error("the preferred replica is offline or not in sync, or its disk is stalled or full")]
     NotAvailable,
-    #[error("no replica of the partition is there")]
+    #[error("no replica of the partition is available")]
     NobodyThere,
 }
 
@@ -421,7 +428,7 @@ pub enum ReassignError {
     NobodyLeft,
 }
 
-/// What is wrong with replicas placed by the client.
+/// An error in a replica assignment that the client supplied.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum AssignmentError {
     #[error("partition ids must be 0, 1, 2 … without gaps or repetition")]
@@ -442,7 +449,7 @@ pub enum AssignmentError {
     WrongCount { assigned: usize, added: i32 },
 }
 
-/// A limit of the cluster that protects everybody's memory.
+/// A cluster limit was exceeded. The limits bound the memory use of every node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum LimitExceeded {
     #[error("one request may create at most {max} partitions")]
@@ -519,7 +526,7 @@ pub enum AlterConfigsError {
     InternalMirror,
     #[error("a topic can become a mirror 255 times; copy it into a new one")]
     MirroredTooOften,
-    #[error("a group's name is not empty")]
+    #[error("a group name must not be empty")]
     EmptyGroupName,
     #[error("each resource must appear at most once")]
     DuplicateResource,
@@ -533,7 +540,7 @@ pub enum AlterConfigsError {
 pub enum AllocateProducerIdsError {
     #[error(transparent)]
     UnknownBroker(#[from] BrokerNotRegistered),
-    #[error("the broker has registered anew since")]
+    #[error("stale broker epoch: the broker has registered again")]
     StaleBrokerEpoch,
     #[error("all producer ids are used up")]
     Exhausted,

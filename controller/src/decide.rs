@@ -1,11 +1,11 @@
-//! The decider: an image and a command give records and a reply. Pure; it reads the image and
-//! changes nothing.
+//! The controller's decision logic: a pure function from a metadata image and a command to records
+//! and a reply.
 //!
-//! One file per concern. A decision is made against the image of everything proposed so far, and
-//! its records are applied in log order everywhere, so records may carry absolute values. What is
-//! rejected makes no record; a request about many things is decided thing by thing, as Kafka
-//! answers it. What is deliberately absent: knowledge of configuration keys (the broker checks
-//! values before it asks).
+//! There is one file per concern. A decision is made against the image of all records proposed so
+//! far, and every node applies the records in log order, so records may carry absolute values. A
+//! rejected change produces no record. A request with many items is decided item by item, as in
+//! Kafka. This module deliberately does not know the configuration keys: the broker validates
+//! values before it submits a command.
 
 mod brokers;
 mod configs;
@@ -37,7 +37,7 @@ pub use longest_log::ReportedEnds;
 pub use placement::FactorChange;
 pub use producer_ids::PRODUCER_ID_BLOCK_COUNT;
 
-/// Bounds that keep one request from exhausting everybody's memory.
+/// Limits that keep one request from exhausting the memory of every node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
     pub partitions_max: usize,
@@ -45,7 +45,7 @@ pub struct Limits {
     pub config_value_bytes_max: usize,
     pub config_keys_max: usize,
     pub registration_items_max: usize,
-    /// What this node's configuration says of topics that say nothing themselves.
+    /// This node's defaults for topics that do not override these settings.
     pub min_insync_replicas: usize,
     pub unclean_elections: bool,
 }
@@ -64,14 +64,15 @@ impl Default for Limits {
     }
 }
 
-/// What to append to the metadata log, and what to answer once that is committed.
+/// The records to append to the metadata log, and the reply to send once they are committed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decision {
     pub records: Vec<MetadataRecord>,
     pub reply: CommandReply,
 }
 
-/// Decides `command` over `image`. `rng` draws topic ids and where placement starts.
+/// Decides `command` against `image`. `rng` generates topic ids and the starting point of replica
+/// placement.
 pub fn decide(
     image: &MetadataImage,
     limits: &Limits,

@@ -1,10 +1,10 @@
-//! What changed between two images, so that a broker touches only the partitions, configurations
-//! and brokers that did. Filled while records are replayed, or by comparing two images when a
-//! snapshot replaced the records between.
+//! The difference between two images, which lets a broker touch only the partitions, configurations
+//! and brokers that changed. A delta is built while records are replayed, or by comparing two
+//! images when a snapshot has replaced the records in between.
 //!
-//! A delta names everything that differs between its two images; it may also name what was changed
-//! and changed back. It holds names, not values: the values are in the new image, the old ones in
-//! the old.
+//! A delta lists everything that differs between its two images, and may also list items that were
+//! changed and then changed back. It holds keys only: the new values are in the new image and the
+//! old values in the old one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::record::{ConfigResource, MetadataRecord};
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MetadataDelta {
     pub topics_created: BTreeSet<TopicId>,
-    /// Topics of the old image that the new one does not have, with their names.
+    /// Topics that are in the old image but not in the new one, with their names.
     pub topics_deleted: BTreeMap<TopicId, Arc<str>>,
-    /// Partitions that are new or changed, those of created topics included, those of deleted
-    /// topics not.
+    /// New or changed partitions. Includes those of created topics, but not those of deleted
+    /// topics.
     pub partitions_changed: BTreeMap<TopicId, BTreeSet<i32>>,
     pub configs_changed: BTreeSet<ConfigResource>,
     /// Brokers registered, changed or unregistered.
@@ -28,7 +28,7 @@ pub struct MetadataDelta {
     pub features_changed: bool,
     pub producer_ids_changed: bool,
     pub cluster_changed: bool,
-    /// ACLs, credentials or quotas.
+    /// Whether ACLs, credentials or quotas changed.
     pub security_changed: bool,
 }
 
@@ -37,14 +37,14 @@ impl MetadataDelta {
         *self == MetadataDelta::default()
     }
 
-    /// Adds what changed afterwards.
+    /// Merges a later delta into this one.
     pub fn merge(&mut self, later: MetadataDelta) {
         for id in later.topics_created {
             self.topics_created.insert(id);
         }
         for (id, name) in later.topics_deleted {
             self.partitions_changed.remove(&id);
-            // A topic that came and went within one delta was never there.
+            // A topic that was created and deleted within one delta is omitted.
             if !self.topics_created.remove(&id) {
                 self.topics_deleted.insert(id, name);
             }
@@ -63,7 +63,7 @@ impl MetadataDelta {
         self.security_changed |= later.security_changed;
     }
 
-    /// Applies the record to `image` and notes what it changes.
+    /// Applies the record to `image` and adds its changes to this delta.
     pub fn replay(&mut self, image: &mut MetadataImage, record: &MetadataRecord) {
         self.note(image, record);
         image.apply(record);
@@ -125,7 +125,7 @@ impl MetadataDelta {
             return;
         };
         self.partitions_changed.remove(&topic_id);
-        // A topic that came and went within one delta was never there.
+        // A topic that was created and deleted within one delta is omitted.
         if !self.topics_created.remove(&topic_id) {
             self.topics_deleted.insert(topic_id, topic.name.clone());
         }
@@ -135,7 +135,7 @@ impl MetadataDelta {
         }
     }
 
-    /// Exactly what differs between two images, whatever lies between them.
+    /// Computes the exact difference between two images, regardless of the records in between.
     pub fn between(before: &MetadataImage, after: &MetadataImage) -> MetadataDelta {
         let mut delta = MetadataDelta {
             features_changed: before.features != after.features,
@@ -176,7 +176,7 @@ impl MetadataDelta {
                 &[]
             }
         };
-        // Partitions do not go away, but images may be compared backwards.
+        // Partitions are never removed, but `before` may be the newer image.
         let count = after.partitions.len().max(old_partitions.len());
         for (index, partition) in (0..count).zip(0i32..) {
             if old_partitions.get(index) != after.partitions.get(index) {
@@ -185,7 +185,7 @@ impl MetadataDelta {
         }
     }
 
-    /// Whether everything that `other` names is named here too.
+    /// Whether this delta lists everything that `other` lists.
     pub fn covers(&self, other: &MetadataDelta) -> bool {
         let empty = BTreeSet::new();
         other.topics_created.is_subset(&self.topics_created)

@@ -1,12 +1,12 @@
-//! Who leads a partition: a pure choice among its replicas.
+//! Leader election from the ISR, as a pure function.
 //!
-//! Only a member of the ISR may lead, because only it has every acknowledged record; nobody is
-//! elected otherwise.
+//! Only an ISR member may be elected, because only ISR members have every acknowledged record. If
+//! none is alive, there is no leader.
 
 use ottla_protocol::types::BrokerId;
 
-/// The leader that `replicas` (in order of preference) should have: the current one while it is
-/// valid, else the first replica that is alive and in the ISR, else nobody.
+/// Returns the leader for `replicas`, which are in order of preference: the current leader if it is
+/// alive and in the ISR, otherwise the first replica that is, otherwise `BrokerId::NONE`.
 pub fn elect(
     replicas: &[BrokerId],
     isr: &[BrokerId],

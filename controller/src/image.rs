@@ -1,11 +1,12 @@
-//! The cluster's metadata at one position of the metadata log: an immutable value, shared by `Arc`,
-//! cheap to clone (each part is behind its own `Arc`) and equal wherever the same records were
-//! applied.
+//! The cluster's metadata at one position of the metadata log. An image is immutable, shared by
+//! `Arc` and cheap to clone (each part has its own `Arc`). Applying the same records yields equal
+//! images on every node.
 //!
-//! Owns the meaning of every record (`apply`, infallible and deterministic) and the way back
-//! (`snapshot`). The law: an image made of `snapshot()` and the records that follow equals the
-//! image made of all records. A record about something that does not exist changes nothing; the
-//! decider never makes one. What is deliberately absent: decisions, time and who leads the quorum.
+//! This module defines the effect of every record (`apply`, infallible and deterministic) and the
+//! conversion back to records (`snapshot`). Invariant: an image built from `snapshot()` and the
+//! later records equals the image built from all records. A record that refers to something that
+//! does not exist has no effect; `decide` never produces one. Decisions, time and quorum leadership
+//! are deliberately handled elsewhere.
 
 mod brokers;
 mod configs;
@@ -30,14 +31,14 @@ pub use features::FeaturesImage;
 pub use removals::RemovalsImage;
 pub use topics::{PartitionImage, TopicImage, TopicsImage};
 
-/// Everything the cluster knows at position `applied` of the metadata log.
+/// All cluster metadata as of position `applied` of the metadata log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MetadataImage {
     /// Empty until the cluster's first record is applied.
     pub cluster_id: Arc<str>,
     /// Position of the last log entry in this image.
     pub applied: Offset,
-    /// Raft term of that entry.
+    /// The Raft term of the entry at `applied`.
     pub term: u64,
     pub topics: Arc<TopicsImage>,
     pub brokers: Arc<BrokersImage>,
@@ -47,7 +48,7 @@ pub struct MetadataImage {
     pub credentials: Arc<Credentials>,
     pub quotas: Arc<Quotas>,
     pub removals: Arc<RemovalsImage>,
-    /// Ids below this one are handed out.
+    /// All producer ids below this one have been allocated.
     pub next_producer_id: ProducerId,
 }
 
@@ -70,8 +71,7 @@ impl MetadataImage {
         }
     }
 
-    /// Changes this image as the record says. The parts it touches are copied if somebody else
-    /// holds them.
+    /// Applies the record to this image. The affected parts are copied first if they are shared.
     pub fn apply(&mut self, record: &MetadataRecord) {
         match record {
             MetadataRecord::Cluster { cluster_id } => self.cluster_id = cluster_id.clone(),
@@ -136,7 +136,7 @@ impl MetadataImage {
         }
     }
 
-    /// Remembers the replicas that the partition has now and `next` lacks.
+    /// Records as removed the replicas that the partition currently has and `next` lacks.
     fn note_removed_replicas(&mut self, next: &PartitionRecord) {
         let topic = self.topics.by_id(next.topic_id);
         let Some(current) = topic.and_then(|topic| topic.partition(next.partition)) else {
@@ -158,9 +158,9 @@ impl MetadataImage {
         }
     }
 
-    /// The records that make this image from an empty one, in an order that never names what does
-    /// not exist yet. `applied` and `term` are not records: whoever stores the snapshot stores them
-    /// beside it.
+    /// Returns the records that rebuild this image from an empty one, ordered so that no record
+    /// refers to something that does not exist yet. `applied` and `term` are not records: the
+    /// caller stores them with the snapshot.
     pub fn snapshot(&self) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         if !self.cluster_id.is_empty() {
@@ -181,7 +181,7 @@ impl MetadataImage {
         records
     }
 
-    /// The image that the records of a snapshot taken at `applied` make.
+    /// Builds the image from the records of a snapshot taken at `applied`.
     pub fn from_snapshot(records: &[MetadataRecord], applied: Offset, term: u64) -> MetadataImage {
         let mut image = MetadataImage::empty();
         for record in records {
@@ -192,14 +192,14 @@ impl MetadataImage {
         image
     }
 
-    /// Panics if the image contradicts itself. Dear: called in tests and simulation.
+    /// Panics if the image is inconsistent. Expensive, so it is called in tests and simulation.
     pub fn check_invariants(&self) {
         self.topics.check_invariants();
         for resource in self.configs.resources() {
             if let crate::record::ConfigResource::Topic(name) = resource {
                 assert!(
                     self.topics.by_name(name).is_some(),
-                    "configuration of no topic: {name}"
+                    "configuration for a topic that does not exist: {name}"
                 );
             }
         }

@@ -1,9 +1,10 @@
-//! Kafka's own metadata, read from a stopped node's `__cluster_metadata-0` and told in our records:
-//! what `ottla storage adopt` takes over.
+//! Reads Kafka's own metadata from a stopped node's `__cluster_metadata-0` and converts it to
+//! Ottla's records, for `ottla storage adopt`.
 //!
-//! Owns the few of Kafka's record schemas that matter here (`kafka/record.rs`), how its snapshots
-//! and its log make one state, and what of that state we refuse. The state is read, never written:
-//! the folder stays as Kafka left it. Absent: the partitions' own files, and the lock.
+//! This module holds the few Kafka record schemas that are needed (`kafka/record.rs`), replays
+//! Kafka's snapshot and log into one state, and decides which parts of that state prevent adoption.
+//! It never writes: the directory stays as Kafka left it. Partition files and the directory lock
+//! are handled elsewhere.
 
 mod record;
 mod security;
@@ -40,7 +41,7 @@ pub enum KafkaMetadataError {
     #[error("{path}: damaged at {position}")]
     Damaged { path: String, position: u64 },
     #[error(
-        "the metadata log starts at {log}, behind the newest snapshot, which ends at {snapshot}"
+        "the metadata log starts at {log}, after the end of the newest snapshot at {snapshot}"
     )]
     Gap { snapshot: Offset, log: Offset },
     #[error("{path}: offset {offset}: {source}")]
@@ -51,34 +52,34 @@ pub enum KafkaMetadataError {
     },
 }
 
-/// The state of a Kafka cluster as its metadata log tells it.
+/// The state of a Kafka cluster according to its metadata log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KafkaMetadata {
-    /// By id, with the name and the partitions.
+    /// Each topic's name and partitions, by topic id.
     pub topics: BTreeMap<TopicId, (String, BTreeMap<i32, Partition>)>,
-    /// By type code, resource name and key.
+    /// Configuration values by resource type code, resource name and key.
     configs: BTreeMap<(i8, String, String), String>,
     pub features: BTreeMap<String, i16>,
     pub next_producer_id: Option<ProducerId>,
     brokers: BTreeSet<i32>,
     controllers: BTreeSet<i32>,
     security: security::Security,
-    /// Inside a metadata transaction: what it would change.
+    /// The buffered records of an open metadata transaction.
     pending: Option<Vec<KafkaRecord>>,
 }
 
-/// What becomes of it: our records, and what a user should know.
+/// The result of an adoption: Ottla's records, and messages for the user.
 #[derive(Clone, Debug, Default)]
 pub struct Adopted {
     pub records: Vec<MetadataRecord>,
-    /// Kept out, and why that is no harm.
+    /// Notes on items that were left out without preventing the adoption.
     pub notes: Vec<String>,
-    /// Why this directory cannot be adopted.
+    /// The reasons why this directory cannot be adopted.
     pub refusals: Vec<String>,
 }
 
 impl KafkaMetadata {
-    /// The newest snapshot, and the log behind it.
+    /// Reads the newest snapshot and the log after it.
     pub fn read(disk: &dyn Disk) -> Result<KafkaMetadata, KafkaMetadataError> {
         let io = |path: &str| {
             let path = path.to_owned();
@@ -126,7 +127,8 @@ impl KafkaMetadata {
         Ok(metadata)
     }
 
-    /// Applies the records of one file from an offset on. The end of the last segment may be torn.
+    /// Applies one file's records from offset `from` on. The last segment may end with a torn
+    /// write.
     fn replay(
         &mut self,
         disk: &dyn Disk,
@@ -250,9 +252,9 @@ impl KafkaMetadata {
         }
     }
 
-    /// The same cluster in our records, with one node that leads everything. `known` says which
-    /// keys a resource can have. `leave_out`: what we do not serve yet is
-    /// left behind, instead of refused.
+    /// Converts the cluster to Ottla's records, with `node` as the leader of every partition.
+    /// `known` returns whether a resource can have a configuration key. With `leave_out`,
+    /// unsupported items are dropped instead of preventing the adoption.
     pub fn adopt(
         &self,
         node: BrokerId,
@@ -366,8 +368,8 @@ impl KafkaMetadata {
             elr: Vec::new(),
             adding: Vec::new(),
             removing: Vec::new(),
-            // A node that was shut down leads nothing in its own log; here it leads again, and
-            // its first start gives every partition the next epoch.
+            // After a clean shutdown, Kafka's log shows no leader. The node becomes leader again
+            // here, and its first start bumps every partition's leader epoch.
             leader: node,
             leader_epoch: LeaderEpoch(partition.leader_epoch.max(0)),
             partition_epoch: PartitionEpoch(partition.partition_epoch.max(0)),
@@ -401,7 +403,7 @@ impl KafkaMetadata {
                         value: Some(Arc::from(value.as_str())),
                     });
                 }
-                // Without its value, which may be a password.
+                // The note omits the value, which may be a password.
                 _ => adopted
                     .notes
                     .push(format!("configuration {name} of {resource:?} is left out")),
@@ -410,7 +412,7 @@ impl KafkaMetadata {
     }
 }
 
-/// Whether these bytes are a record of Kafka's with a SCRAM credential.
+/// Whether these bytes are a Kafka metadata record that contains a SCRAM credential.
 pub fn holds_credential(value: &[u8]) -> bool {
     matches!(
         decode(value),
@@ -422,7 +424,8 @@ pub fn holds_credential(value: &[u8]) -> bool {
 
 type Batches = Vec<(u64, BatchHeader)>;
 
-/// Where each sound batch of a file is, up to the first damage; and the place of that.
+/// Returns the position and header of each valid batch before the first corruption, and the byte
+/// range of that corruption.
 fn batches(file: &dyn DiskFile, base: Offset) -> std::io::Result<(Batches, Option<(u64, u64)>)> {
     let (mut found, mut damage) = (Vec::new(), None);
     dump::segment(file, base, &mut |item| {
@@ -445,7 +448,7 @@ fn batches(file: &dyn DiskFile, base: Offset) -> std::io::Result<(Batches, Optio
     Ok((found, damage))
 }
 
-/// The offset where a snapshot ends, from a name such as `00000000000000000042-0000000003`.
+/// Parses a snapshot's end offset from a name such as `00000000000000000042-0000000003`.
 fn snapshot_end(name: &str) -> Option<Offset> {
     let (end, epoch) = name.strip_suffix(SNAPSHOT_SUFFIX)?.split_once('-')?;
     let digits = |text: &str, len| text.len() == len && text.bytes().all(|b| b.is_ascii_digit());

@@ -1,16 +1,17 @@
-//! The cluster's metadata: a log of records that a quorum agrees on, and the image that they make.
+//! The cluster's metadata: a log of records replicated by a Raft quorum, and the image built from
+//! them.
 //!
 //! ```text
 //! Command ─► decide(image) ─► records + reply ─► raft log (fsync, quorum)
 //!         ─► apply ─► MetadataImage + MetadataDelta
 //! ```
 //!
-//! Owns topics, partitions, configuration, broker registrations, producer-id blocks, features and
-//! the cluster id. `decide` is pure and may refuse; `apply` is infallible and deterministic; the
-//! reply is given once the records are committed. One node is a quorum of one: there is no other
-//! code path. What is deliberately absent: sockets, threads, clocks and timers (messages and time
-//! go in and out as values), wire structs of Kafka's protocol, and the meaning of configuration
-//! keys.
+//! This crate manages topics, partitions, configuration, broker registrations, producer id blocks,
+//! features and the cluster id. `decide` is pure and may reject a command. `apply` is infallible
+//! and deterministic. The reply is sent once the records are committed. A single node is a quorum
+//! of one and uses the same code path. The crate deliberately has no sockets, threads, clocks or
+//! timers (messages and time are passed as values), no Kafka wire structs, and no knowledge of
+//! configuration keys.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(

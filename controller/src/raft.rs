@@ -1,16 +1,18 @@
-//! The controller: raft decides which records are in the metadata log, this file moves them.
+//! The controller. Raft decides which records are in the metadata log; this module stores, sends
+//! and applies them.
 //!
-//! Owns the order in which things happen to one entry: decided, written and synced, sent,
-//! committed, applied, answered. Nothing is announced that is not on disk. With `raft/` it is the
-//! only place that knows the consensus engine. One node is a quorum of one and takes the same path.
+//! Every entry is decided, written and synced, sent, committed, applied and answered, in that
+//! order. Nothing is announced before it is on disk. Only this module and `raft/` use the Raft
+//! library. A single node is a quorum of one and uses the same code path.
 //!
-//! Single-threaded and synchronous: commands, messages and time go in (`submit`, `step`, `tick`),
-//! events come out of `poll`, which writes to the disk. A failure of the disk stops it for good. A
-//! disk that only takes nothing for the moment (no room, no descriptor, read-only) does not: what
-//! is to be written is kept and tried again, and everything else waits.
+//! The controller is single-threaded and synchronous: commands, messages and time are passed in
+//! (`submit`, `step`, `tick`), and `poll` writes to disk and returns events. A disk failure stops
+//! the controller permanently. A temporary write error (disk full, out of file descriptors,
+//! read-only file system) only stalls it: the pending write is kept and retried, and all other work
+//! waits.
 //!
-//! Invariant: between two calls raft has nothing ready, so it may be called at any time; while
-//! something waits for the disk it is not called.
+//! Invariant: between calls, Raft has no pending `Ready`, so it may be called at any time. Raft is
+//! not called while a write is stalled.
 
 mod bootstrap;
 mod election;
@@ -65,11 +67,12 @@ pub use history::History;
 pub use quorum::{ControllerOptions, Event, QuorumState, ReplicaState};
 pub use restored::LogEnd;
 
-/// Ticks, in election timeouts, after which a snapshot that was sent counts as lost.
+/// The number of election timeouts after which a sent snapshot is considered lost.
 const SNAPSHOT_PATIENCE: u32 = 10;
-/// Ticks, in election timeouts, for which a node may wait for its disk and say nothing.
+/// The number of election timeouts for which a node that is blocked on its disk may send no Raft
+/// messages.
 const DISK_PATIENCE: u32 = 3;
-/// How often a disk that takes nothing is tried.
+/// The interval between retries of a stalled write.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
 
 /// One node of the metadata quorum.
@@ -80,14 +83,14 @@ pub struct Controller {
     timeouts: Timeouts,
     /// The image of the last applied entry.
     image: Arc<MetadataImage>,
-    /// What changed since the last `Applied` was told.
+    /// The changes since the last `Applied` event.
     delta: MetadataDelta,
-    /// The image that was told last.
+    /// The position of the image in the last `Applied` event.
     told: Offset,
     proposals: Proposals,
-    /// Peers that a snapshot was sent to, and for how many ticks it may take.
+    /// The peers that were sent a snapshot, with the ticks left until it times out.
     snapshots_sent: BTreeMap<u64, u32>,
-    /// Nodes that have said what they want to be; see `members.rs`.
+    /// The roles that nodes have announced for themselves; see `members.rs`.
     newcomers: BTreeMap<u64, Newcomer>,
     /// Ticks since the last message of each node's controller.
     silent: BTreeMap<u64, u32>,
@@ -96,19 +99,20 @@ pub struct Controller {
     replies: Vec<Event>,
     messages: Vec<Event>,
     next_ticket: u64,
-    /// What the disk did not take, and why.
+    /// The `Ready` that could not be written, and the error.
     stalled: Option<(Ready, ControllerError)>,
-    /// When it is tried again, and a snapshot that could not be written.
+    /// When to retry the stalled write, or a snapshot that could not be written.
     try_again_at: Instant,
     stopped: bool,
-    /// This node has lost entries that it had confirmed, at least up to this index; `members.rs`.
+    /// Set if this node has lost entries that it had acknowledged, at least up to this index; see
+    /// `members.rs`.
     lost_to: Option<u64>,
-    /// A leader has another entry at this index than the one that is committed here.
+    /// An index at which a leader's entry differs from the entry committed on this node.
     diverged_at: Option<u64>,
 }
 
-/// The files with which a node begins alone, with these records as the cluster's past: names in
-/// its metadata directory, and contents. [`Controller::open`] goes on from them.
+/// Returns the files (name in the metadata directory, and contents) of a single-node quorum whose
+/// initial state is `records`. [`Controller::open`] can start from them.
 pub fn metadata_files(
     node: BrokerId,
     records: &[MetadataRecord],
@@ -121,13 +125,13 @@ pub fn metadata_files(
 }
 
 impl Controller {
-    /// Whether there is metadata on `disk`: its quorum was founded, or has taken this node in.
+    /// Whether `disk` holds metadata, because this node has bootstrapped or joined a quorum.
     pub fn has_begun(disk: &dyn Disk) -> Result<bool, ControllerError> {
         state::has_snapshot(disk)
     }
 
-    /// Opens the node's metadata on `disk`, or begins a new quorum. A node that is alone leads
-    /// when this returns, and its image is up to date; others hold an election first.
+    /// Opens the node's metadata on `disk`, or bootstraps a new quorum. A sole voter is the leader,
+    /// with an up-to-date image, when this returns. Larger quorums hold an election first.
     pub fn open(
         disk: Arc<dyn Disk>,
         options: ControllerOptions,
@@ -147,7 +151,8 @@ impl Controller {
         let (store, image) = Store::open(disk, (!options.joins).then_some(&founders))?;
         versions::check_supported(&image)?;
         let members = store.members().clone();
-        // In company the leader takes in who is not, or no longer, a member.
+        // In a multi-node cluster this check is skipped: the leader adds nodes that are not
+        // members.
         if alone && !members.voters.contains(&me) && !members.learners.contains(&me) {
             return Err(ControllerError::NotAMember {
                 node_id: options.node_id,
@@ -195,12 +200,12 @@ impl Controller {
         self.fail_if_stalled()
     }
 
-    /// Lets time pass. Call it at `next_tick`, or more often.
+    /// Advances Raft's clock. Call it at `next_tick`, or more often.
     pub fn tick(&mut self, now: Instant) {
         for _ in 0..self.ticks.take(now) {
             self.peer_versions.tick();
             self.voter_logs.tick();
-            // Others do not hear of a leader whose disk takes nothing, and elect another.
+            // A stalled leader sends no heartbeats, so the other voters elect a new one.
             if self.stopped || self.stalled.is_some() {
                 return;
             }
@@ -212,7 +217,8 @@ impl Controller {
             for ticks in self.silent.values_mut() {
                 *ticks = ticks.saturating_add(1);
             }
-            // Without leadership the count goes back to zero only when it reached the timeout.
+            // On a non-leader, the counter resets to zero here only if the election timeout
+            // expired.
             let elected = elapsed > 0 && self.node.raft.election_elapsed == 0;
             if elected && self.node.raft.state != StateRole::Leader {
                 self.timeouts.election_began();
@@ -222,7 +228,7 @@ impl Controller {
         }
     }
 
-    /// When `poll` has something to do next.
+    /// Returns the time at which `poll` should next be called.
     pub fn next_tick(&self) -> Instant {
         match self.stalled {
             Some(_) => self.try_again_at,
@@ -230,7 +236,7 @@ impl Controller {
         }
     }
 
-    /// Whether changes of the metadata wait for a disk that takes nothing.
+    /// Whether metadata changes are blocked because the disk temporarily rejects writes.
     pub fn is_stalled(&self) -> bool {
         self.stalled.is_some()
     }
@@ -240,7 +246,8 @@ impl Controller {
         position(self.node.raft.raft_log.last_index())
     }
 
-    /// For who does not want to wait for a disk that takes nothing: it has failed.
+    /// Treats a stalled write as fatal, for callers that cannot wait: stops the controller and
+    /// returns the error.
     pub fn fail_if_stalled(&mut self) -> Result<(), ControllerError> {
         let Some((_, error)) = self.stalled.take() else {
             return Ok(());
@@ -254,8 +261,8 @@ impl Controller {
         self.proposals.end(None, &mut self.replies);
     }
 
-    /// Takes a command; its answer is an `Event::Reply` with this ticket. `now_ms` is the wall
-    /// time that its entry in the metadata log will bear.
+    /// Submits a command and returns the ticket that its `Event::Reply` will carry. `now_ms` is the
+    /// wall-clock timestamp for its entry in the metadata log.
     pub fn submit(&mut self, command: Command, now_ms: i64) -> u64 {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
@@ -281,7 +288,7 @@ impl Controller {
         ticket
     }
 
-    /// Takes a message that the controller of `from` sent.
+    /// Handles a message from the controller of node `from`.
     pub fn step(&mut self, from: BrokerId, message: &[u8]) -> Result<(), StepError> {
         if self.stopped {
             return Err(StepError::Stopped);
@@ -300,8 +307,8 @@ impl Controller {
         result
     }
 
-    /// Does everything that is due: decides, writes, syncs, applies. After an error the controller
-    /// has stopped and the process should too, unless it only serves readers from now on.
+    /// Does all pending work: decides commands, and writes, syncs and applies entries. After an
+    /// error the controller is stopped, and the process should exit unless it continues read-only.
     pub fn poll(&mut self, now: Instant) -> Result<Vec<Event>, ControllerError> {
         self.tick(now);
         self.advance(now)?;
@@ -323,7 +330,7 @@ impl Controller {
         self.image.clone()
     }
 
-    /// What earlier images are made of.
+    /// Returns the snapshot and entries from which earlier images can be reconstructed.
     pub fn history(&self) -> Result<History, ControllerError> {
         self.node
             .store()
@@ -334,7 +341,7 @@ impl Controller {
         self.options.node_id
     }
 
-    /// Who leads, as far as this node knows.
+    /// Returns the quorum leader, as far as this node knows.
     pub fn leader(&self) -> Option<BrokerId> {
         broker_id(self.node.raft.leader_id)
     }
@@ -368,7 +375,8 @@ impl Controller {
         }
     }
 
-    /// Every call into raft ends here: its use of chance is replaced, and lost leadership noticed.
+    /// Must follow every call into Raft. Replaces Raft's random election timeout with a seeded one,
+    /// and detects loss of leadership.
     fn after_raft(&mut self) {
         let raft = &mut self.node.raft;
         let timeout = self
@@ -431,15 +439,17 @@ impl Controller {
         self.take_snapshot_if_due(now)
     }
 
-    /// Raft's order: the snapshot, the hard state and the entries are on disk before anything that
-    /// follows from them is said or done. See `store.rs` for the order among these three.
+    /// Processes a `Ready` in the order that Raft requires: the snapshot, hard state and entries
+    /// are on disk before any message or action that depends on them. See `store.rs` for the order
+    /// among these three.
     fn handle_ready(&mut self, now: Instant) -> Result<(), ControllerError> {
         let mut ready = self.node.ready();
         self.send(ready.take_messages());
         self.write_and_apply(ready, now)
     }
 
-    /// What the disk does not take for the moment is kept; all of it is written again then.
+    /// Writes and applies `ready`. After a retriable error, `ready` is kept and later written again
+    /// in full.
     fn write_and_apply(&mut self, mut ready: Ready, now: Instant) -> Result<(), ControllerError> {
         match self.write(&ready) {
             Err(error) if error.may_pass() => {
@@ -484,8 +494,9 @@ impl Controller {
         }
     }
 
-    /// Raft sends a peer nothing more until it hears what became of a snapshot. A peer that has it
-    /// says so itself; one that is silent for long is sent another.
+    /// Reports timed-out snapshots to Raft as failed. Raft sends a peer nothing more until it
+    /// learns the outcome of a snapshot. A peer that received the snapshot acknowledges it; a peer
+    /// that stays silent is sent another.
     fn forget_lost_snapshots(&mut self) {
         let mut lost = Vec::new();
         self.snapshots_sent.retain(|peer, patience| {
@@ -573,8 +584,9 @@ impl Controller {
         }
     }
 
-    /// A leader decides only once its own first entry is applied: then it has seen everything that
-    /// earlier leaders may have promised.
+    /// Decides the queued commands. A leader starts deciding only once the first entry of its term
+    /// is applied, because only then has it seen everything that earlier leaders may have
+    /// committed.
     fn decide_waiting(&mut self) -> Result<(), ControllerError> {
         let term = self.node.raft.term;
         if self.node.raft.state != StateRole::Leader || self.image.term != term {
@@ -583,10 +595,10 @@ impl Controller {
         if !self.proposals.leads(term) {
             let committed = self.node.raft.raft_log.committed;
             match self.node.mut_store().save_commit(committed) {
-                // It is stored with the next snapshot.
+                // The commit index is stored again with the next snapshot.
                 Err(error) if error.may_pass() => tracing::warn!(
                     cause = error.io_cause(),
-                    "how far the metadata log is committed could not be stored"
+                    "could not store the commit index of the metadata log"
                 ),
                 stored => stored?,
             }
@@ -609,8 +621,8 @@ impl Controller {
         Ok(())
     }
 
-    /// The first records of a new cluster. If they get lost with leadership, the next leader
-    /// proposes its own.
+    /// Proposes the first records of a new cluster. If they are lost in a leader change, the next
+    /// leader proposes its own.
     fn found_cluster(&mut self) {
         let drawn = self.proposals.rng().map(|rng| rng.random());
         let cluster_id = match &self.options.cluster_id {
@@ -619,9 +631,9 @@ impl Controller {
         };
         let mut records = bootstrap_at(&cluster_id, self.founding_level());
         records.extend_from_slice(&self.options.bootstrap_records);
-        // The wall time of the founding is not known here; it matters to nobody.
+        // The wall-clock time is not available here, and these records do not need a timestamp.
         if let Err(refusal) = self.propose(&records, 0) {
-            tracing::warn!(%refusal, "the new cluster could not be named yet");
+            tracing::warn!(%refusal, "could not propose the bootstrap records of the new cluster yet");
         }
     }
 
@@ -641,7 +653,7 @@ impl Controller {
         }
     }
 
-    /// The index at which the records are proposed.
+    /// Proposes the records as one entry and returns its index.
     fn propose(&mut self, records: &[MetadataRecord], now_ms: i64) -> Result<u64, Refusal> {
         self.check_records(records)?;
         let data = encode_batch(records);
@@ -653,14 +665,15 @@ impl Controller {
             });
         }
         let proposed = self.node.propose(now_ms.to_be_bytes().to_vec(), data);
-        // Raft drops what would make its uncommitted entries too large.
+        // Raft drops a proposal that would exceed its size limit for uncommitted entries.
         proposed.map_err(|_| Refusal::Overloaded)?;
         let index = self.node.raft.raft_log.last_index();
         self.proposals.proposed(records, index);
         Ok(index)
     }
 
-    /// Without one the log is longer: it can wait for room.
+    /// Takes a snapshot if one is due. A retriable write error only postpones it, which makes the
+    /// log longer.
     fn take_snapshot_if_due(&mut self, now: Instant) -> Result<(), ControllerError> {
         let store = self.node.store();
         let entries = self
@@ -686,8 +699,8 @@ impl Controller {
         }
     }
 
-    /// Raft panics when a peer knows of entries that this node has lost or never had, which a
-    /// restored or replaced disk can bring about.
+    /// Rejects messages that contradict the local log. Raft would panic if a peer refers to entries
+    /// that this node has lost or never had, which can happen after a disk is restored or replaced.
     fn check_against_log(&mut self, message: &Message) -> Result<(), StepError> {
         let raft = &self.node.raft;
         let last = raft.raft_log.last_index();
@@ -697,7 +710,7 @@ impl Controller {
                 Err(StepError::BeyondLog)
             }
             MessageType::MsgAppend => {
-                // After a start raft knows only an older commit index.
+                // After a restart, Raft's commit index may be out of date.
                 let committed = (raft.raft_log.committed).max(self.voter_logs.reached(raft.id));
                 let contradicts = |(index, term): &(u64, u64)| {
                     let known = raft.store().entry(*index).map(|known| known.term);
@@ -708,7 +721,8 @@ impl Controller {
                 let Some((index, _)) = sent.find(contradicts) else {
                     return Ok(());
                 };
-                // The leader of an earlier term may have entries that were replaced since.
+                // A leader of an earlier term may legitimately have entries that have since been
+                // replaced.
                 if message.term >= raft.term {
                     self.diverged_at = Some(index);
                 }
@@ -749,7 +763,7 @@ fn position(index: u64) -> Offset {
     Offset(i64::try_from(index).unwrap_or(i64::MAX))
 }
 
-/// The records of one entry; raft's own entries have none.
+/// Decodes the records of one entry. Raft's own entries have none.
 fn decode_entry(entry: &Entry) -> Result<Vec<MetadataRecord>, ControllerError> {
     if entry.data.is_empty() {
         return Ok(Vec::new());
@@ -758,7 +772,7 @@ fn decode_entry(entry: &Entry) -> Result<Vec<MetadataRecord>, ControllerError> {
     decode_batch(&entry.data).map_err(|source| ControllerError::UnreadableEntry { index, source })
 }
 
-/// Drawn like Kafka's cluster ids: a random uuid in url-safe base64 of 22 characters.
+/// Generates a cluster id as Kafka does: a random UUID as 22 characters of URL-safe base64.
 fn new_cluster_id(random: [u8; 16]) -> Arc<str> {
     let uuid = uuid::Builder::from_random_bytes(random).into_uuid();
     let text = ottla_protocol::types::TopicId(uuid).to_string();

@@ -1,7 +1,7 @@
-//! The past of the cluster: the image at any time that the kept metadata log covers.
+//! Metadata history: reconstructs the image at any time that the retained metadata log covers.
 //!
-//! Reconstruction is the only way an image is ever made: a snapshot and the entries after it. This
-//! file adds nothing to that but a place to stop. `raft/history.rs` brings both from the disk.
+//! Every image is built from a snapshot and the entries after it. This module only adds a stopping
+//! point. `raft/history.rs` loads the snapshot and the entries from disk.
 
 use ottla_protocol::types::Offset;
 
@@ -13,24 +13,26 @@ pub(crate) struct HistoryEntry {
     pub(crate) position: Offset,
     /// Raft's term.
     pub(crate) term: u64,
-    /// The leader's wall time; `None` for entries that the quorum itself made.
+    /// The leader's wall-clock time; `None` for Raft's own entries.
     pub(crate) proposed_at_ms: Option<i64>,
     pub(crate) records: Vec<MetadataRecord>,
 }
 
-/// What the log says of a time.
+/// The result of looking up the metadata at a point in time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Past {
     Image(Box<MetadataImage>),
-    /// A snapshot bears no time, so the past begins with the first entry after it that does.
-    /// `None`: there is no such entry yet.
+    /// The time precedes the retained history. A snapshot has no timestamp, so the history begins
+    /// with the first timestamped entry after it. `oldest_ms` is `None` if there is no such entry
+    /// yet.
     Forgotten {
         oldest_ms: Option<i64>,
     },
 }
 
-/// Replays up to the first entry that was proposed after `time_ms`. What follows that one does not
-/// count, whatever the clock of a later leader said: the result is an image that there was.
+/// Replays entries until the first one that was proposed after `time_ms`. All later entries are
+/// ignored, even if a later leader's clock gave them earlier timestamps, so the result is an image
+/// that really existed.
 pub(crate) fn replay(mut image: MetadataImage, entries: &[HistoryEntry], time_ms: i64) -> Past {
     let oldest_ms = entries.iter().find_map(|entry| entry.proposed_at_ms);
     if oldest_ms.is_none_or(|oldest_ms| time_ms < oldest_ms) {

@@ -25,7 +25,8 @@ pub struct Level(pub i16);
 impl Level {
     /// What the first release with clusters (46b5426) reads, or safely ignores.
     pub const BASE: Level = Level(0);
-    /// The metadata remembers deleted topics and unclean elections, and cuts go by stamps.
+    /// The metadata records deleted topics and unclean elections, and cuts are based on append
+    /// times.
     pub const HISTORY: Level = Level(1);
     /// Log directories have a write-ahead journal.
     pub const JOURNAL: Level = Level(1);
@@ -154,9 +155,9 @@ impl Version {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeVersion {
     pub node: BrokerId,
-    /// What the node announced last; `None` if it was never heard.
+    /// The version that the node announced last; `None` if no announcement was ever received.
     pub version: Option<Version>,
-    /// The node was heard recently. Otherwise it may come back with any binary.
+    /// Whether a heartbeat from the node arrived recently. If not, it may return with any binary.
     pub is_running: bool,
 }
 

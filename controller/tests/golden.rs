@@ -1,6 +1,6 @@
-//! Bytes of released formats: single records, and whole directories as a crash left them. What
-//! `tests/golden/` holds was written by a release and must stay readable, byte by byte the same
-//! meaning, for ever. A new record type or version adds lines; no line is ever changed or removed.
+//! Golden tests of released formats: single records, and whole directories as left by a crash. The
+//! files in `tests/golden/` were written by a release and must stay readable, with the same
+//! meaning, forever. A new record type or version adds lines; no line is ever changed or removed.
 //! `UPDATE_GOLDEN=1` appends lines for records that have none yet.
 
 use std::collections::BTreeMap;
@@ -293,7 +293,7 @@ const IMAGE: &str = concat!(
 );
 const DIRECTORIES: [&str; 2] = ["ottla-metadata", "ottla-metadata/log"];
 
-/// A small cluster: some of it in a snapshot, some of it in the log behind it.
+/// Writes a small cluster's metadata, partly in a snapshot and partly in the log after it.
 fn write_metadata(disk: &MemoryDisk) {
     let options = ControllerOptions {
         snapshot_entries: 5,

@@ -1,4 +1,4 @@
-//! ACLs, users, tokens and quotas in the metadata: what is decided, and what is stored.
+//! Tests of how changes to ACLs, users, tokens and quotas are decided and stored in the metadata.
 
 use ottla_controller::command::{SecurityChange, SecurityError};
 use ottla_controller::record::{decode_batch, encode_batch};
@@ -12,7 +12,8 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
-/// By way of the records' bytes. Answers with the expiry of a token.
+/// Decides the change and applies its records after encoding and decoding them. Returns the token's
+/// expiry time, if any.
 fn run(
     image: &mut MetadataImage,
     change: SecurityChange,

@@ -1,5 +1,6 @@
-//! What is asked of a group coordinator and what it answers, free of wire versions: handlers
-//! translate. Errors are Kafka's codes, because the rules are written in them.
+//! The requests and replies of a group coordinator, independent of wire versions: the handlers
+//! translate. Errors are Kafka's error codes, because the protocol rules are defined in terms of
+//! them.
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
@@ -12,45 +13,46 @@ pub use consumer::{
     DescribedConsumerMember, FetchOffsets, Refusal, TopicPartitions,
 };
 
-/// Who asks.
+/// The client that sent a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
     pub id: String,
-    /// As Kafka prints it: `/127.0.0.1`.
+    /// The client's address in Kafka's format: `/127.0.0.1`.
     pub host: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinGroup {
     pub group: String,
-    /// Empty: a new member.
+    /// Empty for a new member.
     pub member_id: String,
     pub instance_id: Option<String>,
     pub client: Client,
     pub protocol_type: String,
-    /// In the order the member prefers them.
+    /// The supported protocols, in the member's order of preference.
     pub protocols: Vec<(String, Bytes)>,
     pub session_timeout_ms: i32,
     pub rebalance_timeout_ms: i32,
-    /// A new dynamic member is first told its id (79) and joins with it (JoinGroup v4 and later).
+    /// A new dynamic member first receives its id with MEMBER_ID_REQUIRED (79) and then joins with
+    /// that id (JoinGroup v4 and later).
     pub requires_known_member_id: bool,
     /// The member understands `skip_assignment` (JoinGroup v9).
     pub supports_skipping_assignment: bool,
-    /// Why it joins, in its own words (KIP-800).
+    /// The client's free-text reason for joining (KIP-800).
     pub reason: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinReply {
     pub error: ErrorCode,
-    /// -1 with an error.
+    /// -1 if the reply is an error.
     pub generation: i32,
     pub protocol_type: Option<String>,
     pub protocol_name: Option<String>,
     pub leader: String,
     pub skip_assignment: bool,
     pub member_id: String,
-    /// For the leader only.
+    /// The members of the group. Filled in only in the reply to the leader.
     pub members: Vec<JoinedMember>,
 }
 
@@ -76,7 +78,7 @@ impl JoinReply {
     }
 }
 
-/// How a member names itself in every request after the join.
+/// Identifies a member in every request after JoinGroup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberRef {
     pub member_id: String,
@@ -85,7 +87,7 @@ pub struct MemberRef {
 }
 
 impl MemberRef {
-    /// Names neither a member nor a generation.
+    /// Returns true if the request has no member id, instance id or generation.
     pub(crate) fn is_nobody(&self) -> bool {
         self.generation < 0 && self.member_id.is_empty() && self.instance_id.is_none()
     }
@@ -95,10 +97,10 @@ impl MemberRef {
 pub struct SyncGroup {
     pub group: String,
     pub member: MemberRef,
-    /// Checked when present.
+    /// Checked against the group's protocol type if present.
     pub protocol_type: Option<String>,
     pub protocol_name: Option<String>,
-    /// By member id; from the leader.
+    /// The assignments by member id. Only the leader sends them.
     pub assignments: Vec<(String, Bytes)>,
 }
 
@@ -141,7 +143,7 @@ pub struct LeavingMember {
     pub reason: Option<String>,
 }
 
-/// The same members as asked, each with its result.
+/// The result of LeaveGroup for one member of the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeftMember {
     pub member_id: String,
@@ -149,7 +151,7 @@ pub struct LeftMember {
     pub error: ErrorCode,
 }
 
-/// A topic's partition with the topic's id, when the metadata knows it.
+/// A topic partition, with the topic id if the metadata has one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartitionId {
     pub topic: String,
@@ -160,40 +162,40 @@ pub struct TopicPartitionId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitOffsets {
     pub group: String,
-    /// Generation -1 and no ids: a consumer that assigns itself. In a consumer group the
-    /// generation is the member's epoch.
+    /// Generation -1 without ids means a consumer with manual assignment. In a consumer group the
+    /// generation is the member epoch.
     pub member: MemberRef,
-    /// The request can carry a member's epoch (version 9 and later).
+    /// The request version can carry a member epoch (version 9 and later).
     pub knows_member_epochs: bool,
-    /// Explicit retention of old clients (v2-4); `None`: the broker's.
+    /// The retention time sent by old clients (v2-4). `None` uses the broker's setting.
     pub retention_ms: Option<i64>,
-    /// Partitions that exist; the handler answers for the others.
+    /// The offsets of partitions that exist. The handler responds for unknown partitions itself.
     pub offsets: Vec<(TopicPartitionId, CommittedOffset)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     pub offset: Offset,
-    /// `LeaderEpoch::NONE` when the client gave none.
+    /// `LeaderEpoch::NONE` if the client did not send a leader epoch.
     pub leader_epoch: LeaderEpoch,
     pub metadata: String,
 }
 
-/// A committed offset as it is read back.
+/// The result of OffsetFetch for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedOffset {
     pub topic: String,
     pub partition: i32,
-    /// `None`: nothing is committed (offset -1, epoch -1, metadata "", no error).
+    /// `None` if no offset is committed (sent as offset -1, epoch -1, metadata "", no error).
     pub committed: Option<CommittedOffset>,
-    /// An open transaction may change it.
+    /// An open transaction has a pending commit for this partition.
     pub unstable: bool,
 }
 
-/// Which groups a listing wants; empty lists want all.
+/// The filters of ListGroups. An empty list matches all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListFilter {
-    /// Kafka's names, compared without case.
+    /// Kafka's state names, compared case-insensitively.
     pub states: Vec<String>,
     pub types: Vec<String>,
 }
@@ -211,7 +213,7 @@ pub struct ListedGroup {
 pub struct DescribedGroup {
     pub state: &'static str,
     pub protocol_type: String,
-    /// The chosen protocol; empty unless Stable.
+    /// The selected protocol. Empty unless the group is Stable.
     pub protocol: String,
     pub members: Vec<DescribedMember>,
 }
@@ -221,7 +223,7 @@ pub struct DescribedMember {
     pub member_id: String,
     pub instance_id: Option<String>,
     pub client: Client,
-    /// Of the chosen protocol; empty unless Stable.
+    /// The member's metadata for the selected protocol. Empty unless the group is Stable.
     pub metadata: Bytes,
     pub assignment: Bytes,
 }

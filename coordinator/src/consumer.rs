@@ -1,15 +1,17 @@
-//! A consumer group (KIP-848): members that the coordinator itself assigns partitions to.
+//! A consumer group (KIP-848): a group whose partitions are assigned by the coordinator.
 //!
-//! Three epochs move it: the group's, which grows with every change of what is read or by whom;
-//! the target's, which is the group epoch that the target assignment was computed for; and each
-//! member's, which is the last epoch it has reached. A member reaches the target's epoch by giving
-//! back what it shall not have any more (`reconcile.rs`), so that a partition is never with two.
+//! Three epochs drive it. The group epoch increases whenever the members, their subscriptions or
+//! the subscribed topics change. The target epoch is the group epoch for which the target
+//! assignment was computed. A member epoch is the last epoch that the member has reached. A member
+//! reaches the target epoch by revoking the partitions that are not in its target (`reconcile.rs`),
+//! so a partition never has two owners.
 //!
-//! The durable part is what the records say and changes only through [`ConsumerGroup::apply`]:
-//! commands make records from it. Timers and what was last seen of the topics are soft.
+//! The durable state is defined by the log records and changes only through
+//! [`ConsumerGroup::apply`]: commands only generate records. Timers and the last seen metadata
+//! version are kept in memory only.
 //!
-//! One file per command or concern; this one holds the fields and how records change them.
-//! Deliberately absent: offsets, and groups of the classic protocol (`group/`).
+//! There is one file per command or concern. This file has the fields and applies records to them.
+//! Offsets and classic groups (`group/`) are handled elsewhere.
 
 mod assignment;
 mod assignor;
@@ -49,10 +51,10 @@ use watch::Watch;
 pub(crate) use metadata::TopicHashes;
 pub(crate) use validate::check_heartbeat;
 
-/// A group begins here, and its target assignment too: nobody has one.
+/// The initial group epoch and target epoch. At this epoch no member has an assignment.
 const FIRST_EPOCH: i32 = 1;
 
-/// What a command sees of its turn.
+/// The part of the [`CommandContext`] that a consumer group command needs.
 pub(crate) struct Scene<'a> {
     pub(crate) now_ms: i64,
     pub(crate) limits: &'a GroupLimits,
@@ -96,23 +98,24 @@ impl<'a> Scene<'a> {
 pub(crate) struct ConsumerGroup {
     pub(crate) id: Arc<str>,
     epoch: i32,
-    /// Of the topics at this epoch.
+    /// The hash of the subscribed topics' metadata at this epoch.
     metadata_hash: i64,
     target_epoch: i32,
-    /// When the target was computed; 0: unknown.
+    /// When the target assignment was computed, or 0 if unknown.
     target_timestamp_ms: i64,
     members: BTreeMap<Arc<str>, Member>,
-    /// By member; what a member that has left shall have is gone with it.
+    /// The target assignment by member id. A member's entry is removed when the member leaves.
     targets: BTreeMap<String, Target>,
     resolved: BTreeMap<String, RegexValue>,
-    /// Of Kafka before 4.1: deleted at the next occasion.
+    /// A record written by Kafka before 4.1. It is deleted at the next opportunity.
     partition_metadata: Option<Bytes>,
     index: Index,
     watches: BTreeMap<Arc<str>, Watch>,
-    /// The version of the topics for which the hash holds; `None`: not compared yet.
+    /// The metadata version for which `metadata_hash` was last verified. `None` if it has not been
+    /// verified yet.
     seen_topics: Option<u64>,
-    /// When the regular expressions were last resolved, and against which version of the topics;
-    /// `None`: not here.
+    /// When the regular expressions were last resolved, and against which metadata version. `None`
+    /// if this coordinator has not resolved them yet.
     refreshed: Option<(i64, u64)>,
 }
 
@@ -135,9 +138,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// One record of the log. Only the last record of a key may be left of it, so each is taken
-    /// by itself: nothing is expected to have come before. Deleting the group is the
-    /// coordinator's.
+    /// Applies one log record. Compaction may leave only the last record of each key, so no record
+    /// assumes that another came before it. The coordinator handles the deletion of the group.
     pub(crate) fn apply(&mut self, record: &ConsumerRecord) {
         match record {
             ConsumerRecord::GroupEpoch(value) => {
@@ -216,7 +218,7 @@ impl ConsumerGroup {
         self.index.replace_matches(&old, &new);
     }
 
-    /// What the log must say for an equal group.
+    /// Returns the records that recreate this group when replayed.
     pub(crate) fn snapshot(&self) -> Vec<GroupRecord> {
         let mut records: Vec<ConsumerRecord> = self.members.values().map(Member::record).collect();
         records.push(self.epoch_record(self.epoch, self.metadata_hash));
@@ -247,7 +249,7 @@ impl ConsumerGroup {
         self.named(records)
     }
 
-    /// The same records as those of this group.
+    /// Wraps `records` as records of this group by adding the group id.
     pub(crate) fn named(&self, records: Vec<ConsumerRecord>) -> Vec<GroupRecord> {
         let named = records.into_iter().map(|record| GroupRecord::Consumer {
             group: self.id.to_string(),
@@ -263,7 +265,7 @@ impl ConsumerGroup {
         }))
     }
 
-    /// Tombstones for the whole group, in the order in which Kafka can replay them.
+    /// Returns tombstones for the whole group, in an order that Kafka can replay.
     pub(crate) fn gone_records(&self) -> Vec<ConsumerRecord> {
         let ids = || self.members.keys().map(ToString::to_string);
         let mut records = Vec::new();
@@ -305,7 +307,7 @@ impl ConsumerGroup {
         self.index.owners.get(&(topic_id, partition))
     }
 
-    /// A member reads `topic`.
+    /// Returns true if any member subscribes to `topic`.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         self.index.topics.contains_key(topic)
     }
@@ -314,7 +316,7 @@ impl ConsumerGroup {
         self.index.topics.keys().cloned().collect()
     }
 
-    /// What always holds; called in tests after every command.
+    /// Asserts the group's invariants. Tests call it after every command.
     pub(crate) fn check_invariants(&self) {
         let mut expected = Index::default();
         let mut owned = 0;
@@ -329,7 +331,7 @@ impl ConsumerGroup {
             );
             assert!(
                 self.watches.get(id).is_some_and(Watch::is_watching),
-                "nobody would miss {id} if it fell silent"
+                "member {id} has no session timer"
             );
         }
         for value in self.resolved.values() {
@@ -337,9 +339,9 @@ impl ConsumerGroup {
         }
         assert_eq!(self.index, expected);
         assert_eq!(owned, self.index.owners.len(), "a partition has two owners");
-        assert!(self.target_epoch <= self.epoch, "a target of no epoch");
+        assert!(self.target_epoch <= self.epoch, "the target epoch is ahead of the group epoch");
         for id in self.watches.keys() {
-            assert!(self.has_member(id), "{id} is watched and not there");
+            assert!(self.has_member(id), "{id} has timers but is not a member");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! [`GroupCoordinator`]: the groups and offsets of one partition of `__consumer_offsets`.
 //!
-//! Commands find their group here and are carried out in `group/` and `offsets.rs`; time comes in
-//! through [`GroupCoordinator::tick`]. Invariant: every token handed in is answered exactly once,
-//! now or in a later turn, unless the coordinator is dropped.
+//! This file looks up the group for each command; `group/` and `offsets.rs` execute it. Timers fire
+//! in [`GroupCoordinator::tick`]. Invariant: every token passed in is answered exactly once, during
+//! this command or a later one, unless the coordinator is dropped.
 
 mod consumer_groups;
 mod conversion;
@@ -27,19 +27,20 @@ use crate::timers::{Kind, Timers};
 use crate::topics::Topics;
 use crate::turn::{Answer, GroupEvent, Token, Turn};
 
-/// How often offsets are looked at for their age.
+/// The interval between checks for expired offsets.
 const EXPIRY_CHECK_MS: i64 = 10 * 60 * 1_000;
-/// What a string of a record can hold; compact strings of requests may be longer.
+/// The maximum length of a string in a record. Compact strings in requests can be longer.
 const NAME_MAX_BYTES: usize = 32_767;
-/// A member id is a client's or an instance's name and a unique part.
+/// The maximum length of a member id's prefix. A member id is a client id or instance id followed
+/// by a unique suffix.
 pub(crate) const PREFIX_MAX_BYTES: usize = 16_384;
 
 /// See the crate's documentation.
 #[derive(Debug, Default)]
 pub struct GroupCoordinator {
-    /// Of the classic protocol.
+    /// The classic groups.
     groups: BTreeMap<Arc<str>, Group>,
-    /// Of KIP-848; no id is in both.
+    /// The consumer groups (KIP-848). A group id is never in both maps.
     consumers: BTreeMap<Arc<str>, ConsumerGroup>,
     hashes: TopicHashes,
     offsets: Offsets,
@@ -73,7 +74,7 @@ impl GroupCoordinator {
                 group,
                 value: Some(value),
             } => {
-                // What a group is, its later records say.
+                // The latest record determines the group's type.
                 self.consumers.remove(group.as_str());
                 let id: Arc<str> = Arc::from(group.as_str());
                 self.groups.insert(Arc::clone(&id), Group::load(id, value));
@@ -82,7 +83,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// The log is replayed: from now on members are expected to be heard of.
+    /// Called after the log has been replayed. Starts the members' session timers.
     pub fn finish_loading(&mut self, now_ms: i64) {
         for group in self.groups.values_mut() {
             group.finish_loading(now_ms, &mut self.timers);
@@ -91,7 +92,7 @@ impl GroupCoordinator {
         self.next_expiry_check_ms = Some(now_ms.saturating_add(EXPIRY_CHECK_MS));
     }
 
-    /// What the log must say for an equal coordinator.
+    /// Returns the records that recreate this coordinator when replayed.
     pub fn snapshot(&self) -> Vec<GroupRecord> {
         let groups = self.groups.values().filter_map(Group::snapshot);
         let consumers = self.consumers.values().flat_map(ConsumerGroup::snapshot);
@@ -120,7 +121,7 @@ impl GroupCoordinator {
         self.offsets.count()
     }
 
-    /// Carries out what is due.
+    /// Fires the timers that are due, and expires offsets when that check is due.
     pub fn tick(&mut self, turn: &mut Turn<'_>) {
         while let Some((at_ms, id, kind)) = self.timers.pop_due(turn.now_ms) {
             let Some(group) = self.groups.get_mut(&id) else {
@@ -153,7 +154,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// A group that was only asked about, or whose pending members never came, leaves no trace.
+    /// Drops an empty group that was never written to the log, such as one whose pending members
+    /// never joined.
     fn forget_if_nothing(&mut self, id: &str) {
         let nothing = |group: &Group| group.is_forgettable() && !group.is_persistent();
         if self.groups.get(id).is_some_and(nothing) {
@@ -261,7 +263,8 @@ impl GroupCoordinator {
         Ok(left)
     }
 
-    /// One result per offset, in their order, or one for all.
+    /// Commits offsets. Returns one error code per offset, in request order, or one error for the
+    /// whole request.
     pub fn commit(
         &mut self,
         turn: &mut Turn<'_>,
@@ -271,7 +274,8 @@ impl GroupCoordinator {
         self.write_commit(turn, request, &allowed)
     }
 
-    /// Whether somebody may commit now: an error for all, or what each offset is answered.
+    /// Validates a commit. Returns one error for the whole request, or an error code for each
+    /// offset.
     fn check_commit(
         &mut self,
         turn: &mut Turn<'_>,
@@ -285,7 +289,8 @@ impl GroupCoordinator {
         }
         match self.groups.get(request.group.as_str()) {
             Some(group) => group.check_commit(&request.member)?,
-            // A consumer that assigns itself needs no group; a member of a generation does.
+            // A consumer with manual assignment needs no group, but a member with a generation
+            // does.
             None if request.member.generation < 0 => {}
             None if self.offsets.has_any(&request.group) => {
                 return Err(ErrorCode::UNKNOWN_MEMBER_ID);
@@ -312,7 +317,8 @@ impl GroupCoordinator {
         self.write_allowed(turn, request, allowed, GroupCoordinator::write)
     }
 
-    /// Writes what is allowed, and answers for all.
+    /// Writes the offsets that passed validation, and returns an error code for every offset of the
+    /// request.
     fn write_allowed(
         &mut self,
         turn: &mut Turn<'_>,
@@ -337,8 +343,9 @@ impl GroupCoordinator {
         Ok(all.collect())
     }
 
-    /// Several commits as one write: each is decided as if it were alone, and all are written or
-    /// none. One result per commit, as of [`GroupCoordinator::commit`].
+    /// Executes several commits with a single append. Each commit is validated independently, and
+    /// either all accepted commits are written or none. Returns one result per commit, as
+    /// [`GroupCoordinator::commit`] does.
     pub fn commit_all(
         &mut self,
         turn: &mut Turn<'_>,
@@ -356,7 +363,7 @@ impl GroupCoordinator {
         results
     }
 
-    /// The offsets that are asked for, in their order, or an error for the group.
+    /// Returns the requested offsets in request order, or an error for the group.
     pub fn fetch_offsets(
         &self,
         topics: &dyn Topics,
@@ -426,7 +433,7 @@ impl GroupCoordinator {
             return ErrorCode::NON_EMPTY_GROUP;
         }
         let mut records = self.offsets.delete_group_records(group);
-        // The log has to say that they are gone, too, if their transaction is committed.
+        // Pending transactional offsets need tombstones too, in case their transaction commits.
         let pending = self.pending.of_group(group);
         records.extend(pending.map(|(topic, partition)| tombstone(group, topic, *partition)));
         records.extend(self.consumer_gone_records(group));
@@ -439,12 +446,12 @@ impl GroupCoordinator {
         if let Err(error) = self.write(turn, &records) {
             return error;
         }
-        // Ids that were given out for it mean nothing any more.
+        // This also invalidates the group's pending member ids.
         self.groups.remove(group);
         ErrorCode::NONE
     }
 
-    /// Groups with members or offsets, ordered by id.
+    /// Lists the groups that have members or offsets, sorted by id.
     pub fn list(&self, filter: &ListFilter) -> Vec<ListedGroup> {
         let simple = self
             .offsets
@@ -464,7 +471,8 @@ impl GroupCoordinator {
         listed
     }
 
-    /// A classic group; refused (69) when nobody knows it or it is of another kind.
+    /// Describes a classic group. Fails with GROUP_ID_NOT_FOUND (69) if the group is unknown or is
+    /// a consumer group.
     pub fn describe(&self, group: &str) -> Result<DescribedGroup, Refusal> {
         if self.consumers.contains_key(group) {
             let message = format!("Group {group} is not a classic group.");
@@ -477,10 +485,10 @@ impl GroupCoordinator {
         }
     }
 
-    /// Their offsets mean nothing any more.
+    /// Deletes the committed offsets of deleted topics.
     pub fn topics_deleted(&mut self, turn: &mut Turn<'_>, topics: &[(String, TopicId)]) {
         let records = self.offsets.topics_deleted_records(topics);
-        // What cannot be written now is dropped when it expires.
+        // If the write fails, the offsets are removed when they expire.
         let _ = self.write(turn, &records);
     }
 
@@ -492,7 +500,7 @@ impl GroupCoordinator {
         self.groups.contains_key(group) || self.consumers.contains_key(group)
     }
 
-    /// Appends and then applies; nothing is applied that was not appended.
+    /// Appends the records and then applies them. Nothing is applied if the append fails.
     fn write(&mut self, turn: &mut Turn<'_>, records: &[GroupRecord]) -> Result<(), ErrorCode> {
         if records.is_empty() {
             return Ok(());
@@ -508,7 +516,7 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Drops offsets past their retention, and groups that have nothing left.
+    /// Deletes offsets that are past their retention time, and groups without members or offsets.
     fn expire(&mut self, turn: &mut Turn<'_>) {
         let with_offsets: Vec<Arc<str>> = self.offsets.groups().cloned().collect();
         for id in with_offsets {
@@ -535,7 +543,7 @@ impl GroupCoordinator {
             }
         }
         for group in self.groups.values_mut() {
-            // Tried again the next time.
+            // A failed append is retried at the next expiry check.
             let _ = group.append_if_owed(turn.writer);
         }
         let empty = self.consumers.values().filter(|group| group.is_empty());
@@ -556,7 +564,7 @@ impl GroupCoordinator {
         let _ = self.write(turn, &gone);
     }
 
-    /// What always holds; for tests.
+    /// Asserts the coordinator's invariants. Used by tests.
     pub fn check_invariants(&self) {
         for group in self.groups.values() {
             group.check_invariants();
@@ -565,7 +573,7 @@ impl GroupCoordinator {
             group.check_invariants();
             assert!(
                 !self.groups.contains_key(&group.id),
-                "{} is of two kinds",
+                "{} is both a classic group and a consumer group",
                 group.id
             );
         }
@@ -576,12 +584,13 @@ fn is_group_id(group: &str) -> bool {
     (1..=NAME_MAX_BYTES).contains(&group.len())
 }
 
-/// Offsets could once be kept for the empty id: they can still be committed, read and deleted.
+/// Also accepts the empty group id, which old Kafka versions allowed. Its offsets can still be
+/// committed, fetched and deleted.
 fn is_old_group_id(group: &str) -> bool {
     group.is_empty() || is_group_id(group)
 }
 
-/// Every name in the request can be written down.
+/// Returns true if every string in the request is short enough to be stored in a record.
 fn fits_records(request: &JoinGroup) -> bool {
     let instance_id = request.instance_id.as_deref().unwrap_or_default();
     let protocols = request.protocols.iter().map(|(name, _)| name.as_str());
@@ -594,7 +603,7 @@ fn fits_records(request: &JoinGroup) -> bool {
             .all(|name| name.len() <= NAME_MAX_BYTES)
 }
 
-/// Nobody of a group that does not exist can leave it; each is told so.
+/// Returns UNKNOWN_MEMBER_ID for each member that tries to leave a group that does not exist.
 fn unknown_members(leaving: Vec<LeavingMember>) -> Vec<LeftMember> {
     let left = leaving.into_iter().map(|member| LeftMember {
         member_id: member.member_id,
@@ -609,7 +618,7 @@ fn group_not_found(group: &str) -> Refusal {
     Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
 }
 
-/// Kafka's answer to a member of a group that does not exist.
+/// Returns Kafka's error code for a request from a member of a group that does not exist.
 fn missing_group(group: &str) -> ErrorCode {
     if !is_group_id(group) {
         ErrorCode::INVALID_GROUP_ID

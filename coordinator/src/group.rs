@@ -1,12 +1,12 @@
-//! A classic group: members, the generation, and the protocol they share.
+//! A classic group: its members, its generation, and the selected protocol.
 //!
-//! The durable part (generation, protocol, leader, members with their assignments) is what the
-//! last [`GroupValue`] said; the rest is soft. States and their order are Kafka's:
+//! The durable state (generation, protocol, leader, and members with their assignments) is the last
+//! [`GroupValue`] written; the rest is kept in memory only. The states and their order are Kafka's:
 //! Empty, PreparingRebalance (waiting for joins), CompletingRebalance (waiting for the leader's
-//! assignment), Stable. A group that is deleted is simply gone.
+//! assignment), Stable. There is no Dead state: a deleted group is removed.
 //!
-//! One file per command; this one holds the fields, what is derived from them, and their
-//! invariants. Deliberately absent: offsets.
+//! There is one file per command. This file has the fields, the values derived from them, and their
+//! invariants. Offsets are handled elsewhere.
 
 mod describe;
 mod heartbeat;
@@ -34,10 +34,10 @@ use crate::writer::PartitionWriter;
 pub(crate) use member::Member;
 pub(crate) use migrate::Migrant;
 
-/// The protocol type of consumers; only here are subscriptions understood.
+/// The protocol type of consumers. Subscriptions are parsed only for this type.
 pub(crate) const CONSUMER: &str = "consumer";
 
-/// A turn and the coordinator's timers.
+/// The command context together with the coordinator's timers.
 pub(crate) struct At<'t, 'a> {
     pub(crate) turn: &'t mut Turn<'a>,
     pub(crate) timers: &'t mut Timers,
@@ -58,7 +58,7 @@ pub(crate) enum State {
 }
 
 impl State {
-    /// Kafka's name.
+    /// Returns Kafka's name for the state.
     pub(crate) fn name(self) -> &'static str {
         match self {
             State::Empty => "Empty",
@@ -69,17 +69,18 @@ impl State {
     }
 }
 
-/// How the phase in which members join ends.
+/// Determines when the join phase of a rebalance ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct JoinPhase {
     deadline_ms: i64,
-    /// The group was empty before: more members are expected soon.
+    /// Set during the initial rebalance delay: the group was empty, and more members are expected
+    /// soon.
     initial: Option<Initial>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Initial {
-    /// By how much the delay may still be extended.
+    /// How much longer the delay may still be extended.
     remaining_ms: i64,
     new_member: bool,
 }
@@ -88,7 +89,7 @@ struct Initial {
 pub(crate) struct Group {
     pub(crate) id: Arc<str>,
     state: State,
-    /// When the durable state last changed; -1 when unknown.
+    /// When the durable state last changed, or -1 if unknown.
     state_since_ms: i64,
     generation: i32,
     protocol_type: Option<String>,
@@ -97,20 +98,21 @@ pub(crate) struct Group {
     members: BTreeMap<String, Member>,
     /// Instance id -> member id.
     static_members: BTreeMap<String, String>,
-    /// Ids given out with MEMBER_ID_REQUIRED, and when they lapse.
+    /// The member ids issued with MEMBER_ID_REQUIRED, and when they expire.
     pending: BTreeMap<String, i64>,
-    /// Members of this generation that have not synced.
+    /// The members of this generation that have not sent SyncGroup yet.
     pending_sync: BTreeSet<String>,
-    /// How many members can use a protocol.
+    /// The number of members that support each protocol.
     support: BTreeMap<String, usize>,
     waiting_joins: usize,
     join_phase: Option<JoinPhase>,
     sync_deadline_ms: Option<i64>,
-    /// Of all members; `None`: not a consumer group, or not understood.
+    /// The topics that the members subscribe to. `None` if the protocol type is not `consumer` or a
+    /// subscription cannot be parsed.
     subscribed: Option<BTreeSet<String>>,
-    /// Numbers the members in the order they came.
+    /// A counter that numbers the members in join order.
     arrivals: u64,
-    /// What the log says last; `None`: nothing.
+    /// The last value written to the log, if any.
     durable: Option<GroupValue>,
 }
 
@@ -138,8 +140,8 @@ impl Group {
         }
     }
 
-    /// As the log says: with members it is Stable, without it is Empty. Members that could not
-    /// be told apart are left out: the log is not trusted.
+    /// Builds a group from its log record: Stable if it has members, otherwise Empty. The log is
+    /// untrusted, so members with a duplicate member id or instance id are skipped.
     pub(crate) fn load(id: Arc<str>, value: &GroupValue) -> Group {
         let mut group = Group::new(id, value.current_state_timestamp_ms);
         let protocol_type = value.protocol_type.as_str();
@@ -169,7 +171,7 @@ impl Group {
         group
     }
 
-    /// Its members count as heard of now.
+    /// Starts the session timers of the loaded members.
     pub(crate) fn finish_loading(&mut self, now_ms: i64, timers: &mut Timers) {
         for member in self.members.values_mut() {
             let deadline_ms = now_ms + i64::from(member.session_timeout_ms);
@@ -181,17 +183,17 @@ impl Group {
         self.protocol_type.as_deref()
     }
 
-    /// No members; ids may be pending.
+    /// Returns true if the group has no members. It may have pending member ids.
     pub(crate) fn is_empty(&self) -> bool {
         self.state == State::Empty
     }
 
-    /// Nothing is known of it that would have to be kept.
+    /// Returns true if the group has neither members nor pending member ids.
     pub(crate) fn is_forgettable(&self) -> bool {
         self.is_empty() && self.pending.is_empty()
     }
 
-    /// The log knows about it.
+    /// Returns true if the group has a record in the log.
     pub(crate) fn is_persistent(&self) -> bool {
         self.durable.is_some()
     }
@@ -200,7 +202,7 @@ impl Group {
         self.members.contains_key(member_id)
     }
 
-    /// Writes down what must survive. With an error the log says what it said before.
+    /// Appends the group's durable state to the log. On an error the log is unchanged.
     fn append(
         &mut self,
         writer: &mut dyn PartitionWriter<GroupRecord>,
@@ -214,7 +216,7 @@ impl Group {
         Ok(())
     }
 
-    /// The record that says it is empty, if the log still names the members it had.
+    /// Appends a record for an empty group whose last record in the log still lists members.
     pub(crate) fn append_if_owed(
         &mut self,
         writer: &mut dyn PartitionWriter<GroupRecord>,
@@ -249,7 +251,8 @@ impl Group {
         }
     }
 
-    /// The durable part as a record: during a rebalance still the generation before.
+    /// Returns the durable state as a record. During a rebalance this is still the previous
+    /// generation.
     pub(crate) fn snapshot(&self) -> Option<GroupRecord> {
         self.durable.clone().map(|value| self.record_of(value))
     }
@@ -278,7 +281,7 @@ impl Group {
             let before = self
                 .static_members
                 .insert(instance_id.clone(), member.id.clone());
-            debug_assert!(before.is_none(), "two members of one instance id");
+            debug_assert!(before.is_none(), "two members have the same instance id");
         }
         self.count_protocols(&member.protocols, true);
         self.waiting_joins += usize::from(member.awaiting_join.is_some());
@@ -300,7 +303,8 @@ impl Group {
         }
     }
 
-    /// Some protocol would be understood by all members and by one with these.
+    /// Returns true if a member with these protocols shares at least one protocol with all current
+    /// members.
     fn supports(&self, protocol_type: &str, protocols: &[(String, Bytes)]) -> bool {
         if protocol_type.is_empty() || protocols.is_empty() {
             return false;
@@ -314,7 +318,7 @@ impl Group {
                 .any(|(name, _)| self.support.get(name) == Some(&self.members.len()))
     }
 
-    /// The protocol that most members prefer among those that all understand.
+    /// Selects the protocol that most members prefer among those that all members support.
     fn choose_protocol(&self) -> Option<String> {
         let everybody = self.members.len();
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
@@ -334,7 +338,8 @@ impl Group {
             .map(|(name, _)| name.to_owned())
     }
 
-    /// The member exists and is who it says it is.
+    /// Checks that the member exists and, for a static member, that the instance id maps to this
+    /// member id.
     fn check_member(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
             return match self.static_members.get(instance_id) {
@@ -377,7 +382,8 @@ impl Group {
         Ok(())
     }
 
-    /// A member reads `topic`, or might.
+    /// Returns true if a member subscribes to `topic`, or if the consumers' subscriptions are
+    /// unknown.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed {
             Some(topics) => topics.contains(topic),
@@ -385,7 +391,7 @@ impl Group {
         }
     }
 
-    /// From when on its offsets age.
+    /// Returns the basis from which the retention time of the group's offsets is counted.
     pub(crate) fn expiry_basis(&self) -> ExpiryBasis<'_> {
         match (self.protocol_type.as_deref(), self.state) {
             (None, _) => ExpiryBasis::CommitTime,
@@ -407,7 +413,7 @@ impl Group {
         };
     }
 
-    /// What always holds; called in tests after every command.
+    /// Asserts the group's invariants. Tests call it after every command.
     pub(crate) fn check_invariants(&self) {
         let mut expected = Group::new(Arc::clone(&self.id), 0);
         for member in self.members.values() {
@@ -430,7 +436,7 @@ impl Group {
             assert!(member.awaiting_sync.is_none() || self.state == State::Completing);
             assert!(
                 member.is_watched(),
-                "nobody would miss {} if it fell silent",
+                "member {} has no session timer",
                 member.id
             );
         }

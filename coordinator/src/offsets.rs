@@ -1,8 +1,7 @@
-//! Committed offsets of all groups of a coordinator: what a commit writes, what is read back,
-//! and what is dropped when.
+//! The committed offsets of all groups of a coordinator: commit, fetch, deletion and expiry.
 //!
-//! Nothing here changes but through [`Offsets::apply`]: commands only make records, which the
-//! coordinator appends and then applies. Topic names are shared between the groups.
+//! The state changes only through [`Offsets::apply`]. Commands only generate records, which the
+//! coordinator appends and then applies. Topic name strings are shared between the groups.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -15,19 +14,19 @@ use crate::records::{GroupRecord, OffsetValue};
 use crate::topics::Topics;
 use crate::turn::GroupLimits;
 
-/// What the record can hold, whatever is configured.
+/// The maximum metadata length that a record can store, regardless of the configuration.
 const METADATA_MAX_BYTES: usize = 32_767;
 
-/// From when on the offsets of a group age.
+/// The point from which the retention time of a group's offsets is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExpiryBasis<'a> {
-    /// The group uses them.
+    /// The offsets do not expire, because the group is using them.
     Never,
-    /// Since the group has been empty. A later commit counts from itself, so that offsets which
-    /// somebody sets in a group that has been empty for long are kept (in Kafka they are not).
+    /// From the time the group became empty, or from the commit if that is later. Unlike in Kafka,
+    /// offsets that are committed to a long-empty group are therefore kept.
     Since(i64),
     CommitTime,
-    /// By their commit, but not those of topics that the group reads.
+    /// From the commit time, except that offsets of these subscribed topics do not expire.
     CommitTimeExcept(&'a BTreeSet<String>),
 }
 
@@ -98,12 +97,12 @@ impl Offsets {
         self.groups.contains_key(group)
     }
 
-    /// The groups with offsets, in order.
+    /// Returns the ids of the groups that have offsets, sorted.
     pub(crate) fn groups(&self) -> impl Iterator<Item = &Arc<str>> {
         self.groups.keys()
     }
 
-    /// What a commit writes, and each partition's result.
+    /// Returns the records for a commit, and the error code for each partition.
     pub(crate) fn commit_records(
         now_ms: i64,
         limits: &GroupLimits,
@@ -130,8 +129,8 @@ impl Offsets {
         (records, results)
     }
 
-    /// `None` asks for everything that is committed. What was committed for an earlier topic of a
-    /// name is not.
+    /// Fetches the offsets of `partitions`, or all committed offsets for `None`. Offsets that were
+    /// committed for a deleted topic of the same name are ignored.
     pub(crate) fn fetch(
         &self,
         topics: &dyn Topics,
@@ -171,7 +170,7 @@ impl Offsets {
         self.groups.get(group)?.get(topic)?.get(&partition)
     }
 
-    /// Tombstones for what of `partitions` is committed.
+    /// Returns tombstones for those of `partitions` that have a committed offset.
     pub(crate) fn delete_records(
         &self,
         group: &str,
@@ -185,13 +184,13 @@ impl Offsets {
             .collect()
     }
 
-    /// Tombstones for everything of the group.
+    /// Returns tombstones for all offsets of the group.
     pub(crate) fn delete_group_records(&self, group: &str) -> Vec<GroupRecord> {
         self.records(group, |_, _| true)
     }
 
-    /// Tombstones for everything of these topics, in all groups; not for what was committed for
-    /// newer ones of the same names.
+    /// Returns tombstones for the offsets of these topics in all groups. Offsets of recreated
+    /// topics with the same names are kept.
     pub(crate) fn topics_deleted_records(&self, topics: &[(String, TopicId)]) -> Vec<GroupRecord> {
         let gone: BTreeMap<&str, TopicId> = topics
             .iter()
@@ -207,7 +206,7 @@ impl Offsets {
             .collect()
     }
 
-    /// Tombstones for what is older than its retention.
+    /// Returns tombstones for the group's expired offsets.
     pub(crate) fn expired_records(
         &self,
         group: &str,
@@ -270,21 +269,24 @@ impl Offsets {
 }
 
 impl OffsetValue {
-    /// Whether it was committed for this topic, as far as its record says.
+    /// Returns true if the offset was committed for this topic id, or if its record has no topic
+    /// id.
     pub fn is_of(&self, id: TopicId) -> bool {
         self.topic_id == TopicId::ZERO || self.topic_id == id
     }
 }
 
-/// Kafka counts UTF-16 units, whatever its key is called; the record counts bytes.
+/// Checks the metadata length. Kafka's limit counts UTF-16 code units, although its key says bytes.
+/// The record's limit counts bytes.
 fn is_too_large(metadata: &str, limits: &GroupLimits) -> bool {
     let max = limits.offset_metadata_max_bytes;
     metadata.len() > METADATA_MAX_BYTES
         || (metadata.len() > max && metadata.encode_utf16().count() > max)
 }
 
-/// With an expiry of its own an offset has neither epoch nor topic id: its record holds none, and
-/// the clients that ask for it know none.
+/// Builds the record value. An offset with an explicit expiry time has no leader epoch or topic id:
+/// that record version cannot store them, and the clients that set a retention time do not send
+/// them.
 fn value(
     now_ms: i64,
     expire_timestamp_ms: Option<i64>,

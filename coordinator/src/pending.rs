@@ -1,9 +1,9 @@
-//! Offsets that were committed inside transactions which are still open: nobody sees them until
-//! their transaction is committed.
+//! Offsets committed in transactions that are still open. They are not visible until their
+//! transaction commits.
 //!
-//! The last record of a key in the log is what counts, here as after a compaction. So whatever is
-//! written for a partition outside the transaction takes its place, and of two transactions the one
-//! that wrote last.
+//! The last record of a key in the log wins, as it would after compaction. A later
+//! non-transactional write for a partition therefore replaces a pending offset, and of two
+//! transactions the one that wrote last wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ type Key = (String, i32);
 
 #[derive(Debug)]
 struct Pending {
-    /// Of the records: the later one has the larger number.
+    /// A sequence number that increases in log order.
     number: u64,
     value: OffsetValue,
 }
@@ -24,9 +24,9 @@ struct Pending {
 #[derive(Debug, Default)]
 pub(crate) struct PendingOffsets {
     next_number: u64,
-    /// By group and partition, with the producers that have something there.
+    /// The pending offsets by group, partition and producer id.
     groups: BTreeMap<String, BTreeMap<Key, BTreeMap<i64, Pending>>>,
-    /// Which groups a producer has something in.
+    /// The groups in which each producer has pending offsets.
     producers: BTreeMap<i64, BTreeSet<String>>,
 }
 
@@ -47,7 +47,7 @@ impl PendingOffsets {
         groups.insert(group.to_owned());
     }
 
-    /// Something newer was written for the partition.
+    /// Drops the partition's pending offsets, because a later record has replaced them.
     pub(crate) fn replaced(&mut self, group: &str, (topic, partition): (&str, i32)) {
         if let Some(of_group) = self.groups.get_mut(group) {
             of_group.remove(&(topic.to_owned(), partition));
@@ -57,7 +57,7 @@ impl PendingOffsets {
         }
     }
 
-    /// What a producer's transaction holds, which has ended.
+    /// Removes and returns the pending offsets of a producer whose transaction has ended.
     pub(crate) fn take(
         &mut self,
         producer: ProducerId,
@@ -91,7 +91,7 @@ impl PendingOffsets {
         of_group.is_some_and(|keys| keys.contains_key(&(topic.to_owned(), partition)))
     }
 
-    /// The partitions of a group with pending offsets.
+    /// Returns the group's partitions that have pending offsets.
     pub(crate) fn of_group(&self, group: &str) -> impl Iterator<Item = &Key> {
         self.groups.get(group).into_iter().flat_map(BTreeMap::keys)
     }

@@ -1,5 +1,5 @@
-//! The records of `__consumer_offsets` in Kafka's own key and value formats, so that tools which
-//! read the topic see what they expect.
+//! The records of `__consumer_offsets`, in Kafka's key and value formats so that existing tools can
+//! read the topic.
 
 use bytes::Bytes;
 use ottla_protocol::error::DecodeError;
@@ -23,7 +23,7 @@ pub enum GroupRecord {
         group: String,
         value: Option<GroupValue>,
     },
-    /// Of a consumer group (KIP-848), which is many records.
+    /// One of the many records that make up a consumer group (KIP-848).
     Consumer {
         group: String,
         record: ConsumerRecord,
@@ -37,7 +37,7 @@ pub struct OffsetValue {
     pub leader_epoch: LeaderEpoch,
     pub metadata: String,
     pub commit_timestamp_ms: i64,
-    /// `None`: by the broker's retention.
+    /// `None` if the broker's retention time applies.
     pub expire_timestamp_ms: Option<i64>,
     /// `TopicId::ZERO` when unknown (versions before 4 of the record).
     pub topic_id: TopicId,
@@ -50,7 +50,7 @@ pub struct GroupValue {
     pub generation: i32,
     pub protocol: Option<String>,
     pub leader: Option<String>,
-    /// When the group last changed its state; -1 when unknown.
+    /// When the group last changed its state, or -1 if unknown.
     pub current_state_timestamp_ms: i64,
     pub members: Vec<MemberValue>,
 }
@@ -63,33 +63,33 @@ pub struct MemberValue {
     pub client_host: String,
     pub rebalance_timeout_ms: i32,
     pub session_timeout_ms: i32,
-    /// Of the chosen protocol.
+    /// The member's metadata for the selected protocol.
     pub subscription: Bytes,
     pub assignment: Bytes,
 }
 
-/// What a record of the topic is.
+/// The result of decoding a record of the topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "one at a time, and nearly all are records"
+    reason = "values are handled one at a time, and nearly all are `Record`"
 )]
 pub enum Decoded {
     Record(GroupRecord),
-    /// Written by another kind of coordinator: kept in the log, skipped here.
+    /// A record of another coordinator type. It stays in the log and is skipped here.
     Unknown {
         key_version: i16,
     },
 }
 
-/// A record that nobody could have written.
+/// A record that cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    #[error("the bytes of the record are not what its version says: {0}")]
+    #[error("the record is malformed for its version: {0}")]
     Malformed(#[from] DecodeError),
     #[error("version {version} of the value is newer than this broker")]
     ValueVersion { version: i16 },
-    #[error("the state of the transaction is none that there is")]
+    #[error("the record has an unknown transaction state")]
     UnknownState,
     #[error("the record has no key")]
     NoKey,
@@ -105,7 +105,8 @@ impl GroupRecord {
     }
 }
 
-/// Kafka's choice of the partition that keeps a group: Java's `String.hashCode`, without its sign.
+/// Returns the partition that stores a group. As in Kafka, it is the absolute value of Java's
+/// `String.hashCode`, modulo the partition count.
 pub fn partition_of(group: &str, partitions: i32) -> i32 {
     let hash = group.encode_utf16().fold(0i32, |hash, unit| {
         hash.wrapping_mul(31).wrapping_add(i32::from(unit))

@@ -1,29 +1,30 @@
-//! The deadlines of a coordinator, in order. A deadline that was moved is not taken out: when it
-//! comes, its owner looks whether it still means something. So a heartbeat costs no search here.
+//! The timers of a coordinator, sorted by time. A timer is not removed when its deadline moves:
+//! when it fires, its owner checks whether it is still relevant. A heartbeat therefore needs no
+//! lookup here.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Whose time has come.
+/// The type of a timer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     /// The initial delay or the rebalance timeout of the group.
     Join,
-    /// Members of the generation that did not sync.
+    /// The deadline for the members of a generation to send SyncGroup.
     Sync,
-    /// A member that must have been heard of.
+    /// The session timeout of a classic group's member.
     Session(String),
-    /// An id that was given out and not used.
+    /// The expiry of a pending member id that has not been used.
     Pending(String),
-    /// A consumer group was loaded: its members' sessions begin.
+    /// Starts the members' sessions after a consumer group has been loaded.
     Loaded,
-    /// A consumer group's member that must have been heard of.
+    /// The session timeout of a consumer group's member.
     MemberSession(String),
-    /// One that must have given partitions back.
+    /// The deadline for a consumer group's member to revoke partitions.
     MemberRebalance(String),
-    /// A classic one that must have joined again.
+    /// The deadline for a classic member of a consumer group to rejoin.
     MemberJoin(String),
-    /// A classic one that must have synced.
+    /// The deadline for a classic member of a consumer group to send SyncGroup.
     MemberSync(String),
 }
 
@@ -41,7 +42,7 @@ impl Timers {
         self.set.first().map(|(at_ms, _, _)| *at_ms)
     }
 
-    /// The earliest one that is due.
+    /// Removes and returns the earliest timer, if it is due.
     pub(crate) fn pop_due(&mut self, now_ms: i64) -> Option<(i64, Arc<str>, Kind)> {
         if self.next_ms()? > now_ms {
             return None;

@@ -1,10 +1,10 @@
-//! The topics of the cluster as the host lends them to a turn: a read-only view of its metadata.
+//! A read-only view of the cluster's topic metadata, which the host provides for each command.
 
 use std::borrow::Cow;
 
 use ottla_protocol::types::TopicId;
 
-/// One topic, or a view of one.
+/// A topic, or a view of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic<'a> {
     pub id: TopicId,
@@ -12,20 +12,22 @@ pub struct Topic<'a> {
     pub partitions: i32,
 }
 
-/// The metadata at one moment. All answers within a turn are of that moment.
+/// A snapshot of the topic metadata. It does not change during a command.
 pub trait Topics {
-    /// Grows with every change of the metadata that could change an answer here; while it is the
-    /// same, nothing is looked up again. It may begin anew with the process.
+    /// Increases with every metadata change that could affect the results of this trait. Lookups
+    /// are cached while it is unchanged. It may restart when the process restarts.
     fn version(&self) -> u64;
 
     fn by_name(&self, name: &str) -> Option<Topic<'_>>;
 
     fn by_id(&self, id: TopicId) -> Option<Topic<'_>>;
 
-    /// All names, of internal topics too but not of views, for regular expressions.
+    /// Returns all topic names, for resolving regular expressions. Includes internal topics but not
+    /// views.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_>;
 
-    /// The racks of the replicas of a partition. A change makes groups assign anew, as in Kafka.
+    /// Returns the racks of a partition's replicas. As in Kafka, a change triggers a new
+    /// assignment.
     fn racks(&self, id: TopicId, partition: i32) -> Vec<String> {
         let _ = (id, partition);
         Vec::new()

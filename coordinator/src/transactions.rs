@@ -1,16 +1,16 @@
-//! [`TransactionCoordinator`]: the transactions of the ids that one partition of
-//! `__transaction_state` keeps.
+//! [`TransactionCoordinator`]: manages the transactional ids stored in one partition of
+//! `__transaction_state`.
 //!
-//! A transaction ends in two steps. First the log says how ([`State::PrepareCommit`],
-//! [`State::PrepareAbort`]); from then on that is certain. The host then writes a marker into every
-//! partition of the transaction ([`Ending`]) and says so ([`TransactionCoordinator::ended`]). As
-//! with groups a change is first appended and then applied, and an answer counts only when
-//! everything appended up to it is committed; markers wait for that, too.
+//! A transaction ends in two steps. First the decision is written to the log
+//! ([`State::PrepareCommit`], [`State::PrepareAbort`]), which makes it final. The host then writes
+//! a transaction marker to every partition of the transaction ([`PendingMarkers`]) and calls
+//! [`TransactionCoordinator::ended`]. As with groups, a change is first appended and then applied.
+//! Replies and markers must wait until all records appended before them are committed.
 //!
-//! Clients of two generations are served. The older one names the partitions before it writes to
-//! them, and keeps its epoch until it starts anew. For the newer one (KIP-890) the leaders of the
-//! partitions name them, and every transaction has an epoch of its own, so that nothing late can
-//! get into the next one.
+//! Two generations of clients are supported. An older client adds partitions to the transaction
+//! before it writes to them, and keeps its epoch until it initializes again. For a newer client
+//! (KIP-890) the partition leaders add the partitions, and every transaction has its own epoch, so
+//! that a late request cannot become part of the next transaction.
 
 mod connections;
 mod end;
@@ -34,11 +34,11 @@ pub use record::{Partitions, State, TransactionRecord, TransactionValue};
 /// The topic whose partitions are the coordinators' logs.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// How often it is looked whether ids are past their time.
+/// The interval between checks for expired transactional ids.
 const EXPIRY_CHECK_MS: i64 = 60 * 60 * 1_000;
-/// What a string of a record can hold.
+/// The maximum length of a string in a record.
 const NAME_MAX_BYTES: usize = 32_767;
-/// The largest epoch that a producer gets; the one above it only locks others out.
+/// The highest epoch that a producer receives. The epoch above it is reserved for fencing.
 const EPOCH_MAX: i16 = i16::MAX - 1;
 
 /// A producer id with its epoch.
@@ -55,39 +55,42 @@ pub struct TransactionLimits {
     pub id_expiration_ms: i64,
 }
 
-/// One command's surroundings.
+/// The time, limits and services that the host provides for one command.
 pub struct Scene<'a> {
-    /// For timeouts: nobody sets this clock.
+    /// The time for timeouts, from a clock that is never adjusted.
     pub now_ms: i64,
-    /// For the stamps of decisions, which states compare with append times.
+    /// The wall-clock time, for the timestamps of commit and abort decisions. State queries compare
+    /// these with append times.
     pub wall_ms: i64,
     pub limits: TransactionLimits,
     pub writer: &'a mut dyn PartitionWriter<TransactionRecord>,
-    /// An id that nobody had before; `None`: ask again soon.
+    /// Allocates an unused producer id. `None` means that none is available yet and the client
+    /// should retry.
     pub new_producer_id: &'a mut dyn FnMut() -> Option<ProducerId>,
 }
 
-/// How a transaction ends: what its partitions have to be told.
+/// The transaction markers to write for a transaction that is being committed or aborted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ending {
     pub producer: Producer,
     pub committed: bool,
-    /// When it was decided: the same for whoever replays the log, and never twice for one producer.
+    /// The timestamp of the decision. It is the same after a replay of the log, and unique for a
+    /// producer id and epoch.
     pub stamp_ms: i64,
     pub generation: Generation,
     pub partitions: Partitions,
 }
 
-/// One transactional id.
+/// The state of one transactional id.
 #[derive(Debug)]
 struct Transaction {
     value: TransactionValue,
-    /// The epoch before the current one, if its producer may not know yet that it has another.
+    /// The previous epoch, if the producer may not have learned of the current one yet.
     last_epoch: Option<i16>,
     connections: Connections,
-    /// When its transaction is aborted, if it is open, by the clock of this broker.
+    /// When the open transaction times out, by this broker's clock.
     due_ms: i64,
-    /// When it last changed, by the same clock.
+    /// When the state last changed, by this broker's clock.
     changed_ms: i64,
 }
 
@@ -95,7 +98,8 @@ struct Transaction {
 #[derive(Debug, Default)]
 pub struct TransactionCoordinator {
     ids: BTreeMap<Arc<str>, Transaction>,
-    /// When open transactions are aborted. Those that ended meanwhile are passed over.
+    /// The timeouts of open transactions. Entries for transactions that have since ended are
+    /// skipped.
     timeouts: BTreeSet<(i64, Arc<str>)>,
     next_expiry_check_ms: Option<i64>,
 }
@@ -132,8 +136,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The log is replayed: from now on time counts. The clock of whoever wrote it may have been
-    /// ahead, but nothing is open for longer than its timeout from now on.
+    /// Called after the log has been replayed. Starts the timeouts. The previous coordinator's
+    /// clock may have been ahead, so each deadline is capped at the transaction's timeout from now.
     pub fn finish_loading(&mut self, now_ms: i64) {
         let open = self.ids.iter_mut();
         let open = open.filter(|(_, one)| one.value.state == State::Ongoing);
@@ -147,7 +151,7 @@ impl TransactionCoordinator {
         self.next_expiry_check_ms = Some(now_ms.saturating_add(EXPIRY_CHECK_MS));
     }
 
-    /// What the log must say for an equal coordinator.
+    /// Returns the records that recreate this coordinator when replayed.
     pub fn snapshot(&self) -> Vec<TransactionRecord> {
         let ids = self.ids.iter().map(|(id, one)| TransactionRecord {
             id: id.to_string(),
@@ -156,7 +160,7 @@ impl TransactionCoordinator {
         ids.collect()
     }
 
-    /// Ids whose partitions have to be told how their transaction ended.
+    /// Returns the transactional ids whose transaction markers still have to be written.
     pub fn endings(&self) -> Vec<Arc<str>> {
         let ids = self
             .ids
@@ -182,8 +186,8 @@ impl TransactionCoordinator {
         [timeout, expiry].into_iter().flatten().min()
     }
 
-    /// Aborts what is open for too long, and forgets ids past their time. Returns the ids whose
-    /// partitions have to be told.
+    /// Aborts transactions that have timed out, and removes expired transactional ids. Returns the
+    /// ids of the aborted transactions, whose markers must be written.
     pub fn tick(&mut self, scene: &mut Scene<'_>) -> Vec<Arc<str>> {
         let mut aborted = Vec::new();
         while let Some((at_ms, id)) = self.timeouts.first().cloned() {
@@ -194,7 +198,7 @@ impl TransactionCoordinator {
                 .ids
                 .get(&id)
                 .is_some_and(|one| one.value.state == State::Ongoing && one.due_ms <= scene.now_ms);
-            // Its log takes nothing now: later.
+            // The append failed, so retry in a second.
             if is_due && self.lock_out(scene, &id).is_err() {
                 self.timeouts.remove(&(at_ms, Arc::clone(&id)));
                 self.timeouts.insert((scene.now_ms + 1_000, id));
@@ -231,8 +235,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Partitions that a producer is about to write to become part of its transaction, which begins
-    /// with the first.
+    /// Adds partitions that a producer is about to write to its transaction. The first partition
+    /// starts the transaction.
     pub fn add_partitions(
         &mut self,
         scene: &mut Scene<'_>,
@@ -259,7 +263,7 @@ impl TransactionCoordinator {
         self.write(scene, id, next)
     }
 
-    /// Whether all of them are part of the open transaction.
+    /// Checks that all of `partitions` are part of the open transaction.
     pub fn verify(
         &self,
         id: &str,
@@ -276,7 +280,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// All partitions of a transaction were told how it ended; `false` when that is not news.
+    /// Completes a transaction after all its markers have been written. Returns `false` if this
+    /// producer has no prepared transaction to complete.
     pub fn ended(
         &mut self,
         scene: &mut Scene<'_>,
@@ -318,7 +323,8 @@ impl TransactionCoordinator {
         self.ids.iter().map(|(id, one)| (&**id, &one.value))
     }
 
-    /// The transaction of this producer and no other.
+    /// Returns the state of `id`, after checking that `producer` has its current producer id and
+    /// epoch.
     fn of(&self, id: &str, producer: Producer) -> Result<&Transaction, ErrorCode> {
         if id.is_empty() {
             return Err(ErrorCode::INVALID_REQUEST);
@@ -332,14 +338,15 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Appends and then applies; nothing is applied that was not appended.
+    /// Appends the new state and then applies it. Nothing is applied if the append fails.
     fn write(
         &mut self,
         scene: &mut Scene<'_>,
         id: &str,
         mut value: TransactionValue,
     ) -> Result<(), ErrorCode> {
-        // Within an epoch each decision is later than the one before, whatever the clocks say.
+        // Within an epoch, each decision gets a later timestamp than the previous record, even if
+        // the clock goes back.
         let before = self
             .describe(id)
             .filter(|before| before.producer == value.producer);

@@ -1,4 +1,5 @@
-//! What the host lends the machine for one command, and what the machine gives back beside it.
+//! The context that the host provides for one command, and the replies and events that the
+//! coordinator returns through it.
 
 use uuid::Uuid;
 
@@ -7,7 +8,7 @@ use crate::records::GroupRecord;
 use crate::topics::{NoTopics, Topics};
 use crate::writer::PartitionWriter;
 
-/// A request that is answered later, as the host knows it.
+/// The host's handle for a request whose reply is delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
@@ -17,25 +18,25 @@ pub struct GroupLimits {
     pub min_session_timeout_ms: i32,
     pub max_session_timeout_ms: i32,
     pub initial_rebalance_delay_ms: i32,
-    /// Most members of a classic group.
+    /// The maximum number of members in a classic group.
     pub max_size: usize,
     pub offset_metadata_max_bytes: usize,
     pub offsets_retention_ms: i64,
     pub consumer: ConsumerLimits,
 }
 
-/// The keys `group.consumer.*`.
+/// The `group.consumer.*` configuration keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerLimits {
     pub max_size: usize,
-    /// By name, the default first; also Java class names. Those that are unknown are passed over.
+    /// Assignor names or Java class names, the default first. Unknown names are ignored.
     pub assignors: Vec<String>,
     pub migration_policy: MigrationPolicy,
     pub session_timeout_ms: i32,
     pub heartbeat_interval_ms: i32,
-    /// Shortest time between two target assignments of a group.
+    /// The minimum interval between two target assignments of a group.
     pub assignment_interval_ms: i32,
-    /// The oldest that what a regular expression matches may become.
+    /// The maximum age of a regular expression's resolved topics.
     pub regex_refresh_interval_ms: i64,
 }
 
@@ -54,7 +55,7 @@ impl Default for ConsumerLimits {
     }
 }
 
-/// Between which kinds a group with members may change.
+/// The directions in which a group with members may be converted between the protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MigrationPolicy {
     Bidirectional,
@@ -66,7 +67,7 @@ pub enum MigrationPolicy {
 }
 
 impl MigrationPolicy {
-    /// Kafka's name, in any case.
+    /// Parses Kafka's name for a policy, case-insensitively.
     pub fn parse(name: &str) -> Option<MigrationPolicy> {
         match name.to_ascii_lowercase().as_str() {
             "bidirectional" => Some(MigrationPolicy::Bidirectional),
@@ -92,8 +93,8 @@ impl MigrationPolicy {
     }
 }
 
-/// What is configured for one group (`consumer.*`), already within the bounds that the broker
-/// allows; `None`: as for all groups.
+/// The `consumer.*` configuration of one group, already clamped to the broker's bounds. `None` uses
+/// the broker's default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupConfig {
     pub session_timeout_ms: Option<i32>,
@@ -116,44 +117,47 @@ impl Default for GroupLimits {
     }
 }
 
-/// The answer of a request that had to wait.
+/// The reply to a request that may be delayed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Join(JoinReply),
     Sync(SyncReply),
 }
 
-/// One command's surroundings.
+/// The inputs and outputs of one command.
 pub struct Turn<'a> {
     pub now_ms: i64,
     pub limits: &'a GroupLimits,
     pub writer: &'a mut dyn PartitionWriter<GroupRecord>,
     pub new_id: &'a mut dyn FnMut() -> Uuid,
     pub topics: &'a dyn Topics,
-    /// By the group's id.
+    /// Looks up a group's configuration by group id.
     pub configs: &'a dyn Fn(&str) -> GroupConfig,
-    /// Who is answered in this turn, whoever's command it is.
+    /// The replies completed during this command, including replies to other members' waiting
+    /// requests.
     pub answers: Vec<(Token, Answer)>,
-    /// What people should read about this turn: rebalances with their reasons, members lost.
+    /// The events of this command, for logs and metrics: rebalances with their reasons, and removed
+    /// members.
     pub events: Vec<GroupEvent>,
-    /// While commands are carried out together: what they want to write.
+    /// Collects the records to append while several commands are executed as a batch.
     pub(crate) held: Option<Vec<GroupRecord>>,
 }
 
-/// Why a rebalance begins, for counting: the reason is for people, and names members.
+/// The cause of a rebalance, for metrics. The accompanying reason is free text for logs and
+/// includes member ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RebalanceCause {
     MemberJoined,
     MemberLeft,
-    /// A member was removed because it was silent, or did not come back in time.
+    /// A member was removed because its session timed out or it did not rejoin in time.
     MemberRemoved,
-    /// The leader joined again: it wants a new assignment.
+    /// The leader rejoined to request a new assignment.
     LeaderRejoined,
-    /// A member reads other topics, or can use other protocols.
+    /// A member changed its subscription or its supported protocols.
     SubscriptionChanged,
-    /// Topics that are read have other partitions now.
+    /// The partitions of the subscribed topics changed.
     TopicsChanged,
-    /// The assignment could not be written down.
+    /// The assignment could not be written to the log.
     AssignmentLost,
 }
 
@@ -168,7 +172,7 @@ impl RebalanceCause {
         RebalanceCause::AssignmentLost,
     ];
 
-    /// The label of metrics.
+    /// Returns the metric label value.
     pub fn name(self) -> &'static str {
         match self {
             RebalanceCause::MemberJoined => "member_joined",
@@ -182,14 +186,14 @@ impl RebalanceCause {
     }
 }
 
-/// Why a member was removed that did not leave by itself.
+/// Why the coordinator removed a member that did not leave by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RemovalCause {
-    /// Nothing was heard of it for its session timeout.
+    /// The member's session timed out.
     Session,
-    /// It did not join again, or give back what was taken from it, in time.
+    /// The member did not rejoin, or did not revoke its partitions, within the rebalance timeout.
     Rebalance,
-    /// It joined and then did not ask for its assignment.
+    /// The member joined but did not send SyncGroup.
     Sync,
 }
 
@@ -200,7 +204,7 @@ impl RemovalCause {
         RemovalCause::Sync,
     ];
 
-    /// The label of metrics.
+    /// Returns the metric label value.
     pub fn name(self) -> &'static str {
         match self {
             RemovalCause::Session => "session_timeout",
@@ -210,7 +214,7 @@ impl RemovalCause {
     }
 }
 
-/// Something worth a log line or a metric.
+/// An event to log or to count in a metric.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupEvent {
     /// A rebalance begins.
@@ -219,22 +223,22 @@ pub enum GroupEvent {
         cause: RebalanceCause,
         reason: String,
     },
-    /// A generation is complete: everybody has joined.
+    /// The join phase has ended and a new generation has started.
     GenerationCompleted {
         group: String,
         generation: i32,
         members: usize,
     },
-    /// A member was removed because it was silent or did not come back in time.
+    /// A member was removed because its session timed out or it did not rejoin in time.
     MemberExpired {
         group: String,
         member: String,
         cause: RemovalCause,
         reason: &'static str,
     },
-    /// The group goes on as one of the other kind, `classic` or `consumer`.
+    /// The group was converted to the other type, `classic` or `consumer`.
     Converted { group: String, to: &'static str },
-    /// Offsets were dropped because they are older than the retention.
+    /// Offsets were deleted because their retention time had passed.
     OffsetsExpired { group: String, count: usize },
 }
 
@@ -262,14 +266,14 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Lends the topics of the cluster: every turn of a host that has topics needs them.
+    /// Sets the cluster's topic metadata. A host that has topics must set it for every command.
     #[must_use]
     pub fn with_topics(mut self, topics: &'a dyn Topics) -> Turn<'a> {
         self.topics = topics;
         self
     }
 
-    /// Lends what is configured for single groups.
+    /// Sets the lookup function for per-group configuration.
     #[must_use]
     pub fn with_configs(mut self, configs: &'a dyn Fn(&str) -> GroupConfig) -> Turn<'a> {
         self.configs = configs;

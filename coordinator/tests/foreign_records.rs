@@ -1,4 +1,5 @@
-//! Logs of consumer groups that others wrote: older Kafkas, newer ones, and nobody at all.
+//! Loads consumer group logs that Ottla did not write: from older and newer Kafka versions, and
+//! invalid ones.
 
 use ottla_coordinator::command::{ConsumerHeartbeat, ConsumerHeartbeatReply, TopicPartitions};
 use ottla_coordinator::records::{
@@ -73,7 +74,7 @@ fn member(member_id: &str) -> ConsumerRecord {
     }
 }
 
-/// As before Kafka 4.2: without epochs of the partitions.
+/// A current assignment without partition epochs, as written before Kafka 4.2.
 fn current(member_id: &str, state: i8, partitions: &[i32]) -> ConsumerRecord {
     ConsumerRecord::Current {
         member_id: member_id.to_owned(),
@@ -198,7 +199,7 @@ fn of_two_kinds_of_a_group_the_later_one_counts() {
     assert_eq!(group_type(&records), "consumer");
 }
 
-/// Nobody writes such logs; they are loaded all the same.
+/// No coordinator writes such logs, but they must still load.
 #[test]
 fn records_in_any_order_and_number_are_survived() {
     let mut records = old_group(1);

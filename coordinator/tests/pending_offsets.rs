@@ -1,6 +1,5 @@
-//! Offsets committed inside transactions, by chance and by seed: what readers see is the last
-//! record of each key in the log that no open or aborted transaction holds, as a compacted log
-//! would say.
+//! Randomized tests of transactional offset commits. A fetch must return the last record of each
+//! key that is not part of an open or aborted transaction, as in a compacted log.
 
 use std::collections::BTreeMap;
 
@@ -44,11 +43,11 @@ impl PartitionWriter<GroupRecord> for Log {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// By a producer in its transaction, or by nobody in none.
+    /// A commit in this producer's transaction, or a non-transactional commit for `None`.
     Commit(Option<i64>, i32),
     End(i64, bool),
     DeleteGroup,
-    /// Another broker takes over, from the log alone.
+    /// Another broker takes over by replaying the log.
     Load,
 }
 
@@ -112,7 +111,7 @@ fn loaded(log: &Log) -> GroupCoordinator {
     machine
 }
 
-/// By partition: the offset that counts, and whether a transaction that may change it is open.
+/// Returns, by partition, the visible offset and whether an open transaction may change it.
 fn expected(log: &Log) -> BTreeMap<i32, (i64, bool)> {
     let mut all = BTreeMap::from([(0, (-1, false)), (1, (-1, false))]);
     for (at, entry) in log.0.iter().enumerate() {

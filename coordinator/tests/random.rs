@@ -1,7 +1,7 @@
-//! Many members, any order: seeds choose who joins, syncs, leaves, beats, commits or crashes, how
-//! much time passes, and which appends fail. After every step the invariants hold, the log says
-//! what the coordinator says, every request was answered at most once, and generations only grow.
-//! `SEEDS=n` tries more of them.
+//! Randomized tests of classic groups. The seed decides which member joins, syncs, leaves,
+//! heartbeats, commits or crashes, how much time passes, and which appends fail. After every step
+//! the invariants hold, the log matches the coordinator, every request has been answered at most
+//! once, and generations have only increased. `SEEDS=n` runs more seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,8 @@ impl Random {
     }
 }
 
-/// A replayed copy follows what is appended, from a snapshot taken now and then.
+/// A log that replays every append into a second coordinator, which is occasionally restarted from
+/// a snapshot.
 struct Log {
     replica: GroupCoordinator,
     fails: bool,
@@ -60,13 +61,14 @@ impl PartitionWriter<GroupRecord> for Log {
 enum Doing {
     Nothing,
     Join(Token),
-    /// It knows its generation and has not synced.
+    /// The client knows its generation and has not synced yet.
     Joined,
     Sync(Token),
     Member,
 }
 
-/// A client. A polite one beats in time, joins again when it is told to, and never goes.
+/// A simulated client. A `polite` client heartbeats in time, rejoins when asked to, and never
+/// leaves.
 #[derive(Debug)]
 struct Actor {
     group: &'static str,
@@ -106,7 +108,7 @@ impl World {
             polite: number % 3 == 0,
             instance: (number % 4 == 1).then(|| match number % 3 {
                 0 => format!("own{number}"),
-                // Two clients of one name fence each other.
+                // Two clients with the same instance id fence each other.
                 _ => format!("shared{}", number % 8),
             }),
             member_id: String::new(),
@@ -194,7 +196,7 @@ impl World {
         self.judge(who, error);
     }
 
-    /// What an error means to a client; a polite one is never told that it is unknown.
+    /// Handles an error as a client would. A polite client must never be reported as unknown.
     fn judge(&mut self, who: usize, error: ErrorCode) {
         let actor = &mut self.actors[who];
         match error {
@@ -311,7 +313,7 @@ impl World {
         let _ = self.turn(|c, turn| c.leave(turn, request));
     }
 
-    /// Another coordinator reads the log. What waited is asked again.
+    /// Another coordinator loads the log. Clients resend their waiting requests.
     fn fail_over(&mut self) {
         let mut next = GroupCoordinator::new();
         let mut replica = GroupCoordinator::new();
@@ -324,7 +326,7 @@ impl World {
         self.log.replica = replica;
         self.open.clear();
         for actor in &mut self.actors {
-            // Who only joined the generation that was lost begins anew.
+            // A client that had only joined the lost generation starts over.
             actor.member_id.clear();
             actor.generation = -1;
             actor.doing = Doing::Nothing;
@@ -365,7 +367,7 @@ impl World {
         }
     }
 
-    /// What the protocol of clients wants next.
+    /// Sends the client's next request according to the protocol.
     fn act(&mut self, who: usize) {
         let actor = &self.actors[who];
         match actor.doing {
@@ -387,7 +389,7 @@ impl World {
             12 if !polite => self.sync(who),
             13 if self.random.one_in(8) => self.fail_over(),
             14 if !polite => {
-                // It restarts without a word.
+                // The client restarts without leaving the group.
                 self.actors[who].member_id.clear();
                 self.actors[who].generation = -1;
                 self.actors[who].doing = Doing::Nothing;
@@ -401,7 +403,7 @@ impl World {
                 let group = GROUPS[self.random.below(2) as usize];
                 if self.turn(|c, turn| c.delete_group(turn, group)) == ErrorCode::NONE {
                     let waiting = self.actors.iter_mut().filter(|actor| actor.group == group);
-                    // Ids that were given out are gone with it.
+                    // The group's pending member ids are lost too.
                     waiting.for_each(|actor| {
                         actor.member_id.clear();
                         actor.generation = -1;
@@ -418,7 +420,8 @@ impl World {
         }
     }
 
-    /// The others go; all that is open is answered, and the polite ones become Stable.
+    /// Removes the impolite clients. All waiting requests must be answered, and the groups of the
+    /// polite clients must become Stable.
     fn settle(&mut self) {
         self.log.fails = false;
         for who in 0..self.actors.len() {

@@ -1,12 +1,12 @@
-//! Consumer groups under any history: seeds choose who joins, beats, loses answers, leaves,
-//! restarts or falls silent, which topics come and go, how much time passes, which appends fail,
-//! and when the coordinator is lost. Clients of both protocols share the groups, which change
-//! their kind.
+//! Randomized tests of consumer groups. The seed decides which member joins, heartbeats, loses
+//! responses, leaves, restarts or stops responding, which topics are created and deleted, how much
+//! time passes, which appends fail, and when the coordinator fails over. Clients of both protocols
+//! share the groups, so the groups are upgraded and downgraded.
 //!
-//! After every step: no partition is with two; what a client has, the coordinator knows of; epochs
-//! only grow; the log says what the coordinator says, whole or compacted. In the end everybody
-//! beats, and every partition that is read is with exactly one of its readers. `SEEDS=n` tries
-//! more, `FIRST_SEED=n` others, `SEED=n` only that one.
+//! After every step: no partition has two owners; the coordinator knows of every partition that a
+//! client owns; epochs only increase; and the log, whole or compacted, matches the coordinator. At
+//! the end all clients heartbeat, and every subscribed partition must be owned by exactly one
+//! subscriber. `SEEDS=n` runs more seeds, `FIRST_SEED=n` different ones, and `SEED=n` a single one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,7 +99,7 @@ impl Topics for Cluster {
     }
 }
 
-/// The log's bytes, and a copy of the coordinator that follows them.
+/// The encoded log, and a second coordinator that replays it.
 #[derive(Default)]
 struct Log {
     records: Vec<(Bytes, Option<Bytes>)>,
@@ -130,8 +130,9 @@ impl PartitionWriter<GroupRecord> for Log {
 }
 
 impl Log {
-    /// Of the records before `end` only the last of each key is left, without `tombstones` only
-    /// those with a value; the later ones are all there.
+    /// Loads a coordinator from the log compacted up to `end`: only the last record of each key
+    /// remains there, and tombstones remain only if `tombstones` is set. Records from `end` on are
+    /// all kept.
     fn compacted(&self, end: usize, tombstones: bool) -> GroupCoordinator {
         let mut last: BTreeMap<&Bytes, usize> = BTreeMap::new();
         for (at, (key, _)) in self.records[..end].iter().enumerate() {
@@ -149,7 +150,8 @@ impl Log {
 }
 
 impl Log {
-    /// Only what is there, in the order of the keys: as an image of the log holds it.
+    /// Loads a coordinator from only the live records, in key order, as a state store of the log
+    /// holds them.
     fn by_key(&self) -> GroupCoordinator {
         let last: BTreeMap<&Bytes, &Option<Bytes>> = self
             .records
@@ -173,7 +175,8 @@ enum Doing {
     Member,
 }
 
-/// A client. A polite one beats in time, acknowledges, and never goes.
+/// A simulated client. A `polite` client heartbeats in time, acknowledges assignments, and never
+/// leaves.
 #[derive(Debug)]
 struct Actor {
     group: &'static str,
@@ -183,22 +186,23 @@ struct Actor {
     names: Vec<String>,
     regex: Option<&'static str>,
     member_id: String,
-    /// 0: no member; of a classic client the generation.
+    /// The member epoch, or the generation for a classic client. 0 if the client is not a member.
     epoch: i32,
     owned: BTreeSet<Partition>,
-    /// What it was told last that it shall have.
+    /// The last assignment that the client received.
     told: BTreeSet<Partition>,
-    /// The last answer did not come: everything is said again.
+    /// The last response was lost, so the next heartbeat sends all fields.
     unsure: bool,
     heard_ms: i64,
     doing: Doing,
     joined: Vec<JoinedMember>,
-    /// The topics as it assigned them, when it led a classic group.
+    /// The metadata version of the last assignment that the client computed as a classic group's
+    /// leader.
     assigned_version: u64,
 }
 
 impl Actor {
-    /// It gives everything up and begins anew.
+    /// Drops all partitions and starts over.
     fn reset(&mut self) {
         self.epoch = 0;
         self.owned.clear();
@@ -334,7 +338,7 @@ impl World {
             let described = self
                 .coordinator
                 .describe_consumer(&self.cluster, &self.limits, group);
-            // A group that is empty, or of the other kind, may begin anew.
+            // The epoch of a group that is empty or classic may restart.
             let Some(described) = described.ok().filter(|group| !group.members.is_empty()) else {
                 self.epochs.remove(group);
                 continue;
@@ -345,7 +349,8 @@ impl World {
         }
     }
 
-    /// What a client has, its coordinator knows of. Called when all have acted on their answers.
+    /// Asserts that the coordinator knows of every partition that a client owns. Called after all
+    /// clients have processed their responses.
     fn check_owned(&self) {
         for group in GROUPS {
             let described = self
@@ -390,7 +395,7 @@ impl World {
         let slow = self.random.one_in(3);
         let fresh = self.random.below(1 << 30);
         let actor = &mut self.actors[who];
-        // It gives back first, then it takes.
+        // The client revokes partitions before it acquires new ones.
         let before = actor.owned.clone();
         actor
             .owned
@@ -421,8 +426,9 @@ impl World {
         let reply = self.turn(|c, turn| c.consumer_heartbeat(turn, request));
         let actor = &mut self.actors[who];
         if lose {
-            // It said that it does not have what it has not taken yet, and that may be with another
-            // now: it takes it only when it is told again.
+            // The client has reported that it does not own the partitions that it has not acquired
+            // yet, and they may now belong to another member. It acquires them only if they are
+            // assigned again.
             actor.told.clone_from(&actor.owned);
             actor.unsure = true;
             return;
@@ -473,12 +479,12 @@ impl World {
         token
     }
 
-    /// What the classic protocol wants next.
+    /// Sends the next request of the classic protocol.
     fn act_classic(&mut self, who: usize) {
         let actor = &self.actors[who];
         let leads = !actor.joined.is_empty();
         if actor.doing == Doing::Member && leads && actor.assigned_version != self.cluster.version {
-            // A leader that sees other topics assigns anew.
+            // A leader that sees changed topics rejoins to compute a new assignment.
             return self.join(who);
         }
         match self.actors[who].doing {
@@ -489,7 +495,7 @@ impl World {
         }
     }
 
-    /// It gives everything up before it joins.
+    /// Revokes all partitions and joins the group.
     fn join(&mut self, who: usize) {
         let token = self.token(who);
         let actor = &mut self.actors[who];
@@ -532,7 +538,7 @@ impl World {
         self.turn(|c, turn| c.sync(turn, token, request));
     }
 
-    /// The leader's assignment: each topic goes round those that read it.
+    /// Computes the leader's assignment: each topic's partitions go round-robin to its subscribers.
     fn lead(&self, members: &[JoinedMember]) -> Vec<(String, Bytes)> {
         let mut shares: Vec<BTreeMap<&str, Vec<i32>>> = vec![BTreeMap::new(); members.len()];
         for (name, (_, count)) in &self.cluster.topics {
@@ -678,7 +684,7 @@ impl World {
         let _ = self.turn(|c, turn| c.commit(turn, request));
     }
 
-    /// Another coordinator reads the log, which may have been compacted up to anywhere.
+    /// Another coordinator loads the log, which may have been compacted up to any offset.
     fn fail_over(&mut self) {
         let snapshot = self.coordinator.snapshot();
         let end = self.random.below(self.log.records.len() as u64 + 1) as usize;
@@ -691,7 +697,7 @@ impl World {
         self.coordinator = next;
         self.open.clear();
         for actor in self.actors.iter_mut().filter(|actor| actor.classic) {
-            // Who waited, or joined a generation that was lost, joins again.
+            // A client that was waiting, or that had joined a lost generation, rejoins.
             actor.owned.clear();
             actor.doing = Doing::Nothing;
         }
@@ -736,7 +742,7 @@ impl World {
             11 if !polite => self.leave(who, -1),
             12 if !polite && self.actors[who].instance.is_some() => self.leave(who, -2),
             13 if !polite => {
-                // It restarts without a word.
+                // The client restarts without leaving the group.
                 self.actors[who].reset();
                 self.actors[who].member_id.clear();
             }
@@ -749,7 +755,7 @@ impl World {
             }
             17..=19 => {
                 let by_ms = [1, 100, 2_000, 9_000, 30_000][self.random.below(5) as usize];
-                // Who cannot be written down for long is lost, however polite.
+                // Even a polite member times out if appends fail for too long.
                 self.log.fails &= by_ms <= 2_000;
                 self.pass(by_ms);
             }
@@ -757,8 +763,8 @@ impl World {
         }
     }
 
-    /// The others go and the polite ones beat on: every partition that is read is with one of its
-    /// readers, and nothing moves any more.
+    /// Removes the impolite clients while the polite ones keep heartbeating. Every subscribed
+    /// partition must end up with one subscriber, and the assignment must stop changing.
     fn settle(&mut self) {
         self.log.fails = false;
         for who in 0..self.actors.len() {

@@ -1,4 +1,4 @@
-//! Large groups and many groups cost what they must and no more.
+//! Bounds the CPU cost of large groups and of many groups.
 //!
 //! Each bound is about twice the number of instructions that the test executes.
 
@@ -63,7 +63,8 @@ impl Host {
         answers.into_iter().map(joined).collect()
     }
 
-    /// Everybody syncs, the leader last; returns how many are assigned.
+    /// Syncs all members, the leader last. Returns the number of members that received an
+    /// assignment.
     fn sync(&mut self, members: &[JoinReply]) -> usize {
         let leader = &members[0].leader;
         let (followers, leaders): (Vec<_>, Vec<_>) =
@@ -223,7 +224,7 @@ impl Topics for ManyTopics {
     }
 }
 
-/// A member of a consumer group that does at once what it is told.
+/// A consumer group member that applies each assignment immediately.
 struct Consumer {
     id: String,
     epoch: i32,
@@ -261,7 +262,7 @@ impl Host {
         described.unwrap().state == "Stable"
     }
 
-    /// Everybody beats every five seconds until nothing moves.
+    /// Sends heartbeats for all members every five seconds until the group is stable.
     fn until_stable(&mut self, consumers: &mut [Consumer]) {
         for round in 1.. {
             self.now_ms += 5_000;
@@ -276,7 +277,8 @@ impl Host {
     }
 }
 
-/// 1,000 members join, become stable, and again when 100 of them leave at once.
+/// 1,000 members join and the group becomes stable. It becomes stable again after 100 members leave
+/// at once.
 fn a_large_group(reads: impl Fn(usize) -> Vec<String>, interval_ms: i32) {
     let mut host = host();
     host.limits.consumer.assignment_interval_ms = interval_ms;
@@ -313,7 +315,7 @@ fn a_consumer_group_of_a_thousand_is_stable_soon_and_again_when_a_hundred_leave(
 #[test]
 fn a_consumer_group_of_a_thousand_is_assigned_anew_for_each_of_them() {
     let work = || a_large_group(|_| TOPICS.map(str::to_owned).to_vec(), 0);
-    // Counting it takes a minute.
+    // Counting the instructions takes a minute.
     match ottla_testkit::tier::quick_or_long(None, Some(44_000)) {
         Some(millions) => at_most(millions, work),
         None => work(),

@@ -1,9 +1,10 @@
-//! The rules of groups as scripts: `tests/data/*.txt` hold commands and, below `----`, what
-//! came of them: appended records, answers, events, and when the coordinator wants to be woken.
-//! `UPDATE=1` rewrites the files; then every changed line is to be read as a claim.
+//! Scripted tests of the group protocols. `tests/data/*.txt` contain commands and, below `----`,
+//! their expected output: appended records, replies, events, and the coordinator's next deadline.
+//! `UPDATE=1` rewrites the files; review every changed line afterwards.
 //!
-//! Each line is `at MILLIS COMMAND ...`; time passes up to there first. After every line the
-//! invariants are checked, and that a coordinator loaded from the bytes of the log is equal.
+//! Each line is `at MILLIS COMMAND ...`, and the clock first advances to that time. After every
+//! line, the test checks the invariants and that a coordinator loaded from the encoded log is
+//! equal.
 
 mod consumer;
 mod show;
@@ -26,7 +27,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use uuid::Uuid;
 use words::Words;
 
-/// The partition of the log, as bytes.
+/// The coordinator's partition, as encoded records.
 #[derive(Default)]
 struct Log {
     records: Vec<(Bytes, Option<Bytes>)>,
@@ -91,7 +92,7 @@ impl Story {
         }
     }
 
-    /// One turn; answers and events are printed after what it appended.
+    /// Runs one command. Replies and events are printed after the appended records.
     fn turn<R>(&mut self, body: impl FnOnce(&mut GroupCoordinator, &mut Turn<'_>) -> R) -> R {
         let ids = &mut self.ids;
         let mut new_id = || {
@@ -213,7 +214,7 @@ impl Story {
                 String::new()
             }
             "clock" => {
-                // Another broker takes over, with another time.
+                // Another broker, with a different clock, takes over.
                 self.now_ms = words.next().parse().unwrap();
                 self.coordinator = self.log.replayed();
                 self.coordinator.finish_loading(self.now_ms);

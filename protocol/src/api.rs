@@ -1,12 +1,12 @@
-//! Facts about the APIs on the wire: keys, names, versions, where flexible versions start.
+//! The properties of each Kafka API: key, name, version range, and first flexible version.
 //!
-//! The versions are those the message codec of this crate can decode and encode. Which of them the
-//! broker serves and advertises is the broker's own table; it is checked against this one.
+//! The versions are those that this crate's message codec can decode and encode. The broker has its
+//! own table of the versions that it serves and advertises, which is checked against this one.
 
 mod facts;
 use facts::{FACTS, NEVER};
 
-/// One API.
+/// The properties of one API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiFacts {
     pub key: i16,
@@ -28,20 +28,20 @@ impl ApiFacts {
     }
 }
 
-/// The key whose response header never is flexible: a client must be able to read the answer before
-/// it knows which versions the broker speaks.
+/// The key of ApiVersions, whose response header is never flexible: a client must be able to read
+/// the response before it knows which versions the broker supports.
 pub const API_VERSIONS_KEY: i16 = 18;
 
-/// The facts of one API, `None` for a key the codec does not have.
+/// Returns the properties of an API, or `None` for a key that the codec does not support.
 pub fn facts(key: i16) -> Option<&'static ApiFacts> {
-    // Few, and sorted by key.
+    // The table is small and sorted by key.
     FACTS
         .binary_search_by_key(&key, |facts| facts.key)
         .ok()
         .map(|index| &FACTS[index])
 }
 
-/// All APIs, by key.
+/// Returns all APIs, sorted by key.
 pub fn all() -> &'static [ApiFacts] {
     FACTS
 }

@@ -11,7 +11,8 @@ use crate::wire::{Reader, put_varlong};
 const VARLONG_BYTES_MAX: usize = 10;
 const SPAN_BYTES_MAX: usize = 3 * VARLONG_BYTES_MAX;
 
-/// Offsets that were appended in one millisecond. Without any: the log was so long by then.
+/// A range of offsets that were appended in the same millisecond. An empty range means that the log
+/// had reached that offset by then.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span {
     pub from: Offset,
@@ -19,34 +20,34 @@ pub struct Span {
     pub time_ms: i64,
 }
 
-/// Where the window begins because records were removed.
+/// A lower bound of the window, caused by a removal of records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Edge {
-    /// The removed records lay below.
+    /// All removed records were below this offset.
     pub below: Offset,
-    /// The least cut that does not miss them, and the least time.
+    /// The oldest cut that does not need the removed records. `time_ms` is the earliest such time.
     pub cut: Offset,
     pub time_ms: Option<i64>,
 }
 
-/// What goes with batches that are copied from one log to another.
+/// The append times and window that accompany batches copied from one log to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Heritage {
     pub deletion: Edge,
-    /// The default, unless compaction has been at these batches.
+    /// The compaction edge; the default unless these batches were compacted.
     pub compaction: Edge,
     pub marker_skew_ms: Option<i64>,
     pub spans: Vec<Span>,
 }
 
-/// What a log has removed, as far as a [`Heritage`] does not tell it.
+/// Information on a log's removals that a [`Heritage`] does not carry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Removals {
-    /// The tombstones and markers that compaction has let expire lay below.
+    /// All tombstones and markers that compaction has expired were below this offset.
     pub purged_below: Offset,
     /// The log start at the beginning of the window.
     pub kept_from: Offset,
-    /// The last deletions before that of the heritage, oldest first.
+    /// The deletions that precede the one in the append-time metadata, oldest first.
     pub earlier: Vec<Edge>,
 }
 
@@ -117,13 +118,13 @@ impl Heritage {
     }
 }
 
-/// A negative number stands for none.
+/// Reads an optional number; a negative one means `None`.
 pub fn optional(reader: &mut Reader<'_>) -> Option<Option<i64>> {
     let number = reader.varlong().ok()?;
     Some((number >= 0).then_some(number))
 }
 
-/// As many spans as surely fit `max_bytes`; answers how many.
+/// Encodes as many spans as certainly fit into `max_bytes`, and returns their number.
 pub fn put_times(
     out: &mut BytesMut,
     skew_ms: Option<i64>,

@@ -1,12 +1,13 @@
-//! Record batches (magic 2): the header, a view over bytes, and one owned batch.
+//! Record batches (magic 2): the header, a borrowed view, and an owned batch.
 //!
-//! A batch is the same on the wire and on disk, so it is never decoded and encoded again: the
-//! broker reads its 61-byte header, and patches the base offset and leader epoch in place. Those
-//! two lie outside the CRC. Records stay closed here; `record.rs` opens them. Only magic 2 exists.
+//! A batch has the same format on the wire and on disk, so it is never decoded and re-encoded. The
+//! broker reads its 61-byte header, and overwrites the base offset and leader epoch in place; the
+//! CRC covers neither. This module does not decode the records: `record.rs` does. Only magic 2 is
+//! supported.
 //!
-//! The bytes may come from a client or from a damaged disk: [`RecordBatchView::parse`] checks
-//! length and magic and nothing else, so that the caller decides in which order further faults are
-//! reported and when to pay for the CRC.
+//! The bytes may come from a client or from a damaged disk. [`RecordBatchView::parse`] checks only
+//! the length and the magic, so that the caller decides in which order other errors are reported,
+//! and when to pay for the CRC check.
 
 use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
@@ -21,11 +22,11 @@ pub use checksum::checksum;
 #[cfg(test)]
 mod tests;
 
-/// The header's size, and so the smallest batch.
+/// The size of the header, which is also the minimum size of a batch.
 pub const BATCH_HEADER_BYTES: usize = 61;
-/// Base offset and batch length: what `batch_length` does not count.
+/// The size of the base offset and batch length fields, which `batch_length` does not include.
 pub const BATCH_PREFIX_BYTES: usize = 12;
-/// The only batch format there is.
+/// The only supported batch format.
 pub const MAGIC: i8 = 2;
 
 const LEADER_EPOCH_AT: usize = 12;
@@ -44,7 +45,7 @@ const DELETE_HORIZON_BIT: i16 = 1 << 6;
 /// Why bytes are not a record batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BatchError {
-    #[error("the batch needs {needed} bytes, {available} are there")]
+    #[error("the batch needs {needed} bytes, but only {available} are available")]
     Truncated { needed: usize, available: usize },
     #[error("the batch length {batch_length} is smaller than a batch header")]
     Length { batch_length: i32 },
@@ -80,7 +81,7 @@ impl Compression {
         Compression::Zstd,
     ];
 
-    /// The codec named by the low attribute bits.
+    /// Returns the codec in the low bits of a batch's attributes.
     pub fn from_attributes(attributes: i16) -> Result<Compression, BatchError> {
         let codec = attributes & COMPRESSION_MASK;
         Self::ALL
@@ -89,7 +90,7 @@ impl Compression {
             .ok_or(BatchError::Codec { codec })
     }
 
-    /// The name in configurations: `compression.type`.
+    /// Returns the codec's name as used in `compression.type`.
     pub fn name(self) -> &'static str {
         match self {
             Compression::None => "none",
@@ -105,7 +106,7 @@ impl Compression {
     }
 }
 
-/// Who set a record's timestamp.
+/// Whether the producer or the broker set a record's timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TimestampType {
     #[default]
@@ -113,11 +114,11 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// The 61 bytes in front of the records, as numbers. Untrusted: any value is possible.
+/// The decoded 61-byte batch header. It is untrusted: any value is possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     pub base_offset: Offset,
-    /// Bytes after this field; the batch has twelve more.
+    /// The number of bytes after this field. The whole batch is twelve bytes larger.
     pub batch_length: i32,
     pub leader_epoch: LeaderEpoch,
     pub magic: i8,
@@ -152,13 +153,13 @@ impl BatchHeader {
         }
     }
 
-    /// Reads and checks a header alone, when the records are not at hand.
+    /// Parses and checks only the header, for when the records are not available.
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         let available = bytes.len();
         if let Some(&magic) = bytes.get(MAGIC_AT)
             && magic as i8 != MAGIC
         {
-            // Older formats have the magic in the same place but another header.
+            // Older formats have the magic at the same position, but a different header.
             return Err(BatchError::Magic { magic: magic as i8 });
         }
         let needed = BATCH_HEADER_BYTES;
@@ -174,7 +175,7 @@ impl BatchHeader {
         Ok(header)
     }
 
-    /// The whole batch: header and records.
+    /// Returns the size of the whole batch, including the header.
     pub fn size_bytes(&self) -> usize {
         BATCH_PREFIX_BYTES + self.batch_length.max(0) as usize
     }
@@ -224,7 +225,7 @@ impl BatchHeader {
     }
 }
 
-/// A whole batch borrowed from a longer run of bytes.
+/// A whole batch, borrowed from a possibly longer buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordBatchView<'a> {
     bytes: &'a [u8],
@@ -232,7 +233,7 @@ pub struct RecordBatchView<'a> {
 }
 
 impl<'a> RecordBatchView<'a> {
-    /// The batch at the start of `bytes`, which may go on after it.
+    /// Parses the batch at the start of `bytes`. Trailing bytes are allowed.
     pub fn parse(bytes: &'a [u8]) -> Result<RecordBatchView<'a>, BatchError> {
         let header = BatchHeader::parse(bytes)?;
         let needed = header.size_bytes();
@@ -251,7 +252,7 @@ impl<'a> RecordBatchView<'a> {
         self.bytes.len()
     }
 
-    /// The whole batch.
+    /// Returns the bytes of the whole batch.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
@@ -261,7 +262,7 @@ impl<'a> RecordBatchView<'a> {
         &self.bytes[BATCH_HEADER_BYTES..]
     }
 
-    /// Reads the whole batch, so the caller decides when to pay.
+    /// Verifies the CRC. This reads the whole batch, so it is not part of parsing.
     pub fn crc_is_valid(&self) -> bool {
         checksum(&self.bytes[ATTRIBUTES_AT..]) == self.header.crc
     }
@@ -291,7 +292,7 @@ impl<'a> RecordBatchView<'a> {
     }
 }
 
-/// Exactly one batch, owned; often still inside the buffer of the frame it came in.
+/// Exactly one owned batch. It often still shares the buffer of the frame in which it arrived.
 #[derive(Debug)]
 pub struct RecordBatch {
     bytes: BytesMut,
@@ -299,7 +300,7 @@ pub struct RecordBatch {
 }
 
 impl RecordBatch {
-    /// Takes bytes that are one batch and nothing else.
+    /// Wraps bytes that must contain exactly one batch.
     pub fn from_bytes(bytes: BytesMut) -> Result<RecordBatch, BatchError> {
         let view = RecordBatchView::parse(&bytes)?;
         let trailing = bytes.len() - view.size_bytes();
@@ -329,7 +330,7 @@ impl RecordBatch {
         &self.bytes
     }
 
-    /// Writes what the leader decides. Both fields lie outside the CRC.
+    /// Sets the fields that the leader assigns. The CRC covers neither.
     pub fn stamp(&mut self, base_offset: Offset, leader_epoch: LeaderEpoch) {
         self.bytes[..8].copy_from_slice(&base_offset.0.to_be_bytes());
         self.bytes[LEADER_EPOCH_AT..MAGIC_AT].copy_from_slice(&leader_epoch.0.to_be_bytes());
@@ -337,12 +338,12 @@ impl RecordBatch {
         self.header.leader_epoch = leader_epoch;
     }
 
-    /// Corrects the header's maximum timestamp; computes the CRC anew.
+    /// Sets the header's maximum timestamp, and recomputes the CRC.
     pub fn set_max_timestamp(&mut self, max_timestamp: i64) {
         self.set_timestamps(self.header.attributes, max_timestamp);
     }
 
-    /// Gives all records the broker's time; computes the CRC anew.
+    /// Marks the batch as LogAppendTime with the broker's time, and recomputes the CRC.
     pub fn set_log_append_time(&mut self, now_ms: i64) {
         self.set_timestamps(self.header.attributes | LOG_APPEND_TIME_BIT, now_ms);
     }
@@ -357,7 +358,7 @@ impl RecordBatch {
         self.header.crc = crc;
     }
 
-    /// The batch for readers. It keeps the buffer it came in alive.
+    /// Converts the batch to shared bytes for readers. They keep the original buffer allocated.
     pub fn freeze(self) -> Bytes {
         self.bytes.freeze()
     }

@@ -1,14 +1,14 @@
-//! The bytes that consumers of the classic protocol embed in a group: what a member reads, and what
-//! was assigned to it. The members write them for each other, so nothing in them is trusted;
-//! written here in version 0, which all of them read.
+//! The consumer protocol that members of classic groups embed in their requests: subscriptions and
+//! assignments. Clients write these bytes for each other, so they are untrusted. This module writes
+//! version 0, which all clients can read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Partitions by topic.
 pub type Assignment = BTreeMap<String, BTreeSet<i32>>;
 
-/// The topics of a subscription (`ConsumerProtocolSubscription`, any version); `None` when the
-/// bytes are something else.
+/// Returns the topics of a `ConsumerProtocolSubscription` of any version, or `None` if the bytes
+/// are malformed.
 pub fn subscription(bytes: &[u8]) -> Option<Vec<String>> {
     let mut reader = Reader(bytes);
     reader.version()?;
@@ -16,8 +16,8 @@ pub fn subscription(bytes: &[u8]) -> Option<Vec<String>> {
     (0..count).map(|_| reader.text()).collect()
 }
 
-/// The partitions that a member goes on reading while the group shares them out again, as its
-/// subscription says from version 1 on.
+/// Returns the partitions that a member keeps during a rebalance, which a subscription lists from
+/// version 1 on.
 pub fn owned(bytes: &[u8]) -> Option<Assignment> {
     let mut reader = Reader(bytes);
     if reader.version()? < 1 {
@@ -26,13 +26,14 @@ pub fn owned(bytes: &[u8]) -> Option<Assignment> {
     for _ in 0..reader.count()? {
         reader.text()?;
     }
-    // User data; -1 is none.
+    // Skip the user data. A length of -1 means null.
     let size = reader.int()?.max(0);
     reader.take(usize::try_from(size).ok()?)?;
     reader.partitions()
 }
 
-/// The partitions of a `ConsumerProtocolAssignment` of any version; empty bytes are nothing.
+/// Returns the partitions of a `ConsumerProtocolAssignment` of any version. Empty bytes are an
+/// empty assignment.
 pub fn assignment(bytes: &[u8]) -> Option<Assignment> {
     if bytes.is_empty() {
         return Some(Assignment::new());
@@ -42,7 +43,7 @@ pub fn assignment(bytes: &[u8]) -> Option<Assignment> {
     reader.partitions()
 }
 
-/// What a member that reads `topics` tells the others.
+/// Encodes a subscription to `topics`.
 pub fn put_subscription(topics: &BTreeSet<String>) -> Vec<u8> {
     let mut bytes = VERSION_0.to_vec();
     put_count(topics.len(), &mut bytes);
@@ -53,7 +54,7 @@ pub fn put_subscription(topics: &BTreeSet<String>) -> Vec<u8> {
     bytes
 }
 
-/// What the leader of a group tells a member.
+/// Encodes the assignment that a group's leader sends to a member.
 pub fn put_assignment(assignment: &Assignment) -> Vec<u8> {
     let mut bytes = VERSION_0.to_vec();
     put_count(assignment.len(), &mut bytes);
@@ -75,7 +76,7 @@ fn put_count(count: usize, into: &mut Vec<u8>) {
     into.extend_from_slice(&i32::try_from(count).unwrap_or(i32::MAX).to_be_bytes());
 }
 
-/// A topic's name, which is far shorter than the protocol's texts may be.
+/// Writes a topic name, which is always far shorter than the protocol's limit for strings.
 fn put_text(text: &str, into: &mut Vec<u8>) {
     into.extend_from_slice(&i16::try_from(text.len()).unwrap_or(i16::MAX).to_be_bytes());
     into.extend_from_slice(text.as_bytes());
@@ -102,7 +103,7 @@ impl<'a> Reader<'a> {
         self.short().filter(|version| *version >= 0)
     }
 
-    /// How many elements follow; each takes at least two bytes, so more cannot.
+    /// Reads an element count. Each element takes at least two bytes, which bounds the count.
     fn count(&mut self) -> Option<usize> {
         let count = usize::try_from(self.int()?).ok()?;
         (count <= self.0.len() / 2).then_some(count)

@@ -1,13 +1,14 @@
-//! The errors of this crate and Kafka's error codes.
+//! The errors of this crate, and Kafka's error codes.
 //!
-//! [`DecodeError`] is `Copy` and allocates nothing: it is made for every hostile frame.
-//! [`ErrorCode`] is the `i16` of the wire with Kafka's names; an unknown code keeps its number.
+//! [`DecodeError`] is `Copy` and does not allocate, because one is created for every malformed
+//! frame. [`ErrorCode`] is the `i16` on the wire, with Kafka's names. An unknown code keeps its
+//! number.
 
 use std::fmt;
 
 use thiserror::Error;
 
-/// Why bytes from a peer are not the message they claim to be.
+/// Why bytes from a peer could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
     #[error("{needed} bytes expected, {remaining} left")]
@@ -42,13 +43,14 @@ pub enum DecodeError {
     Codec,
 }
 
-/// Why a message of ours could not be written.
+/// Why a message could not be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum EncodeError {
-    /// A field is set that the version does not have: a bug in whoever built the message.
+    /// A field is set that the version does not have. This is a bug in the code that built the
+    /// message.
     #[error("API key {key} version {version} cannot carry the message")]
     NotInVersion { key: i16, version: i16 },
-    /// Clients refuse null records in a Fetch response: they must be empty instead.
+    /// Clients reject null records in a Fetch response, so the records must be empty instead.
     #[error("a partition of the Fetch response has null records")]
     NullRecords,
     #[error("the message of {size_bytes} bytes is larger than a frame can be")]

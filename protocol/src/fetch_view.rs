@@ -1,7 +1,8 @@
-//! The Fetch request, parsed by hand into flat, reusable vectors.
+//! A hand-written parser for the Fetch request, which fills flat, reusable vectors.
 //!
-//! Names are positions in the body; everything else is copied out, for a fetch may wait long after
-//! its frame is gone. What parsing allocates stays within [`crate::guard::Budget::allowed_bytes`].
+//! Names are stored as positions in the body. All other fields are copied, because a fetch may wait
+//! long after its frame has been released. The parser's allocations stay within
+//! [`crate::guard::Budget::allowed_bytes`].
 
 use std::ops::Range;
 
@@ -24,12 +25,12 @@ const TOPIC_ID_FROM: i16 = 13;
 const REPLICA_STATE_FROM: i16 = 15;
 const DIRECTORY_ID_FROM: i16 = 17;
 const HIGH_WATERMARK_FROM: i16 = 18;
-/// Partition, offset and size limit.
+/// The minimum encoded size of a partition: its index, fetch offset and size limit.
 const PARTITION_MIN_BYTES: usize = 16;
-/// An empty name and no partitions.
+/// The minimum encoded size of a topic: an empty name and no partitions.
 const TOPIC_MIN_BYTES: usize = 2;
 
-/// A follower has committed records from `offset` on that its leader lacks.
+/// A follower's report that it has committed records from `offset` on that its leader lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Objection {
     pub topic_id: TopicId,
@@ -39,7 +40,7 @@ pub struct Objection {
 }
 
 impl Objection {
-    /// Appends it to the value of [`OBJECTIONS_TAG`].
+    /// Appends this objection to the value of [`OBJECTIONS_TAG`].
     pub fn put(&self, out: &mut Vec<u8>) {
         out.extend(self.topic_id.0.as_bytes());
         out.extend(self.partition.to_be_bytes());
@@ -84,7 +85,7 @@ pub struct FetchRequest {
     objections: Range<usize>,
 }
 
-/// One topic, named up to version 12 and by id from version 13.
+/// One topic of the request, identified by name up to version 12 and by id from version 13.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchTopic {
     name_at: u32,
@@ -94,7 +95,7 @@ pub struct FetchTopic {
     partition_count: u32,
 }
 
-/// A topic whose partitions leave the fetch session; from version 7.
+/// A topic whose partitions are removed from the fetch session; from version 7.
 pub type ForgottenTopic = FetchTopic;
 
 /// One partition to read.
@@ -111,17 +112,18 @@ pub struct FetchPartition {
     pub partition_max_bytes: i32,
     /// Zero if not given; from version 17.
     pub replica_directory_id: uuid::Uuid,
-    /// `i64::MAX` if the replica does not tell; from version 18.
+    /// `i64::MAX` if the replica does not send it; from version 18.
     pub high_watermark: Offset,
 }
 
 impl FetchTopic {
-    /// Where the name lies in the body; empty when the topic is given by id.
+    /// Returns the position of the name in the body. The range is empty if the topic is given by
+    /// id.
     pub fn name_range(&self) -> Range<usize> {
         self.name_at as usize..(self.name_at + self.name_len) as usize
     }
 
-    /// The name, given the body the request was parsed from.
+    /// Returns the name. `body` must be the body that the request was parsed from.
     pub fn name<'b>(&self, body: &'b [u8]) -> &'b str {
         text(body, self.name_range())
     }
@@ -157,7 +159,7 @@ impl FetchRequest {
         Ok(request)
     }
 
-    /// Like [`FetchRequest::parse`], into the vectors of an earlier request.
+    /// Like [`FetchRequest::parse`], but reuses the vectors of an earlier request.
     pub fn parse_into(&mut self, body: &[u8], version: i16) -> Result<(), DecodeError> {
         self.reset();
         if !(MIN_VERSION..=MAX_VERSION).contains(&version) {
@@ -225,7 +227,7 @@ impl FetchRequest {
         for _ in 0..count {
             let mut topic = parse_topic_name(reader, version)?;
             let count = reader.array_len(flexible, PARTITION_MIN_BYTES)?;
-            // A vector that grows by doubling may have twice the room it needs.
+            // A vector that grows by doubling may allocate twice the capacity that it needs.
             memory.add(count, 2 * size_of::<FetchPartition>())?;
             topic.first_partition = self.partitions.len() as u32;
             topic.partition_count = count as u32;
@@ -270,7 +272,7 @@ impl FetchRequest {
     }
 
     fn parse_tags(&mut self, reader: &mut Reader<'_>, version: i16) -> Result<(), DecodeError> {
-        // A value's position in the body: its own reader starts where the value does.
+        // Each tagged value has its own reader, so add `start` to get a position in the body.
         let mut cluster_id_len = None;
         let mut cluster_id_end = 0;
         let (mut replica_id, mut replica_epoch) = (self.replica_id, self.replica_epoch);
@@ -309,7 +311,7 @@ impl FetchRequest {
         &self.partitions[first..first + topic.partition_count as usize]
     }
 
-    /// The topics with partitions that leave the session.
+    /// Returns the topics that have partitions to remove from the fetch session.
     pub fn forgotten(&self) -> &[ForgottenTopic] {
         &self.forgotten
     }
@@ -319,18 +321,19 @@ impl FetchRequest {
         &self.forgotten_partitions[first..first + topic.partition_count as usize]
     }
 
-    /// A follower's objections, given the body the request was parsed from.
+    /// Returns a follower's objections. `body` must be the body that the request was parsed from.
     pub fn objections<'b>(&self, body: &'b [u8]) -> impl Iterator<Item = Objection> + use<'b> {
         let mut reader = Reader::new(body.get(self.objections.clone()).unwrap_or_default());
         std::iter::from_fn(move || Objection::read(&mut reader).ok())
     }
 
-    /// The consumer's rack, given the body the request was parsed from; empty if not given.
+    /// Returns the consumer's rack, or an empty string if it is not given. `body` must be the body
+    /// that the request was parsed from.
     pub fn rack_id<'b>(&self, body: &'b [u8]) -> &'b str {
         text(body, self.rack_id.clone())
     }
 
-    /// The cluster id, given the body the request was parsed from.
+    /// Returns the cluster id. `body` must be the body that the request was parsed from.
     pub fn cluster_id<'b>(&self, body: &'b [u8]) -> Option<&'b str> {
         self.cluster_id.clone().map(|range| text(body, range))
     }

@@ -1,9 +1,9 @@
 //! Writes a Fetch response, versions 4 to 18, as encoded chunks with record data between them.
 //!
-//! The encoded bytes go into one buffer; bodies (slices of memory or ranges of files) are only
-//! listed, with the place where they belong. A partition without records gets an empty, non-null
-//! field: clients refuse null there. The caller announces the number of topics and of each topic's
-//! partitions.
+//! The encoded fields go into one buffer. Record data (slices of memory or ranges of files) is not
+//! copied, only listed with its position. A partition without records gets an empty records field,
+//! because clients reject null there. The caller must give the number of topics, and of each
+//! topic's partitions, in advance.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -31,14 +31,14 @@ pub struct AbortedTransaction {
     pub first_offset: Offset,
 }
 
-/// Where a follower's log and ours part; from version 12.
+/// The point at which a follower's log diverges from the leader's; from version 12.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DivergingEpoch {
     pub epoch: LeaderEpoch,
     pub end_offset: Offset,
 }
 
-/// The answer for one partition, apart from its records.
+/// The response for one partition, without its records.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchPartitionResponse<'a> {
     pub partition_index: i32,
@@ -48,21 +48,21 @@ pub struct FetchPartitionResponse<'a> {
     pub last_stable_offset: Offset,
     /// -1 if unknown; from version 5.
     pub log_start_offset: Offset,
-    /// `None` is null: the request was read-uncommitted.
+    /// `None` is encoded as null, for a read-uncommitted request.
     pub aborted_transactions: Option<&'a [AbortedTransaction]>,
     /// From version 11.
     pub preferred_read_replica: BrokerId,
     pub diverging_epoch: Option<DivergingEpoch>,
     /// From version 12.
     pub current_leader: Option<CurrentLeader>,
-    /// See [`HERITAGE_TAG`]; from version 12.
+    /// See [`APPEND_TIMES_TAG`]; from version 12.
     pub heritage: Option<&'a [u8]>,
     /// See [`REMOVALS_TAG`]; from version 12.
     pub removals: Option<&'a [u8]>,
 }
 
 impl FetchPartitionResponse<'_> {
-    /// The answer for a partition that cannot be read.
+    /// Returns an error response for a partition.
     pub fn failed(partition_index: i32, error: ErrorCode) -> Self {
         FetchPartitionResponse {
             partition_index,
@@ -80,7 +80,7 @@ impl FetchPartitionResponse<'_> {
     }
 }
 
-/// The head of a response.
+/// The top-level fields of a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FetchResponseHead {
     pub throttle_time_ms: i32,
@@ -90,14 +90,14 @@ pub struct FetchResponseHead {
     pub session_id: i32,
 }
 
-/// A response being written. `B` is what record data is made of.
+/// A response that is being written. `B` is the type of the record data.
 #[derive(Debug)]
 pub struct FetchWriter<B> {
     version: i16,
     flexible: bool,
     in_topic: bool,
     buf: BytesMut,
-    /// Each body with the position in `buf` it follows, ascending.
+    /// Each piece of record data with its position in `buf`, in ascending order.
     bodies: Vec<(usize, B)>,
     body_bytes: usize,
 }
@@ -142,14 +142,15 @@ impl<B: Body> FetchWriter<B> {
         put_array_len(&mut self.buf, self.flexible, partition_count);
     }
 
-    /// One partition of the topic started last, with its records.
+    /// Writes one partition of the current topic, with its records.
     pub fn partition(
         &mut self,
         partition: &FetchPartitionResponse<'_>,
         records: impl IntoIterator<Item = B>,
     ) {
         self.partition_head(partition);
-        // The size comes before the data: list the bodies first, then correct their positions.
+        // The size field precedes the data, so list the bodies first and set their positions
+        // afterwards.
         let first = self.bodies.len();
         let mut records_len = 0;
         for body in records.into_iter().filter(|body| !body.is_empty()) {
@@ -232,12 +233,13 @@ impl<B: Body> FetchWriter<B> {
         }
     }
 
-    /// Record bytes so far.
+    /// Returns the number of record bytes added so far.
     pub fn body_bytes(&self) -> usize {
         self.body_bytes
     }
 
-    /// The whole frame in pieces. `endpoints` are those of the leaders named, from version 16.
+    /// Returns the whole frame as pieces. `endpoints` are the addresses of the leaders that the
+    /// response names; from version 16.
     pub fn finish(mut self, endpoints: &[NodeEndpoint<'_>]) -> Vec<Piece<B>> {
         self.end_topic();
         if self.version >= ENDPOINTS_FROM {

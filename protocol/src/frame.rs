@@ -1,16 +1,16 @@
-//! Frames: every Kafka message is a four-byte length and that many bytes.
+//! Framing: every Kafka message is a four-byte length followed by that many bytes.
 //!
-//! [`frame_len`] looks at a connection's input and never allocates: the caller grows its buffer as
-//! bytes arrive, not by what a peer claims. A reply is a list of [`Piece`]s, so that record data is
-//! sent from where it lies.
+//! [`frame_len`] inspects a connection's input and never allocates. The caller grows its buffer as
+//! bytes arrive, not by the length that a peer claims. A reply is a list of [`Piece`]s, so that
+//! record data is sent without being copied.
 
 use bytes::Bytes;
 use thiserror::Error;
 
-/// The bytes in front of every frame.
+/// The size of a frame's length prefix.
 pub const FRAME_LEN_BYTES: usize = 4;
 
-/// Why no frame can start here; the connection is beyond repair.
+/// Why a frame's length is invalid. The connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {
     #[error("the frame length {len} is not positive")]
@@ -35,7 +35,7 @@ pub fn frame_len(buf: &[u8], max_bytes: u32) -> Result<Option<usize>, FrameError
     Ok(Some(len as usize))
 }
 
-/// Something sent as it is, of known length: record data in memory or in a file.
+/// Data of known length that is sent unchanged: record data in memory or in a file.
 pub trait Body {
     fn len(&self) -> usize;
 

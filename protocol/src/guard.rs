@@ -1,23 +1,25 @@
-//! The wire guard: walks a message's shape before anything decodes it, and allocates nothing.
+//! The wire guard: validates a message's structure, without allocating, before it is decoded.
 //!
-//! kafka-protocol reserves memory for whatever count a peer claims, and a failed allocation ends
-//! the process; so no body reaches its decoders before [`check_request`] or [`check_response`]
-//! accepted it. The guard follows the shapes generated from Kafka's message schemas and refuses:
-//! lengths that are negative or beyond the end, counts the bytes left cannot hold, null where the
-//! schema has none, text that is not UTF-8, known tags whose value does not fill their size, and
-//! more elements or tagged fields than the [`Budget`] allows. As in Kafka, tags may come in any
-//! order, and bytes after the last field are accepted and ignored.
+//! kafka-protocol reserves memory for any element count that a peer claims, and a failed allocation
+//! aborts the process. No body therefore reaches its decoders until [`check_request`] or
+//! [`check_response`] has accepted it. The guard follows the shapes generated from Kafka's message
+//! schemas. It rejects lengths that are negative or exceed the body, counts that the remaining
+//! bytes cannot hold, null where the schema does not allow it, strings that are not UTF-8, known
+//! tags whose value does not match their size, and more elements or tagged fields than the
+//! [`Budget`] allows. As in Kafka, tags may come in any order, and bytes after the last field are
+//! ignored.
 //!
-//! What decoding will allocate is added up from the size in memory of each array's element, so a
-//! frame of n bytes takes at most 64 KiB + 8n. What clients send stays below: a ListOffsets
-//! partition is 40 bytes in memory for 12 on the wire. The first 64 KiB carry about a thousand
-//! elements of the worst kind, and beyond them only arrays of thousands of very short names would
-//! be refused: 72 bytes for two and the name of a Metadata topic, which is why brokers read that
-//! request in place ([`crate::metadata_view`]), and about 90 for four and the name of a resource in
-//! DescribeConfigs. Fetch and Produce have codecs of their own with the same limit.
+//! The guard computes what decoding will allocate from the in-memory size of each array element,
+//! and limits a frame of n bytes to 64 KiB + 8n. Real requests stay below that: a ListOffsets
+//! partition takes 40 bytes in memory for 12 on the wire. The first 64 KiB cover about a thousand
+//! elements of the worst kind. Beyond that, only arrays of thousands of very short names would be
+//! rejected. A Metadata topic takes 72 bytes in memory for two bytes plus its name, which is why
+//! brokers read that request in place ([`crate::metadata_view`]). A DescribeConfigs resource takes
+//! about 90 for four bytes plus its name. Fetch and Produce have their own codecs with the same
+//! limit.
 //!
-//! Invariant, tested with random and damaged messages of every API and version: what the guard
-//! accepts, the codec decodes, within the memory the guard computed.
+//! Invariant, tested with random and damaged messages of every API and version: the codec decodes
+//! every message that the guard accepts, within the memory that the guard computed.
 
 use crate::error::DecodeError;
 use crate::wire::Reader;
@@ -33,16 +35,16 @@ use shape::{Array, Field, Item, Kind, Message};
 use text::Rewrite;
 pub(crate) use text::with_valid_text;
 
-/// What decoding one message may cost.
+/// The limits for decoding one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// All arrays of the message together.
+    /// The maximum total number of elements in all arrays of the message.
     pub elements_max: u32,
-    /// One section of tagged fields.
+    /// The maximum number of tagged fields in one section.
     pub tagged_fields_max: u32,
-    /// Memory allowed for any message ...
+    /// The memory that any message may use, regardless of its size.
     pub memory_floor_bytes: u64,
-    /// ... and in addition for each of its bytes.
+    /// The additional memory allowed per byte of the message.
     pub memory_per_byte: u64,
 }
 
@@ -58,19 +60,19 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// The memory a body of this size may take once decoded.
+    /// Returns the memory that a body of this size may use once decoded.
     pub fn allowed_bytes(&self, body_bytes: usize) -> u64 {
         let per_byte = self.memory_per_byte.saturating_mul(body_bytes as u64);
         self.memory_floor_bytes.saturating_add(per_byte)
     }
 }
 
-/// What decoding an accepted message costs at most.
+/// An upper bound on the cost of decoding an accepted message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
-    /// Elements of all arrays.
+    /// The total number of elements in all arrays.
     pub elements: u32,
-    /// Bytes allocated, apart from the message's own struct.
+    /// The bytes allocated, excluding the message's own struct.
     pub memory_bytes: u64,
 }
 
@@ -94,7 +96,7 @@ pub fn check_response(
     measure_response(key, version, body, budget).map(drop)
 }
 
-/// Like [`check_request`], and tells what decoding will cost.
+/// Like [`check_request`], and returns the cost of decoding.
 pub fn measure_request(
     key: i16,
     version: i16,
@@ -104,7 +106,7 @@ pub fn measure_request(
     walk(shapes::REQUESTS, key, version, body, budget, None)
 }
 
-/// Like [`check_response`], and tells what decoding will cost.
+/// Like [`check_response`], and returns the cost of decoding.
 pub fn measure_response(
     key: i16,
     version: i16,
@@ -147,10 +149,11 @@ fn walk<'a>(
     Ok(walk.cost)
 }
 
-/// A leaf of a map of unknown tagged fields: room for eleven tags and values, links, rounded up.
+/// The size of a B-tree leaf in the map of unknown tagged fields: eleven tags and values plus
+/// links, rounded up.
 const TAG_LEAF_BYTES: u64 = 448;
-/// What one more unknown tagged field costs at most: ascending tags leave leaves half full, and
-/// inner nodes hold at least five leaves.
+/// An upper bound on the memory for each further unknown tagged field. Ascending tags leave the
+/// leaves half full, and inner nodes have at least five children.
 const TAG_BYTES: u64 = 112;
 
 struct Walk<'a, 'r> {
@@ -161,7 +164,7 @@ struct Walk<'a, 'r> {
     tagged_fields_max: u32,
     allowed_bytes: u64,
     cost: Cost,
-    /// With it, text that is not UTF-8 is replaced instead of refused.
+    /// If set, invalid UTF-8 is replaced instead of rejected.
     rewrite: Option<&'r mut Rewrite<'a>>,
 }
 
@@ -245,7 +248,7 @@ impl<'a> Walk<'a, '_> {
         for _ in 0..count {
             match array.item {
                 Item::Fixed(size) => {
-                    // The whole array at once: its bytes are not looked at.
+                    // Skip the whole array at once, because fixed-size elements need no validation.
                     return self.reader.take(count * usize::from(size)).map(drop);
                 }
                 Item::String => self.string(false)?,
@@ -302,7 +305,7 @@ impl<'a> Walk<'a, '_> {
         if !field.versions.contains(self.version) {
             return Err(DecodeError::TagVersion { tag });
         }
-        // The codec reads the value and does not look at the size, so the two must agree.
+        // The codec reads the value and ignores the declared size, so the two must agree.
         let start = self.reader.position();
         self.value(field)?;
         if self.reader.position() - start != size {

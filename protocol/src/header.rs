@@ -1,7 +1,8 @@
-//! Request and response headers, by hand: they are read before anything about the peer is known.
+//! Hand-written codecs for request and response headers, which are read before anything is known
+//! about the peer.
 //!
-//! The client id keeps its two-byte length in both header versions; only the tagged fields after it
-//! belong to flexible versions. Nothing here panics on a short frame.
+//! The client id has a two-byte length in both header versions. Flexible versions only add the
+//! tagged fields after it. No function here panics on a truncated frame.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -14,7 +15,7 @@ pub struct RequestHeader {
     pub api_key: i16,
     pub api_version: i16,
     pub correlation_id: i32,
-    /// Valid UTF-8. A copy: keeping it does not keep the frame.
+    /// Valid UTF-8. It is a copy, so it does not keep the frame's buffer allocated.
     pub client_id: Option<Bytes>,
 }
 
@@ -28,13 +29,13 @@ pub struct RequestHeaderView<'a> {
 }
 
 impl RequestHeader {
-    /// The key, version and correlation id alone: enough to choose how to read the rest.
+    /// Reads only the API key, version and correlation id, which determine how to read the rest.
     pub fn peek_key_version(frame: &[u8]) -> Result<(i16, i16, i32), DecodeError> {
         let mut reader = Reader::new(frame);
         Ok((reader.i16()?, reader.i16()?, reader.i32()?))
     }
 
-    /// Reads the header and says where the body starts.
+    /// Parses the header, and returns it with the offset of the body.
     pub fn parse(frame: &[u8], flexible: bool) -> Result<(RequestHeader, usize), DecodeError> {
         let (view, body_start) = RequestHeaderView::parse(frame, flexible)?;
         Ok((view.to_owned(), body_start))
@@ -49,7 +50,7 @@ impl RequestHeader {
 }
 
 impl<'a> RequestHeaderView<'a> {
-    /// Reads the header and says where the body starts.
+    /// Parses the header, and returns it with the offset of the body.
     pub fn parse(
         frame: &'a [u8],
         flexible: bool,
@@ -79,7 +80,8 @@ impl<'a> RequestHeaderView<'a> {
     }
 }
 
-/// A client id is only a label, so one that is not UTF-8 is cut before its first invalid byte.
+/// Reads the client id. It is only a label, so an id that is not UTF-8 is truncated at its first
+/// invalid byte.
 fn client_id<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a str>, DecodeError> {
     let Some(len) = reader.string_len(false)? else {
         return Ok(None);
@@ -89,7 +91,7 @@ fn client_id<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a str>, DecodeError
     Ok(Some(std::str::from_utf8(bytes).unwrap_or_else(valid_part)))
 }
 
-/// Writes a request header; `client_id` is at most `i16::MAX` bytes long or is cut.
+/// Writes a request header. A `client_id` longer than `i16::MAX` bytes is truncated.
 pub fn write_request_header(
     buf: &mut BytesMut,
     (api_key, api_version): (i16, i16),
@@ -104,7 +106,7 @@ pub fn write_request_header(
     put_no_tags(buf, flexible);
 }
 
-/// Writes a response header; ask [`crate::api::response_header_is_flexible`] for the last argument.
+/// Writes a response header. `flexible` comes from [`crate::api::response_header_is_flexible`].
 pub fn write_response_header(buf: &mut BytesMut, correlation_id: i32, flexible: bool) {
     buf.put_i32(correlation_id);
     put_no_tags(buf, flexible);

@@ -6,14 +6,14 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A problem names at most this many of the things that it affects.
+/// The maximum number of affected items that a problem lists by name.
 const NAMES_MAX: usize = 100;
 
-/// What a problem means for the verdict. Later variants are worse.
+/// How a problem affects the overall health status. Later variants are worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// It does not change the verdict.
+    /// Informational: does not affect the health status.
     Remark,
     /// The state of the cluster cannot be determined.
     Unknown,
@@ -56,16 +56,16 @@ kinds! {
         "the metadata log cannot be written, so the metadata is stale"
         "free space on the disk of the metadata log, or repair that disk";
     VOTERS_BEHIND "voters_behind" Degraded
-        "controllers that do not keep up"
+        "controllers that lag behind the metadata log"
         "start these nodes, or check their disks and controller listeners; stop no other voter";
     VOTER_IS_OBSERVER "voter_is_observer" Remark
         "this node is configured as a voter, but is only an observer of the quorum"
         "a new or restored node votes once it has caught up; take a node that was removed from the \
          quorum out of controller.quorum.voters";
     BROKERS_FENCED "brokers_fenced" Degraded
-        "brokers that are registered and not there"
-        "start these fenced brokers (the end of a broker's log says why it stopped), or unregister \
-         those that are gone for good";
+        "registered brokers that are offline"
+        "start these fenced brokers (the end of a broker's log says why it stopped), or \
+         unregister those that were removed permanently";
     LOGS_RECOVERING "logs_recovering" Degraded
         "the broker is still opening its logs"
         "wait; GET /ready on the broker shows the progress";
@@ -75,8 +75,9 @@ kinds! {
          unclean`, which may lose records";
     PARTITIONS_COMPARING_LOGS "partitions_comparing_logs" Unavailable
         "partitions without a leader until their replicas have compared their logs"
-        "start the brokers that they wait for at once: not all are waited for without limit; or \
-         run `kafka-leader-election --election-type unclean`, which may lose records";
+        "start the brokers that they wait for now, because the election does not wait for all of \
+         them indefinitely; or run `kafka-leader-election --election-type unclean`, which \
+         may lose records";
     UNDER_MIN_ISR "under_min_isr" Degraded
         "partitions with too few replicas in sync: acks=all is refused"
         "start or repair the brokers that are not in sync, and stop no other";
@@ -122,7 +123,7 @@ kinds! {
 }
 
 kinds! {
-    /// The kinds that only a client can find.
+    /// The kinds that only a client can detect.
     CLIENT_KINDS:
     BROKERS_UNREACHABLE "brokers_unreachable" Unknown
         "brokers that do not answer"
@@ -134,7 +135,7 @@ kinds! {
         "an upgrade is not finalized"
         "`ottla cluster upgrade` shows what it waits for";
     STOP_LEAVES_NO_LEADER "stop_leaves_no_leader" Unavailable
-        "partitions that nobody else could lead"
+        "partitions that no other broker could lead"
         "wait until another replica is in sync, or add replicas with `ottla topic alter`";
     STOP_LEAVES_UNDER_MIN_ISR "stop_leaves_under_min_isr" Degraded
         "partitions that would refuse acks=all"
@@ -145,7 +146,7 @@ kinds! {
 }
 
 impl Kind {
-    /// A problem of this kind that affects nothing in particular.
+    /// Returns a problem of this kind without a list of affected items.
     pub fn problem(self) -> Problem {
         Problem {
             id: self.id.to_owned(),
@@ -158,7 +159,7 @@ impl Kind {
         }
     }
 
-    /// A problem of this kind that affects `names`; `None` if there are none.
+    /// Returns a problem of this kind that affects `names`, or `None` if `names` is empty.
     pub fn of(self, names: impl IntoIterator<Item = String>) -> Option<Problem> {
         let mut names = names.into_iter().fuse();
         let of: Vec<String> = names.by_ref().take(NAMES_MAX).collect();
@@ -171,7 +172,8 @@ impl Kind {
     }
 }
 
-/// A problem carries its own texts, so that a client can show kinds that are newer than itself.
+/// One reported problem. It carries its own texts, so that a client can display kinds that are
+/// newer than the client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     pub id: String,
@@ -182,7 +184,7 @@ pub struct Problem {
     pub next: String,
     /// How many partitions, brokers or files it affects.
     pub count: usize,
-    /// The first of those.
+    /// The names of the first affected items.
     pub of: Vec<String>,
 }
 
@@ -200,7 +202,7 @@ impl Problem {
         Problem { node, ..self }
     }
 
-    /// The cause, after the node that has it.
+    /// Returns the cause, prefixed with the node id if there is one.
     pub fn title(&self) -> String {
         match self.node {
             Some(node) => format!("node {node}: {}", self.cause),
@@ -208,7 +210,7 @@ impl Problem {
         }
     }
 
-    /// At most `most` of the names, and how many more there are.
+    /// Lists at most `most` of the names, followed by the number of the remaining ones.
     pub fn names(&self, most: usize) -> String {
         let mut names: Vec<String> = self.of.iter().take(most).cloned().collect();
         if !names.is_empty() && self.count > names.len() {
@@ -226,12 +228,13 @@ impl Problem {
     }
 }
 
-/// What a broker knows about itself and the cluster.
+/// A broker's health report about itself and the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub node_id: i32,
     pub problems: Vec<Problem>,
-    /// How many topics the asking user may not describe. Metadata leaves those out.
+    /// The number of topics that the requesting user may not describe. Metadata responses omit
+    /// them.
     pub hidden_topics: usize,
 }
 
@@ -241,7 +244,7 @@ pub struct StrayFolder {
     pub log_dir: String,
     pub folder: String,
     pub size_bytes: u64,
-    /// Why the broker does not remove it.
+    /// Why the broker does not remove the folder automatically.
     pub reason: String,
 }
 

@@ -1,21 +1,22 @@
-//! Leader hints (KIP-951): a broker that no longer leads says who does, and where that broker is.
+//! Leader hints (KIP-951): a broker that is no longer the leader returns the current leader and its
+//! address.
 //!
-//! Both parts are tagged fields and are left out when there is nothing to say: a default-valued tag
-//! is never written, for some old clients mis-skip it.
+//! Both are tagged fields, and are omitted when there is no hint. A tag with its default value is
+//! never written, because some old clients skip it incorrectly.
 
 use bytes::{BufMut, BytesMut};
 
 use crate::types::{BrokerId, LeaderEpoch};
 use crate::wire::{put_array_len, put_nullable_string, put_string, put_unsigned_varint};
 
-/// Who leads a partition now.
+/// The current leader of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CurrentLeader {
     pub leader_id: BrokerId,
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Where a broker named in a [`CurrentLeader`] listens.
+/// The address of a broker that is named in a [`CurrentLeader`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeEndpoint<'a> {
     pub node_id: BrokerId,
@@ -24,7 +25,7 @@ pub struct NodeEndpoint<'a> {
     pub rack: Option<&'a str>,
 }
 
-/// The current leader as a tagged field.
+/// Writes the current leader as a tagged field.
 pub(crate) fn put_current_leader(buf: &mut BytesMut, tag: u32, leader: CurrentLeader) {
     put_unsigned_varint(buf, tag);
     put_unsigned_varint(buf, 9);
@@ -33,7 +34,8 @@ pub(crate) fn put_current_leader(buf: &mut BytesMut, tag: u32, leader: CurrentLe
     buf.put_u8(0);
 }
 
-/// The last tagged field section of Produce and Fetch responses: the endpoints or nothing.
+/// Writes the final tagged field section of a Produce or Fetch response, with the endpoints if
+/// there are any.
 pub(crate) fn put_endpoints_section(buf: &mut BytesMut, endpoints: &[NodeEndpoint<'_>]) {
     if endpoints.is_empty() {
         buf.put_u8(0);

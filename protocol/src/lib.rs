@@ -1,7 +1,8 @@
-//! The Kafka wire protocol: frames, headers, messages, record batches. Pure: no I/O, no clock.
+//! The Kafka wire protocol: frames, headers, messages and record batches. This crate has no I/O and
+//! no clock.
 //!
-//! Bytes from a peer or a disk are untrusted everywhere in this crate: nothing panics on them,
-//! and memory is bounded by the size of the frame. `docs/architecture.md` has the map.
+//! Bytes from a peer or a disk are untrusted throughout: no input causes a panic, and memory use is
+//! bounded by the size of the frame. `docs/architecture.md` has an overview.
 #![cfg_attr(
     test,
     allow(

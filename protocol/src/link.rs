@@ -1,13 +1,15 @@
-//! How links between clusters travel in the requests for configurations.
+//! How cluster links are managed through the configuration APIs.
 //!
-//! AlterConfigs makes a link, or deletes it when it has no keys. IncrementalAlterConfigs changes
-//! its state. DescribeConfigs tells its keys, and for the empty name the names of all links.
+//! AlterConfigs creates a link, or deletes it if the request has no keys. IncrementalAlterConfigs
+//! changes a link's state. DescribeConfigs returns a link's keys, or the names of all links for the
+//! empty name.
 
-/// The next bit after Kafka's types of resources.
+/// The resource type of links: the next bit after Kafka's resource types.
 pub const RESOURCE_TYPE: i8 = 64;
-/// The source's addresses. A link exists as long as it has this key.
+/// The key for the source cluster's addresses. A link exists as long as it has this key.
 pub const FROM: &str = "from";
-/// In front of the properties with which the source is reached. They are never told.
+/// The prefix of the client properties for connecting to the source. They are never returned.
 pub const CLIENT_PREFIX: &str = "client.";
-/// Not stored: each entry of this name is a line of the answering broker's report.
+/// A key that is not stored. Each entry with this name is one line of the responding broker's
+/// report.
 pub const REPORT: &str = "report";

@@ -51,7 +51,7 @@ pub fn struct_version<T: Message>(key: i16, version: i16) -> i16 {
 
 /// A response struct of one API.
 pub trait Response: Message + Encodable + Decodable + HeaderVersion + Any {
-    /// The API key it answers.
+    /// The API key of the corresponding request.
     const KEY: i16;
 }
 
@@ -70,7 +70,7 @@ pub fn decode_request<R: Request>(body: Bytes, version: i16) -> Result<R, Decode
     decode_guarded(body, struct_version::<R>(R::KEY, version))
 }
 
-/// Like [`decode_request`], but text that is not UTF-8 is read as Kafka reads it.
+/// Like [`decode_request`], but replaces invalid UTF-8 as Kafka does.
 pub fn decode_request_lossy<R: Request>(body: Bytes, version: i16) -> Result<R, DecodeError> {
     let budget = Budget::default();
     let body = match check_request(R::KEY, version, &body, &budget) {
@@ -82,7 +82,8 @@ pub fn decode_request_lossy<R: Request>(body: Bytes, version: i16) -> Result<R, 
     decode_guarded(body, struct_version::<R>(R::KEY, version))
 }
 
-/// Checks and decodes a response frame (without its length): correlation id and body.
+/// Checks and decodes a response frame without its length prefix. Returns the correlation id and
+/// the body.
 pub fn decode_response<R: Response>(
     mut frame: Bytes,
     version: i16,
@@ -96,7 +97,8 @@ pub fn decode_response<R: Response>(
     let body = frame.split_off(body_start);
     let mut budget = Budget::default();
     if R::KEY == crate::fetch_view::FETCH_KEY {
-        // An idle partition with its heritage is 47 bytes, and takes 624 with its map of tags.
+        // An idle partition with its append-time metadata takes 47 bytes on the wire, but 624 in
+        // memory with its map of tags.
         budget.memory_per_byte *= 2;
     }
     check_response(R::KEY, version, &body, &budget)?;
@@ -104,7 +106,7 @@ pub fn decode_response<R: Response>(
     Ok((correlation_id, decode_guarded(body, version)?))
 }
 
-/// The guard has accepted the body, so a refusal here is a fault of the guard.
+/// Decodes a body that the guard has accepted. An error here is a bug in the guard.
 fn decode_guarded<T: Decodable>(mut body: Bytes, version: i16) -> Result<T, DecodeError> {
     T::decode(&mut body, version).map_err(|_| DecodeError::Codec)
 }
@@ -149,7 +151,7 @@ pub fn encode_request<R: Request>(
     })
 }
 
-/// A header is small unless the client id is long.
+/// The capacity reserved for a header, which is enough unless the client id is long.
 const HEADER_BYTES: usize = 64;
 
 fn encode_frame<T: Message + Encodable>(

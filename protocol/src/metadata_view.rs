@@ -1,8 +1,8 @@
-//! The Metadata request, read in place: a client may name thousands of topics in two bytes and a
-//! few letters each, and as structs these would take many times the size of its frame.
+//! Reads the Metadata request in place. A client may name thousands of topics, each in two bytes
+//! plus a short name, and as structs they would take many times the size of the frame.
 //!
-//! The guard walks the body first, so what follows cannot fail on lengths; nothing is allocated,
-//! and the topics are read anew each time they are asked for.
+//! The guard validates the body first, so the later reads cannot fail on lengths. Nothing is
+//! allocated: the topics are parsed again on each iteration.
 
 use crate::error::DecodeError;
 use crate::guard::{Budget, check_request};
@@ -22,9 +22,9 @@ const NO_CLUSTER_OPERATIONS_FROM: i16 = 11;
 pub struct MetadataView<'a> {
     body: &'a [u8],
     version: i16,
-    /// How many topics, and where they begin; `None` for a null array.
+    /// The number of topics and their offset in the body, or `None` for a null array.
     topics: Option<(usize, usize)>,
-    /// True where the version cannot say.
+    /// True in versions that lack the field.
     pub allow_auto_topic_creation: bool,
     pub include_cluster_authorized_operations: bool,
     pub include_topic_authorized_operations: bool,
@@ -40,7 +40,8 @@ pub struct AskedTopic<'a> {
 
 impl<'a> MetadataView<'a> {
     pub fn parse(body: &'a [u8], version: i16) -> Result<MetadataView<'a>, DecodeError> {
-        // Nothing will be allocated, so elements need no memory budget; their number is bounded.
+        // Nothing is allocated, so the elements need no memory budget. Their number is still
+        // limited.
         let budget = Budget {
             memory_per_byte: u64::MAX,
             ..Budget::default()
@@ -67,7 +68,7 @@ impl<'a> MetadataView<'a> {
         })
     }
 
-    /// How many topics are named, each counted as often as it is; `None` when null is asked for.
+    /// Returns the number of topics, including duplicates, or `None` if the array is null.
     pub fn topic_count(&self) -> Option<usize> {
         self.topics.map(|(count, _)| count)
     }

@@ -1,30 +1,31 @@
-//! What Ottla adds to the protocol for mirrors, topics that hold the batches of another log. Why
-//! and how: `docs/adr/0025-a-mirror-has-leader-epochs-of-its-own.md`.
+//! Ottla's protocol extensions for mirrors: topics that hold copies of another log's batches. See
+//! `docs/adr/0025-a-mirror-has-leader-epochs-of-its-own.md` for the design.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::types::{LeaderEpoch, Offset};
 use crate::wire::Reader;
 
-/// The key that makes a topic a mirror, and says who fills it.
+/// The topic key that makes a topic a mirror. Its value names the link or restore that writes the
+/// topic.
 pub const MIRROR_OF: &str = "ottla.mirror.of";
 /// The acks of a Produce request with [`Order`]s. A broker that skips their tag refuses this value
 /// and stores nothing.
 pub const MIRROR_ACKS: i16 = -2;
 
-/// Leader epochs come in blocks of so many; every second block is for mirrors.
+/// Leader epochs are divided into blocks of this size. Every second block is reserved for mirrors.
 const BLOCK_EPOCHS: i32 = 1 << 22;
 
 impl LeaderEpoch {
-    /// Of a partition that is created as a mirror.
+    /// The first leader epoch of a partition that is created as a mirror.
     pub const FIRST_OF_MIRROR: LeaderEpoch = LeaderEpoch(BLOCK_EPOCHS);
 
-    /// Whether this leadership appends the batches of another log.
+    /// Returns true if the leader of this epoch appends the batches of another log.
     pub fn is_of_mirror(self) -> bool {
         self.0 > 0 && self.0 & BLOCK_EPOCHS != 0
     }
 
-    /// The epoch of the next leadership of the same kind.
+    /// Returns the next leader epoch of the same kind (mirror or ordinary).
     #[must_use]
     pub fn successor(self) -> LeaderEpoch {
         let next = LeaderEpoch(self.0.saturating_add(1));
@@ -34,34 +35,36 @@ impl LeaderEpoch {
         }
     }
 
-    /// The epoch with which a partition becomes a mirror, or ceases to be one.
+    /// Returns the next epoch of the other kind, with which a partition becomes a mirror or stops
+    /// being one.
     pub fn of_other_kind(self) -> Option<LeaderEpoch> {
         let last = self.0.max(0) | (BLOCK_EPOCHS - 1);
         last.checked_add(1).map(LeaderEpoch)
     }
 }
 
-/// What the leader of a partition is to do. Its answer has the log's end as base offset, and leaves
-/// when that is committed.
+/// A mirror operation for a partition's leader. The response has the log end offset as its base
+/// offset, and is sent once that offset is committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
     TellEnd,
-    /// The same, once the partition takes producers.
+    /// Like `GetEnd`, but only once the partition accepts producers.
     TellEndIfReleased,
     Append(Placement),
 }
 
-/// Where the batches that come with it belong.
+/// The position in the log of the accompanying batches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
-    /// The log must end here before, and ends at `end` afterwards.
+    /// The log must end at this offset before the append. It ends at `end` afterwards.
     pub from: Offset,
     pub end: Offset,
-    /// The log start rises towards this, as far as the log is committed.
+    /// The log start offset advances towards this offset, but not beyond the committed part of the
+    /// log.
     pub log_start_offset: Offset,
-    /// Of the source: its compaction has not come further.
+    /// The source's high watermark. The source has not been compacted beyond it.
     pub high_watermark: Offset,
-    /// There were records, and nobody has them.
+    /// This offset range had records, but they are lost.
     pub is_lost: bool,
     pub heritage: Option<Bytes>,
 }

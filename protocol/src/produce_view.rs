@@ -1,7 +1,8 @@
-//! The Produce request, walked by hand: where each partition's records lie, and nothing copied.
+//! A hand-written, zero-copy parser for the Produce request, which finds the position of each
+//! partition's records.
 //!
-//! A view holds positions into the request body, flat in two reusable vectors. Record bytes are not
-//! looked at. What a view allocates stays within [`Budget::allowed_bytes`].
+//! A view stores positions in the request body in two flat, reusable vectors. It does not inspect
+//! the record bytes. Its allocations stay within [`Budget::allowed_bytes`].
 
 use std::ops::Range;
 
@@ -15,9 +16,9 @@ use crate::wire::Reader;
 pub const PRODUCE_KEY: i16 = 0;
 const FLEXIBLE_FROM: i16 = 9;
 const TOPIC_ID_FROM: i16 = 13;
-/// Index and record length.
+/// The minimum encoded size of a partition: its index and the length of its records.
 const PARTITION_MIN_BYTES: usize = 5;
-/// An empty name and no partitions.
+/// The minimum encoded size of a topic: an empty name and no partitions.
 const TOPIC_MIN_BYTES: usize = 2;
 
 /// A parsed Produce request, versions 3 to 13.
@@ -27,14 +28,14 @@ pub struct ProduceView {
     pub timeout_ms: i32,
     /// See [`EXPECTED_END_TAG`].
     pub expected_end: Option<Offset>,
-    /// Where the value of [`ORDERS_TAG`] lies in the body.
+    /// The position of the value of [`ORDERS_TAG`] in the body.
     pub orders: Option<Range<usize>>,
     transactional_id: Option<Range<usize>>,
     topics: Vec<ProduceTopic>,
     partitions: Vec<ProducePartition>,
 }
 
-/// One topic of the request, named up to version 12 and by id from version 13.
+/// One topic of the request, identified by name up to version 12 and by id from version 13.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProduceTopic {
     name_at: u32,
@@ -54,12 +55,13 @@ pub struct ProducePartition {
 }
 
 impl ProduceTopic {
-    /// Where the name lies in the body; empty when the topic is given by id.
+    /// Returns the position of the name in the body. The range is empty if the topic is given by
+    /// id.
     pub fn name_range(&self) -> Range<usize> {
         self.name_at as usize..(self.name_at + self.name_len) as usize
     }
 
-    /// The name, given the body the view was parsed from.
+    /// Returns the name. `body` must be the body that the view was parsed from.
     pub fn name<'b>(&self, body: &'b [u8]) -> &'b str {
         text(body, self.name_range())
     }
@@ -70,7 +72,8 @@ impl ProduceTopic {
 }
 
 impl ProducePartition {
-    /// Where the records lie in the body; `None` is null. Ranges ascend through the request.
+    /// Returns the position of the records in the body, or `None` for null. The ranges of a request
+    /// are in ascending order.
     pub fn records(&self) -> Option<Range<usize>> {
         let start = self.records_at as usize;
         (self.records_len != u32::MAX).then(|| start..start + self.records_len as usize)
@@ -84,7 +87,7 @@ impl ProduceView {
         Ok(view)
     }
 
-    /// Like [`ProduceView::parse`], into the vectors of an earlier request.
+    /// Like [`ProduceView::parse`], but reuses the vectors of an earlier request.
     pub fn parse_into(&mut self, body: &[u8], version: i16) -> Result<(), DecodeError> {
         self.topics.clear();
         self.partitions.clear();
@@ -138,7 +141,7 @@ impl ProduceView {
             name_at = reader.position() as u32 - name_len;
         }
         let count = reader.array_len(flexible, PARTITION_MIN_BYTES)?;
-        // A vector that grows by doubling may have twice the room it needs.
+        // A vector that grows by doubling may allocate twice the capacity that it needs.
         memory.add(count, 2 * size_of::<ProducePartition>())?;
         let first_partition = self.partitions.len() as u32;
         self.partitions.reserve(count);
@@ -188,25 +191,26 @@ impl ProduceView {
         &self.partitions
     }
 
-    /// Whether the producer names itself as a transactional one.
+    /// Returns true if the request has a transactional id.
     pub fn is_transactional(&self) -> bool {
         self.transactional_id.is_some()
     }
 
-    /// The transactional id, given the body the view was parsed from.
+    /// Returns the transactional id. `body` must be the body that the view was parsed from.
     pub fn transactional_id<'b>(&self, body: &'b [u8]) -> Option<&'b str> {
         self.transactional_id.clone().map(|range| text(body, range))
     }
 }
 
-/// Text that was validated when the range was made; empty if `body` is not that body.
+/// Returns the string at `range`, which was validated during parsing. Returns an empty string if
+/// the range is not valid text in `body`.
 pub(crate) fn text(body: &[u8], range: Range<usize>) -> &str {
     body.get(range)
         .and_then(|bytes| std::str::from_utf8(bytes).ok())
         .unwrap_or_default()
 }
 
-/// Adds up what a hand-written parser is about to allocate.
+/// Checks the allocations of a hand-written parser against the budget before they are made.
 pub(crate) struct Memory {
     allowed: u64,
     needed: u64,

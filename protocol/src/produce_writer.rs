@@ -1,7 +1,7 @@
-//! Writes a Produce response, versions 3 to 13, straight into the frame.
+//! Writes a Produce response, versions 3 to 13, directly into the frame.
 //!
-//! The caller announces the number of topics and of each topic's partitions, then writes them in
-//! the order of the request.
+//! The caller must give the number of topics, and of each topic's partitions, in advance, and then
+//! write them in request order.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -20,7 +20,7 @@ const RECORD_ERRORS_FROM: i16 = 8;
 const CURRENT_LEADER_FROM: i16 = 10;
 const TOPIC_ID_FROM: i16 = 13;
 
-/// What happened to one partition's batch.
+/// The response for one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct ProducePartitionResponse<'a> {
     pub index: i32,
@@ -31,7 +31,7 @@ pub struct ProducePartitionResponse<'a> {
     pub log_append_time_ms: i64,
     /// -1 if unknown; from version 5.
     pub log_start_offset: Offset,
-    /// The records at fault, by their index in the batch; from version 8.
+    /// The invalid records, by their index in the batch; from version 8.
     pub record_errors: &'a [(i32, Option<&'a str>)],
     /// From version 8.
     pub error_message: Option<&'a str>,
@@ -40,7 +40,7 @@ pub struct ProducePartitionResponse<'a> {
 }
 
 impl ProducePartitionResponse<'_> {
-    /// The answer for a batch that was not appended.
+    /// Returns an error response for a batch that was not appended.
     pub fn failed(index: i32, error: ErrorCode) -> Self {
         ProducePartitionResponse {
             index,
@@ -91,7 +91,7 @@ impl ProduceWriter {
         put_array_len(&mut self.buf, self.flexible, partition_count);
     }
 
-    /// One partition of the topic started last.
+    /// Writes one partition of the current topic.
     pub fn partition(&mut self, partition: &ProducePartitionResponse<'_>) {
         let (buf, version) = (&mut self.buf, self.version);
         buf.put_i32(partition.index);
@@ -125,7 +125,8 @@ impl ProduceWriter {
         }
     }
 
-    /// The whole frame. `endpoints` are those of the leaders named, from version 10.
+    /// Returns the whole frame. `endpoints` are the addresses of the leaders that the response
+    /// names; from version 10.
     pub fn finish(mut self, throttle_time_ms: i32, endpoints: &[NodeEndpoint<'_>]) -> Bytes {
         self.end_topic();
         self.buf.put_i32(throttle_time_ms);

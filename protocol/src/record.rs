@@ -1,11 +1,11 @@
-//! The records inside a batch, read one by one and with bounded memory.
+//! Reads the records of a batch one by one, with bounded memory.
 //!
-//! [`Records::next_ref`] lends each record from the batch itself, or, when the batch is compressed,
-//! from one reused buffer; the [`Iterator`] yields owned copies. There are never more records than
-//! the batch header says, never more plain bytes than [`RecordLimits`] allow, and a batch that ends
-//! early, goes on after its last record or contains a malformed one ends in an error, once.
-//! Duplicate header keys are legal and kept in order. Keys and header keys are bytes: whether a
-//! header key is UTF-8 is the business of whoever shows it.
+//! [`Records::next_ref`] borrows each record from the batch itself, or from one reused buffer if
+//! the batch is compressed. The [`Iterator`] yields owned copies. The reader never yields more
+//! records than the batch header declares, or decompresses more bytes than [`RecordLimits`] allow.
+//! A batch that is truncated, has trailing bytes or contains a malformed record ends with a single
+//! error. Duplicate header keys are legal and keep their order. Keys and header keys are bytes:
+//! code that displays a header key must check that it is UTF-8.
 
 use std::ops::Range;
 
@@ -27,12 +27,12 @@ pub use rewrite::{RecordHead, RewriteError, inspect, rewrite};
 
 use codec::Decompressor;
 
-/// How far a batch may grow when it is opened: the larger of the two.
+/// Limits the decompressed size of a batch. The larger of the two limits applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordLimits {
-    /// Always allowed.
+    /// The decompressed size that is always allowed.
     pub plain_bytes: u64,
-    /// Allowed per compressed byte.
+    /// The decompressed bytes allowed per compressed byte.
     pub ratio: u64,
 }
 
@@ -46,7 +46,7 @@ impl Default for RecordLimits {
 }
 
 impl RecordLimits {
-    /// How far so many bytes of compressed records may grow.
+    /// Returns the decompressed size limit for `len` bytes of compressed records.
     pub fn for_compressed(self, len: usize) -> u64 {
         self.plain_bytes.max(self.ratio.saturating_mul(len as u64))
     }
@@ -83,7 +83,7 @@ pub struct Record {
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// A record lent by [`Records::next_ref`].
+/// A record borrowed from [`Records::next_ref`].
 #[derive(Clone, Debug)]
 pub struct RecordRef<'r> {
     pub offset: Offset,
@@ -113,7 +113,8 @@ impl<'r> RecordRef<'r> {
         self.body
     }
 
-    /// Key, value and headers as they are encoded, which is the same in every batch.
+    /// Returns the encoded key, value and headers, which do not depend on the batch that holds the
+    /// record.
     pub(crate) fn fields(&self) -> &'r [u8] {
         &self.body[self.fields_at..]
     }
@@ -132,7 +133,7 @@ impl<'r> RecordRef<'r> {
             .map(move |(key, value)| (&body[key], value.map(|range| &body[range])))
     }
 
-    // They were walked once when the record was parsed, so nothing can fail here.
+    // The headers were validated when the record was parsed, so this cannot fail.
     #[inline]
     fn header_ranges(
         &self,
@@ -186,7 +187,7 @@ impl<'a> Records<'a> {
         let records = view.records();
         let source = match codec {
             Compression::None => Source::Plain(Reader::new(records)),
-            // A batch emptied by compaction has no stream at all.
+            // A batch that compaction has emptied has no compressed stream.
             _ if records.is_empty() => Source::Plain(Reader::new(records)),
             _ => Source::Stream(
                 Decompressor::new(codec, records, limits)
@@ -216,7 +217,7 @@ impl<'a> Records<'a> {
             return self.check_end().err().map(Err);
         }
         self.left -= 1;
-        // Set on every way out but the last: an error is reported once.
+        // The flag stays set on every error path, so that an error is reported only once.
         self.ended = true;
         if self.codec != Compression::None
             && let Err(error) = self.read_body()
@@ -235,8 +236,8 @@ impl<'a> Records<'a> {
         Some(parsed)
     }
 
-    /// Passes over records before `offset` without looking at their fields. It may stop early: at
-    /// a malformed record, and at once in a compressed batch.
+    /// Skips the records before `offset` without parsing their fields. It may stop early: at a
+    /// malformed record, or immediately in a compressed batch.
     #[inline]
     pub fn skip_towards(&mut self, offset: Offset) {
         let Source::Plain(reader) = &mut self.source else {
@@ -254,7 +255,7 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Brings the next record of a stream into the buffer.
+    /// Reads the next record of a compressed stream into the buffer.
     fn read_body(&mut self) -> Result<(), RecordError> {
         let Source::Stream(stream) = &mut self.source else {
             return Ok(());
@@ -317,7 +318,7 @@ fn plain_body<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], DecodeError> {
     reader.take(len)
 }
 
-/// Of timestamp and offset, with which a record begins.
+/// Reads the timestamp delta and offset delta at the start of a record.
 #[inline(always)]
 fn deltas(reader: &mut Reader<'_>) -> Result<(i64, i32), DecodeError> {
     let _attributes = reader.u8()?;

@@ -1,11 +1,11 @@
-//! How a record names its schema, as Confluent's serializers write it: before the key or value, or
-//! in a header.
+//! The schema id of a record, as Confluent's serializers write it: as a prefix of the key or value,
+//! or in a header.
 
 use std::fmt;
 
 use uuid::Uuid;
 
-/// Where the registry keeps what the ids mean.
+/// The topic in which the schema registry stores its schemas.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 const NUMBER_MAGIC: u8 = 0;
@@ -18,7 +18,7 @@ pub enum SchemaId {
 }
 
 impl SchemaId {
-    /// The id that `bytes` begin with, and what follows it.
+    /// Splits `bytes` into the leading schema id and the rest.
     pub fn split(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
         match bytes.split_first()? {
             (&NUMBER_MAGIC, rest) => {
@@ -48,7 +48,7 @@ impl fmt::Display for SchemaId {
     }
 }
 
-/// Of a record; each has its own schema.
+/// The key or the value of a record. Each has its own schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     Key,
@@ -63,7 +63,8 @@ impl Part {
         }
     }
 
-    /// Readers look for the id in the last header of this name, and only without one in the bytes.
+    /// Returns the name of the schema id header. Readers use the last header with this name, and
+    /// the prefix of the bytes only if there is no such header.
     pub fn header(self) -> &'static str {
         match self {
             Part::Key => "__key_schema_id",

@@ -1,8 +1,9 @@
-//! Which topic names are legal, and which two names may not live side by side.
+//! Validates topic names, and detects names that collide.
 //!
-//! The rules are Kafka's: at most 249 characters of `[a-zA-Z0-9._-]`, neither `.` nor `..`. Names
-//! that differ only in `.` and `_` collide, because Kafka's metric names replace one by the other.
-//! A valid name is safe as part of a file name: no separator, no control character, no Unicode.
+//! The rules are Kafka's: at most 249 characters of `[a-zA-Z0-9._-]`, and neither `.` nor `..`.
+//! Names that differ only in `.` and `_` collide, because Kafka's metric names replace one with the
+//! other. A valid name is safe as part of a file name: it has no separators, control characters or
+//! non-ASCII characters.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -25,7 +26,7 @@ pub enum TopicNameError {
     Character { found: char },
 }
 
-/// Checks a name that is to become a topic.
+/// Validates the name of a new topic.
 pub fn validate(name: &str) -> Result<(), TopicNameError> {
     if name.is_empty() {
         return Err(TopicNameError::Empty);
@@ -45,7 +46,7 @@ pub fn validate(name: &str) -> Result<(), TopicNameError> {
     }
 }
 
-/// True if the two names are equal once `.` and `_` are taken for the same character.
+/// Returns true if the two names are equal when `.` and `_` are treated as the same character.
 pub fn collides(a: &str, b: &str) -> bool {
     let same = |c: u8| if c == b'.' { b'_' } else { c };
     a.len() == b.len() && a.bytes().map(same).eq(b.bytes().map(same))

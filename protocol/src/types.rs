@@ -1,9 +1,9 @@
-//! The small types every room uses for Kafka's numbers and ids.
+//! The newtypes that all crates use for Kafka's numbers and ids.
 //!
-//! Newtypes exist where two numbers could be swapped by mistake (an offset and a producer id are
-//! both `i64`); producer epochs and sequences stay plain integers. All are `Copy`, ordered and
-//! hashable, and print as Kafka prints them. Arithmetic on offsets is checked: an offset near
-//! `i64::MAX` can come from a damaged file or a hostile client, and must not wrap silently.
+//! A newtype exists where two numbers could be swapped by mistake (an offset and a producer id are
+//! both `i64`). Producer epochs and sequence numbers stay plain integers. All types are `Copy`,
+//! ordered and hashable, and print as in Kafka. Arithmetic on offsets is checked: an offset near
+//! `i64::MAX` can come from a damaged file or a malicious client, and must not wrap silently.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -22,13 +22,13 @@ impl Offset {
     /// The first offset of every log.
     pub const ZERO: Offset = Offset(0);
 
-    /// The offset `delta` further, or `None` on overflow: for offsets that came from outside.
+    /// Adds `delta`, or returns `None` on overflow. Use it for untrusted offsets.
     #[inline]
     pub fn checked_add(self, delta: i64) -> Option<Offset> {
         self.0.checked_add(delta).map(Offset)
     }
 
-    /// The offset after this one, staying at the largest.
+    /// Returns the next offset, saturating at `i64::MAX`.
     pub fn next(self) -> Offset {
         Offset(self.0.saturating_add(1))
     }
@@ -37,7 +37,7 @@ impl Offset {
 impl Add<i64> for Offset {
     type Output = Offset;
 
-    /// Panics on overflow: use [`Offset::checked_add`] for numbers from outside.
+    /// Panics on overflow. Use [`Offset::checked_add`] for untrusted numbers.
     fn add(self, delta: i64) -> Offset {
         Offset(
             self.0
@@ -58,7 +58,8 @@ impl Sub for Offset {
     }
 }
 
-/// Which leadership of a partition wrote a batch; grows by one with each leader.
+/// A partition's leader epoch, which increases with each new leader. Every batch records the epoch
+/// in which it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LeaderEpoch(pub i32);
 
@@ -72,7 +73,7 @@ impl LeaderEpoch {
 pub struct ProducerId(pub i64);
 
 impl ProducerId {
-    /// A batch of a producer that is not idempotent.
+    /// The producer id in batches from a non-idempotent producer.
     pub const NONE: ProducerId = ProducerId(-1);
 
     /// True if the batch belongs to an idempotent producer.
@@ -106,7 +107,7 @@ display_number!(Offset, LeaderEpoch, ProducerId, BrokerId);
 pub struct TopicId(pub Uuid);
 
 impl TopicId {
-    /// "No id": in requests that name the topic.
+    /// The null id, used in requests that identify the topic by name.
     pub const ZERO: TopicId = TopicId(Uuid::nil());
 
     /// True for [`TopicId::ZERO`].
@@ -114,8 +115,8 @@ impl TopicId {
         self.0.is_nil()
     }
 
-    /// When the topic was created: our ids are UUIDs of version 7. Those of Kafka and of earlier
-    /// releases are of version 4, and do not tell.
+    /// Returns the topic's creation time, which Ottla's version 7 UUIDs contain. The ids of Kafka
+    /// and of earlier releases are version 4 UUIDs, which have no time.
     pub fn created_ms(self) -> Option<i64> {
         (self.0.get_version_num() == 7).then(|| (self.0.as_u128() >> 80) as i64)
     }
@@ -132,7 +133,7 @@ impl TopicId {
             if index < 21 {
                 bits = (bits << 6) | digit;
             } else if digit & 0x0f == 0 {
-                // The last character carries two bits; the padding below them must be empty.
+                // The last character carries two bits. Its four padding bits must be zero.
                 bits = (bits << 2) | (digit >> 4);
             } else {
                 return None;

@@ -1,9 +1,9 @@
-//! Reading and writing Kafka's primitive types by hand.
+//! Hand-written readers and writers for Kafka's primitive types.
 //!
-//! [`Reader`] is the only place of this crate's own parsers that touches an index: every read is
-//! checked against the end, every length against what is left, and nothing is allocated. The
-//! `put_*` functions are the inverse. A varint may be padded with empty groups up to its longest
-//! legal form (Kafka accepts that); a longer one, or one whose last group does not fit, is refused.
+//! All of this crate's own parsers index into bytes only through [`Reader`]. It checks every read
+//! and every length against the remaining bytes, and never allocates. The `put_*` functions are the
+//! inverse. As in Kafka, a varint may be padded with zero groups up to its maximum length. A longer
+//! varint, or one whose last group overflows, is rejected.
 
 use bytes::{BufMut, BytesMut};
 
@@ -163,7 +163,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The count of an array that may not be null, bounded by what the bytes left can hold.
+    /// Reads the count of a non-nullable array, and checks that the remaining bytes can hold that
+    /// many elements.
     pub fn array_len(
         &mut self,
         flexible: bool,
@@ -193,7 +194,8 @@ impl<'a> Reader<'a> {
             .ok_or(DecodeError::NullNotAllowed)
     }
 
-    /// Walks a tagged field section; `known` sees each tag with a reader over its bytes alone.
+    /// Reads a tagged field section. Calls `known` for each tag with a reader over only that
+    /// field's bytes.
     pub fn tagged_fields(
         &mut self,
         mut known: impl FnMut(u32, &mut Reader<'a>) -> Result<(), DecodeError>,
@@ -201,7 +203,7 @@ impl<'a> Reader<'a> {
         self.tagged_fields_at(|tag, _, value| known(tag, value))
     }
 
-    /// Like [`Reader::tagged_fields`], and tells where in the body each value starts.
+    /// Like [`Reader::tagged_fields`], but also passes each value's position in the body.
     pub fn tagged_fields_at(
         &mut self,
         mut known: impl FnMut(u32, usize, &mut Reader<'a>) -> Result<(), DecodeError>,
@@ -219,7 +221,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// A known tag's value must fill its size.
+    /// Checks that a known tag's value has used all of its declared size.
     pub fn end_of_tag(&self, tag: u32) -> Result<(), DecodeError> {
         if self.remaining() == 0 {
             Ok(())
@@ -233,7 +235,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// More tagged fields than any message has are an attack.
+/// The maximum number of tagged fields in one section. No legitimate message has this many.
 pub const MAX_TAGGED_FIELDS: u32 = 10_000;
 
 fn plain_len(len: i64) -> Result<Option<usize>, DecodeError> {
@@ -299,8 +301,8 @@ pub fn put_null_array(buf: &mut BytesMut, flexible: bool) {
     }
 }
 
-/// A string; in an old version one longer than `i16::MAX` is cut at a character boundary, for
-/// only messages for people can be that long.
+/// Writes a string. In a non-flexible version, a string longer than `i16::MAX` bytes is truncated
+/// at a character boundary; only human-readable messages can be that long.
 pub fn put_string(buf: &mut BytesMut, flexible: bool, value: &str) {
     if flexible {
         put_unsigned_varint(buf, value.len() as u32 + 1);
@@ -320,7 +322,7 @@ pub fn put_nullable_string(buf: &mut BytesMut, flexible: bool, value: Option<&st
     }
 }
 
-/// An empty tagged field section, in versions that have one.
+/// Writes an empty tagged field section if the version is flexible.
 pub fn put_no_tags(buf: &mut BytesMut, flexible: bool) {
     if flexible {
         buf.put_u8(0);

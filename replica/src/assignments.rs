@@ -1,10 +1,10 @@
-//! Brings the partitions of this broker in line with the metadata: what was assigned is opened,
-//! what was deleted is closed and taken out of the way, changed configurations and leader epochs
-//! reach the logs. Called by whoever drives the controller, one change after another.
+//! Applies a metadata delta to this broker's partitions: opens newly assigned replicas, closes and
+//! removes deleted ones, and passes changed configurations and leader epochs to the logs. The
+//! controller driver calls it for one delta at a time.
 //!
-//! Deleted logs are renamed at once and removed later, on an I/O thread: a topic may be created
-//! again under the same name the moment after. What touches a disk is an errand of its directory,
-//! so that one that hangs does not hold the metadata.
+//! Deleted logs are renamed immediately and removed later on an I/O thread, because a topic may be
+//! recreated under the same name right away. All disk access runs on the log directory's disk task
+//! queue, so a stalled disk does not block metadata updates.
 
 mod create;
 
@@ -35,7 +35,7 @@ use crate::partition::map::HostedTopic;
 use crate::partition::{Assignment, Configured, Partition, flush_policy};
 use crate::trust::Trust;
 
-/// Carries out what changed between the published image and `image`, then publishes it.
+/// Applies the changes between the published image and `image`, then publishes `image`.
 pub fn apply(
     replicas: &Arc<ReplicaManager>,
     listener: &Arc<dyn PartitionListener>,
@@ -85,14 +85,14 @@ pub fn apply(
     replicas.metadata.note_applied();
 }
 
-/// Whether consumer groups may have to assign anew.
+/// Whether the delta may require consumer groups to rebalance.
 fn concerns_groups(delta: &MetadataDelta) -> bool {
     !(delta.topics_deleted.is_empty()
         && delta.partitions_changed.is_empty()
         && delta.brokers_changed.is_empty())
 }
 
-/// A partition of the metadata as this broker sees it.
+/// Converts a partition's metadata into this broker's view of the assignment.
 pub fn assignment(replicas: &ReplicaManager, partition: &PartitionImage) -> Assignment {
     Assignment {
         me: replicas.node_id,
@@ -106,7 +106,8 @@ pub fn assignment(replicas: &ReplicaManager, partition: &PartitionImage) -> Assi
     }
 }
 
-/// Opens what is assigned to this broker and not open yet, and gives all of it the roles of now.
+/// Opens the topic's newly assigned replicas on this broker, and updates the leader or follower
+/// role of all of them.
 fn host_topic(
     replicas: &Arc<ReplicaManager>,
     listener: &dyn PartitionListener,
@@ -155,7 +156,7 @@ fn host_topic(
     listener.hosted(&hosted);
 }
 
-/// Other brokers have the partition now: its log goes.
+/// Stops a replica that was reassigned to other brokers and deletes its log.
 fn give_away(
     replicas: &Arc<ReplicaManager>,
     listener: &dyn PartitionListener,
@@ -166,7 +167,7 @@ fn give_away(
     tracing::info!(?partition, "the partition has moved to other brokers");
     take_role(replicas, partition, assigned, now);
     replicas.following.set(partition, None);
-    // Whoever lives on it hears that it is led elsewhere.
+    // Notify the partition listener that another broker leads the partition.
     let mut partitions = vec![None; count];
     partitions[partition.index as usize] = Some(Arc::clone(partition));
     listener.hosted(&HostedTopic {
@@ -180,7 +181,8 @@ fn give_away(
     place.errand(move || remove_logs(&replicas, &[partition]));
 }
 
-/// Later, while its disk hangs: what is older than what the partition knows then is passed over.
+/// Makes the replica leader or follower. If its disk is stalled, the change is queued; the
+/// partition ignores it if it has received a newer assignment by then.
 fn take_role(
     replicas: &ReplicaManager,
     partition: &Arc<Partition>,
@@ -198,7 +200,8 @@ fn take_role(
     follow(replicas, partition, &role);
 }
 
-/// Of a partition that was a mirror. The housekeeper repeats what a disk does not take now.
+/// Aborts the source's open transactions in a partition that was a mirror. If the write fails now,
+/// log maintenance retries it.
 fn finish_release(replicas: &ReplicaManager, partition: &Arc<Partition>, role: &Assignment) {
     if role.leader_epoch > LeaderEpoch::FIRST_OF_MIRROR {
         let times = (replicas.clock.now(), replicas.clock.wall_ms());
@@ -207,7 +210,7 @@ fn finish_release(replicas: &ReplicaManager, partition: &Arc<Partition>, role: &
     }
 }
 
-/// Whoever fetches learns whom to ask.
+/// Updates the leader from which the replica fetchers fetch this partition.
 fn follow(replicas: &ReplicaManager, partition: &Arc<Partition>, role: &Assignment) {
     let follows = role.leader != role.me && role.leader != BrokerId::NONE;
     if role.replicas.len() > 1 {
@@ -217,11 +220,12 @@ fn follow(replicas: &ReplicaManager, partition: &Arc<Partition>, role: &Assignme
     }
 }
 
-/// A log that begins at 0, whatever an earlier partition of the name left in the checkpoints.
+/// Creates a log that starts at offset 0, regardless of what an earlier partition of the same name
+/// left in the checkpoint files.
 ///
-/// Of several directories each shows at once which partitions it has: when one is missing, the
-/// next start must not take its partitions for new ones. A replicated log has its folder at
-/// once as well, so that a start can take a missing one for a lost one.
+/// With several log directories, the partition's folder is created immediately: if a directory is
+/// missing at the next startup, its partitions must not be mistaken for new ones. A replicated log
+/// also gets its folder immediately, so that a startup can treat a missing folder as data loss.
 pub fn new_log(
     replicas: &ReplicaManager,
     place: &LogDir,
@@ -242,7 +246,7 @@ pub fn new_log(
     Ok(log)
 }
 
-/// A partition with that log; offline when there is none.
+/// Builds a partition on the given log, or an offline partition if the log could not be opened.
 pub fn partition(
     replicas: &ReplicaManager,
     name: (Arc<str>, TopicId, i32),
@@ -274,7 +278,7 @@ pub fn partition(
     partition
 }
 
-/// Its name and id, if it was here.
+/// Removes the topic's local replicas. Returns its name and id if it was hosted here.
 fn delete_topic(
     replicas: &Arc<ReplicaManager>,
     listener: &dyn PartitionListener,
@@ -287,7 +291,8 @@ fn delete_topic(
         replicas.following.set(partition, None);
         partition.retire();
     }
-    // Asked once: one that is moved meanwhile belongs to one of them all the same.
+    // Read each partition's directory only once, so that a partition that moves meanwhile is still
+    // matched with one directory.
     let places: Vec<_> = partitions.iter().map(|one| one.log_dir()).collect();
     for dir in replicas.log_dirs.iter() {
         let here = partitions.iter().zip(&places);
@@ -301,7 +306,7 @@ fn delete_topic(
     Some((topic.name.to_string(), id))
 }
 
-/// The coordinators of groups write, each to its own disk.
+/// Has the group coordinators delete the committed offsets of these topics, each on its own disk.
 fn forget_offsets(
     replicas: &Arc<ReplicaManager>,
     listener: &Arc<dyn PartitionListener>,
@@ -326,7 +331,8 @@ fn remove_logs(replicas: &ReplicaManager, partitions: &[Arc<Partition>]) {
     }
 }
 
-/// In a failed directory it stays: the next start finds that it belongs to no topic.
+/// Renames the log's folder and queues its deletion. In a failed directory the log remains, and the
+/// next startup finds that it belongs to no topic.
 pub fn remove_log(replicas: &ReplicaManager, place: &LogDir, name: &TopicPartition) {
     let disk = &place.disk;
     let dir = layout::partition_dir(name);
@@ -340,18 +346,18 @@ pub fn remove_log(replicas: &ReplicaManager, place: &LogDir, name: &TopicPartiti
             disk: Arc::clone(disk),
             path,
         }),
-        Err(error) => tracing::error!(dir, %error, "a deleted log could not be moved away"),
+        Err(error) => tracing::error!(dir, %error, "could not rename the folder of a deleted log"),
     }
 }
 
-/// For good: no replay of the journal makes the folder again.
+/// Renames a folder durably, so that no journal replay recreates it.
 fn rename_folder(place: &LogDir, from: &str, to: &str) -> std::io::Result<()> {
     place.journal.release(from, ALL_SEGMENTS)?;
     place.disk.rename(from, to)?;
     place.disk.sync_dir("")
 }
 
-/// Keeps a directory that belongs to no partition we know, under a name that nobody opens.
+/// Renames a folder that belongs to no known partition to a stray name, which is never opened.
 pub fn set_aside(replicas: &ReplicaManager, place: &LogDir, dir: &str) {
     let unique = Uuid::from_u128(replicas.rng.lock().random());
     let path = layout::stray_dir(dir, unique);
@@ -362,7 +368,7 @@ pub fn set_aside(replicas: &ReplicaManager, place: &LogDir, dir: &str) {
             path,
             "renamed a stray log, which belongs to no replica of this broker"
         ),
-        Err(error) => tracing::error!(dir, %error, "a log of no topic could not be moved away"),
+        Err(error) => tracing::error!(dir, %error, "could not rename the folder of a stray log"),
     }
     replicas.strays.found(place, &path);
 }
@@ -382,7 +388,7 @@ fn configure_topic(
             replicas.flush.arrange(partition, due);
             continue;
         }
-        // When its disk goes on, with what is configured then.
+        // The disk is stalled. Apply the configuration that is current when it recovers.
         let (replicas, later) = (Arc::clone(replicas), Arc::clone(partition));
         partition.log_dir().errands.push(move || {
             let configured = self::configured(&replicas, &replicas.metadata.image(), &later.topic);
@@ -401,13 +407,13 @@ fn configured(replicas: &ReplicaManager, image: &MetadataImage, name: &Arc<str>)
     }
 }
 
-/// Whether coordinators keep their logs in this topic.
+/// Whether this topic stores coordinator state.
 pub(crate) fn keeps_coordinators(topic: &str) -> bool {
     [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&topic)
 }
 
-/// What a topic is configured to do, all layers considered. The logs of coordinators are always of
-/// class `commit`: a consumer that was told that its offset is committed counts on it.
+/// Returns a topic's effective configuration, with all layers applied. Coordinator logs always use
+/// the durability class `commit`, because a consumer relies on an acknowledged offset commit.
 pub fn topic_config(
     replicas: &ReplicaManager,
     image: &MetadataImage,
@@ -425,7 +431,8 @@ pub fn topic_config(
     config
 }
 
-/// A segment of a compacted topic is sealed before its records have waited too long.
+/// Returns the segment roll interval. For a compacted topic it is capped by the maximum compaction
+/// lag.
 fn max_segment_ms(topic: &TopicConfig) -> i64 {
     match topic.cleanup_policy.compact && topic.max_compaction_lag_ms > 0 {
         true => topic.segment_ms.min(topic.max_compaction_lag_ms),
@@ -433,7 +440,8 @@ fn max_segment_ms(topic: &TopicConfig) -> i64 {
     }
 }
 
-/// The codec that a topic's batches are brought into; `None`: they keep their producer's.
+/// Returns the codec that a topic's batches are recompressed with, or `None` to keep the
+/// producer's.
 fn recompression(topic: &TopicConfig) -> Option<Codec> {
     let (compression, level) = match topic.compression {
         Compression::Producer => return None,
@@ -446,7 +454,7 @@ fn recompression(topic: &TopicConfig) -> Option<Codec> {
     Some(Codec { compression, level })
 }
 
-/// The part of it that the log needs.
+/// Extracts the log's settings from the topic and broker configuration.
 pub fn log_config(replicas: &ReplicaManager, topic: &TopicConfig) -> LogConfig {
     let live = replicas.live_config();
     LogConfig {

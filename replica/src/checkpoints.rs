@@ -26,8 +26,8 @@ pub(crate) fn write(
     written
 }
 
-/// What an offline partition had in the files is lost, which costs a full check of its log and
-/// nothing else.
+/// Writes one directory's checkpoint files. The entries of offline partitions are dropped, which
+/// only costs a full validation of their logs.
 fn write_files(
     partitions: &PartitionMap,
     log_starts: &LogStarts,

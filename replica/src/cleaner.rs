@@ -41,7 +41,7 @@ pub(crate) use pace::Throttle;
 
 type Id = (TopicId, i32);
 
-/// Why an administrator's wish was refused.
+/// The reason why an administrator's compaction request was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CompactRefused {
     #[error("there is no such topic on this broker")]
@@ -64,16 +64,16 @@ pub struct Cleaner {
     partitions: Arc<PartitionMap>,
     live_config: Arc<LiveConfig>,
     asked: Mutex<BTreeSet<Id>>,
-    /// Rounds are under way there.
+    /// The partitions that are being compacted.
     at_work_on: Mutex<BTreeSet<Id>>,
-    /// Logs that no round gets through, and why.
+    /// The logs that cannot be compacted, with the error.
     uncleanable: Mutex<BTreeMap<Id, String>>,
     counters: Counters,
     /// One for the task of each log directory.
     notifiers: Vec<Arc<Notifier>>,
 }
 
-/// A log that is due.
+/// A log that is due for compaction.
 struct Candidate {
     partition: Arc<Partition>,
     ratio: f64,
@@ -96,8 +96,8 @@ impl Cleaner {
         }
     }
 
-    /// Compacts a topic as soon as possible, however clean it is, everything that is committed
-    /// now; answers how many partitions that concerns here.
+    /// Requests compaction of all currently committed records of a topic as soon as possible,
+    /// regardless of the dirty ratio. Returns the number of its partitions on this broker.
     pub fn compact_topic(&self, topic: &str) -> Result<usize, CompactRefused> {
         if !self.live_config.get().log_cleaner.enable {
             return Err(CompactRefused::Disabled);
@@ -116,7 +116,7 @@ impl Cleaner {
         Ok(partitions.len())
     }
 
-    /// Whether a round is under way there. A move that began before sees none begin.
+    /// Whether the partition is being compacted. Once a move has started, no new round begins.
     pub fn is_at_work_on(&self, partition: &Partition) -> bool {
         self.at_work_on.lock().contains(&id(partition))
     }
@@ -158,17 +158,18 @@ impl Cleaner {
             lasting if lasting.is_lasting() => {
                 tracing::error!(
                     ?partition, %error,
-                    "a log cannot be compacted; it is left alone until compaction is asked for"
+                    "a log cannot be compacted; it is marked as uncleanable until compaction is \
+                     requested"
                 );
                 let mut uncleanable = self.uncleanable.lock();
                 uncleanable.insert(id(partition), error.to_string());
             }
-            _ => tracing::warn!(?partition, %error, "a log was not compacted; it is tried again"),
+            _ => tracing::warn!(?partition, %error, "compaction of a log failed and will be retried"),
         }
         self.counters.sample.lock().failures += 1;
     }
 
-    /// The logs that are left alone, and why.
+    /// Returns the logs that are marked as uncleanable, with their errors.
     pub fn uncleanable(&self) -> BTreeMap<Id, String> {
         self.uncleanable.lock().clone()
     }
@@ -235,13 +236,14 @@ impl CleanerTask {
         for partition in self.take_asked() {
             self.cleaner.uncleanable.lock().remove(&id(&partition));
             if let Err(error) = self.seal(&partition) {
-                tracing::warn!(?partition, %error, "a log to be compacted could not be sealed");
+                tracing::warn!(?partition, %error, "could not roll the active segment of a log before compacting it");
             }
             self.compact_fully(&partition, executor);
         }
     }
 
-    /// What was asked for here; what is gone is forgotten.
+    /// Takes the compaction requests for partitions in `scope`, and drops those for partitions that
+    /// are no longer hosted.
     fn take_asked(&self) -> Vec<Arc<Partition>> {
         let mut taken = Vec::new();
         self.cleaner.asked.lock().retain(|id| {
@@ -255,7 +257,7 @@ impl CleanerTask {
         taken
     }
 
-    /// Logs that are due, the dirtiest first.
+    /// Returns the logs that are due for compaction, dirtiest first.
     fn candidates(&self) -> Vec<Candidate> {
         let now_ms = self.clock.wall_ms();
         let (mut due, mut dirtiest) = (Vec::new(), 0.0f64);
@@ -281,9 +283,10 @@ impl CleanerTask {
         due
     }
 
-    /// `None`: not compacted, or nothing that could be done about it.
+    /// Returns the log's cleanable range, or `None` if the log is not compacted or cannot be
+    /// cleaned now.
     fn look(&self, partition: &Arc<Partition>, now_ms: i64) -> Option<Cleanable> {
-        // What is compacted while it is copied may come back to life in the copy.
+        // Records that are compacted away while the log is being moved could reappear in the copy.
         if self.cleaner.uncleanable.lock().contains_key(&id(partition)) || partition.is_moving() {
             return None;
         }
@@ -291,15 +294,17 @@ impl CleanerTask {
             Ok(cleanable) => cleanable,
             Err(PartitionError::NotHosted | PartitionError::Offline) => None,
             Err(error) => {
-                tracing::warn!(?partition, %error, "compaction could not look at a log");
+                tracing::warn!(?partition, %error, "could not determine the cleanable range of a log");
                 None
             }
         }
     }
 
-    /// Rounds until nothing is dirty: more than one when the table of keys is too small.
+    /// Runs compaction rounds until the log is clean. More than one is needed if the offset map is
+    /// too small.
     fn compact_fully(&self, partition: &Arc<Partition>, executor: &dyn Executor) {
-        // Before the look whether it is being moved: the mover looks the other way round.
+        // Register before checking whether the log is being moved. The mover does these two steps
+        // in the opposite order.
         self.cleaner.at_work_on.lock().insert(id(partition));
         self.compact_rounds(partition, executor);
         self.cleaner.at_work_on.lock().remove(&id(partition));
@@ -335,7 +340,7 @@ impl CleanerTask {
         let limits = CompactionLimits {
             map_memory_bytes: config.log_cleaner.dedupe_buffer_size / threads,
             map_load_factor: config.log_cleaner.io_buffer_load_factor,
-            // One for reading and one for writing.
+            // The size is split between a read buffer and a write buffer.
             io_buffer_bytes: config.log_cleaner.io_buffer_size / 2,
             delete_retention_ms: topic.delete_retention_ms,
             now_ms: self.clock.wall_ms(),
@@ -368,14 +373,14 @@ impl CleanerTask {
             let end = cleanable.first_uncleanable;
             self.hold.note_removal(partition, end);
         }
-        // It writes the new indexes.
+        // The checkpoint writes the new indexes.
         self.flush.push(Job::Checkpoint(Arc::clone(partition)));
         let took = self.clock.now().saturating_duration_since(began);
         self.cleaner.succeeded(partition, &stats, took);
         Ok(stats)
     }
 
-    /// Seals the active segment and checkpoints the log, so that a round may touch all of it.
+    /// Rolls the active segment and checkpoints the log, so that a round can compact all of it.
     fn seal(&self, partition: &Arc<Partition>) -> Result<(), PartitionError> {
         partition.seal_active_segment(self.clock.wall_ms())?;
         self.flush.run(Job::Checkpoint(Arc::clone(partition)));
@@ -383,7 +388,8 @@ impl CleanerTask {
     }
 }
 
-/// Goes by topic: ten thousand partitions that are not compacted are not even looked at.
+/// Returns the partitions of compacted topics in `scope`. Filters by topic, so thousands of
+/// partitions of other topics are skipped without being visited.
 fn compacted(logs: &ScopedLogs) -> Vec<Arc<Partition>> {
     let topics = logs.all_partitions.topics();
     let partitions = topics.iter().flat_map(|topic| {

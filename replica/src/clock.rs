@@ -1,18 +1,18 @@
-//! The clock seam. The core never asks the operating system for the time: it is handed an
-//! `Instant` or a `&dyn Clock`. This file holds the trait and the one implementation that reads
-//! the real clocks; the simulator has its own.
+//! The clock abstraction. Core code never reads the system time: it receives an `Instant` or a
+//! `&dyn Clock`. This module has the trait and the only implementation that reads the real clocks.
+//! The simulator has its own.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Monotonic and wall time. Both are cheap enough to be asked once per request.
+/// A source of monotonic and wall-clock time. Both are cheap enough to read once per request.
 pub trait Clock: Send + Sync {
     /// Monotonic time: deadlines, timeouts, latencies.
     fn now(&self) -> Instant;
     /// Milliseconds since the Unix epoch: record timestamps and nothing else.
     fn wall_ms(&self) -> i64;
 
-    /// Waits for the end of that millisecond, and answers the wall time then. A clock that is moved
-    /// by hand cannot wait.
+    /// Waits until the millisecond `time_ms` has passed and returns the new wall-clock time. A
+    /// manually advanced clock cannot wait and returns `time_ms`.
     fn wait_past(&self, time_ms: i64) -> i64 {
         time_ms
     }
@@ -22,7 +22,7 @@ pub trait Clock: Send + Sync {
 #[derive(Debug, Default, Clone, Copy)]
 pub struct RealClock;
 
-#[allow(clippy::disallowed_methods)] // the one door to the real clocks
+#[allow(clippy::disallowed_methods)] // the only place that reads the real clocks
 impl Clock for RealClock {
     fn now(&self) -> Instant {
         Instant::now()
@@ -43,7 +43,7 @@ impl Clock for RealClock {
     }
 }
 
-/// `now + ms`, for timeouts that come from a client: negative means "now", huge means "a day".
+/// Returns `now + ms` for a timeout supplied by a client, clamped to between zero and one day.
 pub fn deadline_after_ms(now: Instant, ms: i32) -> Instant {
     const DAY_MS: u64 = 24 * 60 * 60 * 1000;
     let ms = u64::try_from(ms).unwrap_or(0).min(DAY_MS);

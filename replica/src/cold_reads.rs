@@ -28,11 +28,12 @@ pub struct ColdReads {
 
 struct Queue {
     lines: Vec<Line>,
-    /// Threads that one line may keep.
+    /// The maximum number of threads that one directory's queue may occupy.
     share: usize,
-    /// The line that is looked at first.
+    /// The queue to poll first, for round-robin order.
     next: usize,
-    /// Calls that found nothing but lines which have their share: as many jobs lost their call.
+    /// The number of wake-ups that found work only in queues at their thread limit. As many jobs
+    /// still need a wake-up.
     owed: usize,
 }
 
@@ -60,7 +61,8 @@ impl Queue {
         None
     }
 
-    /// A read is over; true when its line has another one and nobody would come for that.
+    /// Marks a read as finished. Returns true if its queue has another job that needs a new
+    /// wake-up.
     fn end(&mut self, number: usize) -> bool {
         let line = &mut self.lines[number];
         line.running -= 1;
@@ -70,7 +72,7 @@ impl Queue {
     }
 }
 
-/// A read that is carried out, until it is dropped: also when it ended by a defect.
+/// A guard that counts a read as running until it is dropped, including by a panic.
 struct Running<'a>(&'a ColdReads, usize);
 
 impl Drop for Running<'_> {
@@ -96,7 +98,7 @@ impl ColdReads {
         }
     }
 
-    /// At most so many threads are kept by one line.
+    /// Sets the maximum number of threads that one directory's queue may occupy.
     pub fn bound(&self, share: usize) {
         self.queue.lock().share = share.max(1);
     }
@@ -108,7 +110,7 @@ impl ColdReads {
         Arc::clone(&self.notifier)
     }
 
-    /// Whether anybody carries out what is pushed.
+    /// Whether a runner is registered to execute queued reads.
     pub fn is_served(&self) -> bool {
         self.is_served.load(Ordering::Acquire)
     }
@@ -118,7 +120,7 @@ impl ColdReads {
         self.notifier.notify();
     }
 
-    /// Takes one read and carries it out; false when there was none that may begin.
+    /// Executes one queued read. Returns false if no read could start.
     pub fn run_one(&self) -> bool {
         let taken = self.queue.lock().take();
         let Some((line, job)) = taken else {

@@ -1,7 +1,7 @@
-//! The names of the topics that were deleted last, while this broker ran.
+//! The names of the topics most recently deleted while this broker was running.
 //!
-//! A producer that outlives its topic goes on with its sequence numbers in the next topic of that
-//! name. The new partitions must accept them: librdkafka does not recover from a refusal.
+//! A producer that outlives its topic continues its sequence numbers in the next topic of the same
+//! name. The new partitions must accept them, because librdkafka does not recover from a rejection.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

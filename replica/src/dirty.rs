@@ -1,24 +1,26 @@
-//! How much of what was written waits for the disk, per log directory.
+//! Backpressure on dirty bytes: tracks per log directory how much written data has not reached the
+//! disk.
 //!
-//! Classes `interval` and `memory` acknowledge from the page cache. Left alone, a producer that is
-//! faster than the disk fills it until the kernel stops everybody at once. So each directory has a
-//! budget: while it is spent, a batch is answered only when it is on the disk, and its connection
-//! begins no other request but those that came together with it. Producers then go at the disk's
-//! speed, each for itself. Class `commit` waits anyway.
+//! The durability classes `interval` and `memory` acknowledge from the page cache. Unchecked, a
+//! producer that is faster than the disk fills the cache until the kernel blocks all writers at
+//! once. Each directory therefore has a budget. While it is exhausted, a batch is acknowledged only
+//! once it is on disk, and its connection starts no further requests except those that arrived
+//! together with it. Each producer is thus slowed individually to the disk's speed. The class
+//! `commit` waits for the disk anyway.
 //!
-//! What is counted is what was appended and neither synced nor known to be written back. It slows
-//! producers and promises nothing: only a sync makes records durable.
+//! The budget counts bytes that were appended and are neither synced nor known to be written back.
+//! It only throttles producers and guarantees nothing: only a sync makes records durable.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The budget of one directory.
+/// The dirty-bytes budget of one log directory.
 #[derive(Debug)]
 pub struct DirtyBudget {
     limit_bytes: AtomicU64,
     used_bytes: AtomicU64,
     appended_bytes: AtomicU64,
-    /// What that was when this second began, and the one before it.
+    /// The value of `appended_bytes` at the start of this second and of the previous one.
     earlier_bytes: [AtomicU64; 2],
 }
 
@@ -42,7 +44,7 @@ impl DirtyBudget {
         self.used_bytes.load(Relaxed)
     }
 
-    /// Of all its partitions since the start, clean or not.
+    /// Returns the total bytes appended to the directory's partitions since startup, dirty or not.
     pub fn appended_bytes(&self) -> u64 {
         self.appended_bytes.load(Relaxed)
     }
@@ -52,7 +54,7 @@ impl DirtyBudget {
         last.store(this.swap(self.appended_bytes(), Relaxed), Relaxed);
     }
 
-    /// Nothing was appended for a second at least.
+    /// Whether nothing has been appended for at least a second.
     pub fn is_quiet(&self) -> bool {
         self.earlier_bytes[1].load(Relaxed) == self.appended_bytes()
     }
@@ -62,7 +64,7 @@ impl DirtyBudget {
     }
 }
 
-/// What one partition has used of it. Positions are bytes appended since the log was opened.
+/// One partition's use of the budget. Positions count the bytes appended since the log was opened.
 #[derive(Debug)]
 pub struct DirtyShare {
     budget: Arc<DirtyBudget>,
@@ -85,12 +87,12 @@ impl DirtyShare {
         self.budget.appended_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// Everything up to this position.
+    /// Returns the position after the last append.
     pub fn position(&self) -> u64 {
         self.appended
     }
 
-    /// The disk has everything up to `position`.
+    /// Releases the bytes up to `position`, which have reached the disk.
     pub fn clean_to(&mut self, position: u64) {
         let freed = position.min(self.appended).saturating_sub(self.clean);
         self.clean += freed;

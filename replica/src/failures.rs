@@ -1,10 +1,10 @@
-//! What happens when a log directory fails while the broker runs: its partitions go offline, and
-//! everything else serves on. When it was the last one, or had the metadata log, the broker ends,
-//! as Kafka does: a start checks what is on the disk, a running broker cannot.
+//! Handles the failure of a log directory at runtime: its partitions go offline, and all others
+//! keep serving. If it was the last directory or held the metadata log, the broker shuts down, as
+//! Kafka does, because only a startup can verify the state on disk.
 //!
-//! Whoever meets an error reports it to `crate::log_dirs`; the work is done on a flusher thread.
-//! A failed read may be one bad sector, so it only raises the suspicion: a file that can be
-//! written and synced clears the directory.
+//! Code that hits an I/O error reports it to `crate::log_dirs`, and the handling runs on a flusher
+//! thread. A failed read may be a single bad sector, so it only marks the directory as suspect. The
+//! directory is cleared if a probe file can be written and synced.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl DirFailures {
     }
 
     fn schedule(self: &Arc<Self>, dir: Arc<LogDir>, trouble: Trouble) {
-        // What must be done about a failed disk does not wait in its queue.
+        // The handling of a failed disk must not wait in that disk's own queue.
         let place = (trouble != Trouble::Failed).then(|| Arc::clone(&dir));
         let failures = Arc::downgrade(self);
         let work = Box::new(move || match (trouble, failures.upgrade()) {
@@ -45,11 +45,13 @@ impl DirFailures {
             (Trouble::Suspected, _) => dir.examine(),
             (Trouble::Hangs, _) => dir.await_answer(),
         });
-        // Nor does what ends the refusals behind all that is queued for the disk.
+        // Run it first: the probe that ends the rejection of requests must not wait behind the
+        // disk's backlog.
         self.flush.push_first(Job::Call { place, work });
     }
 
-    /// Takes the partitions of a failed directory offline and looks whether the broker can go on.
+    /// Takes the partitions of a failed directory offline, and shuts the broker down if it cannot
+    /// continue.
     pub(crate) fn went_offline(&self, dir: &Arc<LogDir>) {
         let partitions = self.partitions.all();
         let here = partitions.iter().filter(|partition| partition.is_in(dir));

@@ -1,10 +1,11 @@
-//! Follows one leader: one conversation of Fetch requests for all partitions that this broker
-//! follows there, in an incremental session, so that a request names only what has changed.
+//! The replica fetcher: replicates all partitions that this broker follows from one leader, using
+//! one incremental fetch session, so that a request lists only the partitions that changed.
 //!
-//! A machine without sockets and threads: whoever runs it sends what [`Fetcher::request`] makes,
-//! and gives it the answer. In class `commit` the next request waits until what came is on the
-//! disk: the leader counts what a follower asks for as kept. A partition that got an error is left
-//! out for a moment.
+//! It is a state machine without sockets or threads: the caller sends the request built by
+//! [`Fetcher::request`] and passes the response back. In the durability class `commit`, the next
+//! request waits until the fetched records are on disk, because the leader treats a follower's
+//! fetch offset as an acknowledgement. A partition that returns an error is left out during a short
+//! backoff.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,45 +36,45 @@ use crate::partition::{
     Divergence, FollowFrom, LeaderMarks, Partition, PartitionError, Truncation,
 };
 
-/// The version of Fetch that followers speak: topics by id, and the follower's registration.
+/// The Fetch version that followers use. It has topic ids and the follower's broker epoch.
 pub const FETCH_VERSION: i16 = 17;
-/// The version in which they ask where a log begins.
+/// The ListOffsets version with which followers ask for the leader's log start offset.
 pub const LIST_OFFSETS_VERSION: i16 = 7;
-/// In ListOffsets: the first offset of the log.
+/// The ListOffsets timestamp that requests the log start offset.
 const EARLIEST: i64 = -2;
-/// How long a partition is left alone after an error.
+/// How long a partition is left out of requests after an error.
 const BACKOFF: Duration = Duration::from_millis(100);
-/// A leader does not compact past a follower that has got further within this time.
+/// A leader does not compact past a follower that has made progress within this time.
 const COPY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 struct Followed {
     partition: Arc<Partition>,
-    /// What the session has of it.
+    /// The fetch position that the leader's session has for this partition.
     told: Option<FollowFrom>,
     paused_until: Option<Instant>,
-    /// It has begun anew, and the file of log starts does not say so yet.
+    /// The log was truncated fully, and its new log start offset is not checkpointed yet.
     is_start_unsaved: bool,
-    /// It has committed records that the leader lacks.
+    /// Set if this replica has committed records that the leader lacks.
     objection: Option<Objection>,
-    /// When the last request left that brought records, and in which leader epoch.
+    /// The leader epoch and send time of the last request that returned records.
     copied_at: Option<(LeaderEpoch, Instant)>,
 }
 
-/// See the module documentation.
+/// The replica fetcher for one leader; see the module documentation.
 pub struct Fetcher {
     leader: BrokerId,
     session_id: i32,
-    /// Of the next request; 0 begins a session.
+    /// The session epoch of the next request; 0 starts a new session.
     session_epoch: i32,
     followed: BTreeMap<Key, Followed>,
-    /// Those whose place may have changed since they were told.
+    /// The partitions whose fetch position may have changed since it was last sent.
     moved: BTreeSet<Key>,
-    /// Told to the session, and not followed there any more.
+    /// The partitions that are in the session but are no longer fetched from this leader.
     left: BTreeSet<Key>,
     version: u64,
-    /// What came last and must be on the disk first.
+    /// The log ends from the last response, which must be flushed before the next request.
     unkept: Vec<(Arc<Partition>, Offset)>,
-    /// When the last request left.
+    /// The time at which the last request was sent.
     asked_at: Option<Instant>,
 }
 
@@ -92,8 +93,8 @@ impl Fetcher {
         }
     }
 
-    /// The connection is a new one: so is the conversation. The leader is told to forget the old
-    /// one.
+    /// Starts a new fetch session after a reconnect. The next request makes the leader close the
+    /// old session.
     pub fn reconnected(&mut self) {
         self.session_epoch = 0;
         self.left.clear();
@@ -103,7 +104,8 @@ impl Fetcher {
         }
     }
 
-    /// What came last and is not on the disk yet; the next request waits for it.
+    /// Returns the appends from the last response that are not flushed yet. The next request must
+    /// wait for them.
     pub fn unkept(&mut self) -> &[(Arc<Partition>, Offset)] {
         let pending = |(partition, end): &(Arc<Partition>, Offset)| {
             matches!(partition.is_flushed(*end), Ok(false))
@@ -112,7 +114,8 @@ impl Fetcher {
         &self.unkept
     }
 
-    /// The next request; `None` while nothing is followed there.
+    /// Builds the next Fetch request, or returns `None` while there is nothing to fetch from this
+    /// leader.
     pub fn request(&mut self, replicas: &ReplicaManager, now: Instant) -> Option<FetchRequest> {
         self.look_again(replicas, now);
         self.save_log_starts(replicas, now);
@@ -123,7 +126,7 @@ impl Fetcher {
         let epoch = registration(replicas).unwrap_or(BrokerEpoch(-1));
         let topics = self.news(limit(config.replication.fetch_max_bytes), now);
         let forgotten = self.forgotten();
-        // An answer to nothing would come at once.
+        // The leader would answer an empty request immediately.
         if topics.is_empty() && self.session_epoch == 0 {
             return None;
         }
@@ -145,8 +148,9 @@ impl Fetcher {
         )
     }
 
-    /// Before a replica that has begun anew takes records: recovery cuts off a log that begins
-    /// above all that the checkpoint files know. Blocks on the disk.
+    /// Checkpoints the log start offsets of fully truncated replicas before they accept records,
+    /// because recovery truncates a log that starts above every checkpointed offset. Blocks on disk
+    /// I/O.
     fn save_log_starts(&mut self, replicas: &ReplicaManager, now: Instant) {
         let mut saved = BTreeMap::new();
         let is_due = |one: &&mut Followed| one.is_start_unsaved && one.paused_until.is_none();
@@ -160,7 +164,7 @@ impl Fetcher {
         }
     }
 
-    /// What the session does not know yet.
+    /// Returns the partitions whose fetch position the session does not have yet.
     fn news(&mut self, max_bytes: i32, now: Instant) -> Vec<FetchTopic> {
         let mut topics = BTreeMap::<TopicId, Vec<FetchPartition>>::new();
         for key in std::mem::take(&mut self.moved) {
@@ -199,7 +203,8 @@ impl Fetcher {
         topics.into_iter().map(topic).collect()
     }
 
-    /// The tag with the objections of the partitions that a request names, if there are any.
+    /// Returns the tagged field with the truncation objections of the partitions in a request, if
+    /// there are any.
     fn objections(&self, topics: &[FetchTopic]) -> BTreeMap<i32, Bytes> {
         let mut value = Vec::new();
         for topic in topics {
@@ -216,7 +221,7 @@ impl Fetcher {
         tag.into_iter().collect()
     }
 
-    /// What the session is to let go of.
+    /// Returns the partitions to remove from the session.
     fn forgotten(&mut self) -> Vec<ForgottenTopic> {
         let mut topics = BTreeMap::<TopicId, Vec<i32>>::new();
         for (topic, partition) in std::mem::take(&mut self.left) {
@@ -232,7 +237,7 @@ impl Fetcher {
         topics.into_iter().map(topic).collect()
     }
 
-    /// No longer than until a partition that was left out is to be asked for again.
+    /// Returns the request's maximum wait, capped at the end of the earliest partition backoff.
     fn max_wait_ms(&self, configured_ms: u64, now: Instant) -> i32 {
         let paused = self.followed.values().filter_map(|one| one.paused_until);
         let left = paused.map(|until| until.saturating_duration_since(now).as_millis());
@@ -240,7 +245,7 @@ impl Fetcher {
         i32::try_from(configured_ms.min(shortest)).unwrap_or(i32::MAX)
     }
 
-    /// Takes over what changed in the metadata, and those whose pause is over.
+    /// Picks up metadata changes, and resumes the partitions whose backoff has ended.
     fn look_again(&mut self, replicas: &ReplicaManager, now: Instant) {
         for (key, followed) in &mut self.followed {
             if followed.paused_until.is_some_and(|until| until <= now) {
@@ -276,8 +281,9 @@ impl Fetcher {
         }
     }
 
-    /// Appends what came. Returns the partitions of which the leader has nothing where this broker
-    /// asked: where its log begins has to be asked for, see [`Fetcher::ask_where_it_begins`].
+    /// Appends the fetched records. Returns the partitions whose fetch offset is out of range on
+    /// the leader. The caller must then request the leader's log start offset; see
+    /// [`Fetcher::ask_where_it_begins`].
     pub fn received(
         &mut self,
         replicas: &ReplicaManager,
@@ -286,13 +292,13 @@ impl Fetcher {
     ) -> Vec<Key> {
         let error = ErrorCode(response.error_code);
         if !error.is_ok() {
-            tracing::debug!(leader = %self.leader, ?error, "a fetch session begins anew");
+            tracing::debug!(leader = %self.leader, ?error, "fetch failed; starting a new fetch session");
             self.reconnected();
             return Vec::new();
         }
         self.session_id = response.session_id;
         self.session_epoch = match (response.session_id, self.session_epoch) {
-            // The leader has no room for a session: every request names everything.
+            // The leader has no capacity for a session, so every request lists all partitions.
             (0, _) => 0,
             (_, i32::MAX) => 1,
             (_, epoch) => epoch + 1,
@@ -316,7 +322,7 @@ impl Fetcher {
                     Ok(None) => {}
                     Err(Refused::Lost) => lost.push(key),
                     Err(refused) => {
-                        tracing::debug!(?partition, %refused, "a partition is not followed yet");
+                        tracing::debug!(?partition, %refused, "could not replicate a partition; backing off");
                         followed.paused_until =
                             Some(times.0 + backoff(replicas, &partition, &refused));
                     }
@@ -326,7 +332,7 @@ impl Fetcher {
         lost
     }
 
-    /// Asks the leader where its log of the partition begins.
+    /// Builds the ListOffsets request for the leader's log start offset of the partition.
     pub fn ask_where_it_begins(&self, key: &Key, me: BrokerId) -> Option<ListOffsetsRequest> {
         let followed = self.followed.get(key)?;
         let partition = ListOffsetsPartition::default()
@@ -344,7 +350,8 @@ impl Fetcher {
         )
     }
 
-    /// The leader has said where: nothing before it is needed.
+    /// Handles the ListOffsets response: truncates the log fully and restarts it at the leader's
+    /// log start offset.
     pub fn it_begins(&mut self, key: Key, response: ListOffsetsResponse) {
         let mut answers = response.topics.into_iter().flat_map(|one| one.partitions);
         let answer = answers.next().filter(|answer| answer.error_code == 0);
@@ -358,14 +365,15 @@ impl Fetcher {
             Ok(()) => {
                 tracing::info!(?partition, %offset, "truncated fully, to the leader's log start")
             }
-            Err(error) => tracing::warn!(?partition, %error, "a replica could not begin anew"),
+            Err(error) => tracing::warn!(?partition, %error, "could not truncate the log fully to the leader's log start offset"),
         }
         self.moved.insert(key);
     }
 }
 
-/// A replica whose disk is full stays silent until its leader has taken it out of the ISR. If it
-/// kept asking, producers would wait for it until `replica.lag.time.max.ms` is over.
+/// Returns the backoff after an error. A replica whose disk is full stops fetching until the leader
+/// has shrunk the ISR. If it kept fetching, producers would wait for it until
+/// `replica.lag.time.max.ms` expires.
 fn backoff(replicas: &ReplicaManager, partition: &Partition, refused: &Refused) -> Duration {
     let is_unwritten = matches!(refused, Refused::Here(PartitionError::Append(_)));
     if !is_unwritten || partition.log_dir().space.room().takes_records() {
@@ -386,17 +394,18 @@ fn registration(replicas: &ReplicaManager) -> Option<BrokerEpoch> {
 
 #[derive(Debug, thiserror::Error)]
 enum Refused {
-    #[error("the leader answers {0:?}")]
+    #[error("the leader returned {0:?}")]
     ByLeader(ErrorCode),
-    #[error("the leader's log begins later")]
+    #[error("the leader's log start offset is beyond the fetch offset")]
     Lost,
-    #[error("what came is not a batch as it was sent")]
+    #[error("a fetched batch is corrupt")]
     Damaged,
     #[error(transparent)]
     Here(#[from] PartitionError),
 }
 
-/// The end of what was appended, if it has to be on the disk before it counts.
+/// Processes one partition of a Fetch response. Returns the end offset of the appended records if
+/// they must be flushed before they are acknowledged.
 fn take(
     replicas: &ReplicaManager,
     followed: &mut Followed,
@@ -449,11 +458,12 @@ fn take(
     if let Some(error) = error {
         return Err(error.into());
     }
-    // Classes that do not wait for the disk do not make followers wait either.
+    // Durability classes that do not wait for the disk on the leader do not wait on followers
+    // either.
     Ok(end.filter(|_| partition.waits_for_disk()))
 }
 
-/// The history of the leader of `leader_epoch` is another from there on.
+/// Truncates the log to the point where it diverges from that of the leader of `leader_epoch`.
 fn diverge(
     replicas: &ReplicaManager,
     followed: &mut Followed,
@@ -516,7 +526,7 @@ fn batches(records: Bytes) -> Result<Vec<RecordBatch>, Refused> {
         sizes.push(view.size_bytes());
         rest = &rest[view.size_bytes()..];
     }
-    // No copy where the answer has records of one partition alone.
+    // This does not copy if the response has records for only one partition.
     let mut rest = BytesMut::from(records);
     let cut = |size: usize| batch(rest.split_to(size));
     sizes.into_iter().map(cut).collect()
@@ -582,7 +592,7 @@ mod tests {
             .with_responses(vec![topic]);
         fetcher.received(&test.replicas, response, (test.replicas.clock.now(), 1));
         assert_eq!(fetcher.unkept().len(), 1);
-        // The fetcher of the next leader does this.
+        // The fetcher for the next leader would truncate like this.
         partition
             .truncate_fully_and_start_at(epoch, Offset(0))
             .unwrap();

@@ -40,28 +40,28 @@ use journal::Due;
 use queue::Queue;
 pub use task::{FlushTask, WriteBackTask};
 
-/// How often it is told that descriptors or room are scarce.
+/// The minimum interval between warnings about a lack of file descriptors or disk space.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// Work that may wait for the disk.
+/// Work that may block on the disk.
 pub enum Job {
     /// A sync of the partition's own files.
     Flush(Arc<Partition>),
     /// The flushes that are due in a directory with a journal.
     Commit(Arc<LogDir>),
-    /// A flush that was begun for the journal, which did not take it.
+    /// A flush that was started for the journal but not accepted by it, and needs its own sync.
     Sync(Arc<Partition>, Box<Flush>),
-    /// A flush and the files that let recovery start here.
+    /// A flush, plus the files that let recovery start from this point.
     Checkpoint(Arc<Partition>),
-    /// The same for a log that nobody uses.
+    /// A checkpoint of an idle log.
     IdleCheckpoint(Arc<Partition>),
-    /// Files that have left their log.
+    /// Deletes files that were removed from their log.
     RemoveFiles(OldFiles),
-    /// A directory that was renamed out of the way before.
+    /// Deletes a folder that was renamed earlier.
     RemoveDir { disk: Arc<dyn Disk>, path: String },
-    /// Work that a finished flush made possible, or that a directory's trouble asks for.
+    /// A callback, triggered by a completed flush or by a problem with a log directory.
     Call {
-        /// The directory whose disk it may wait for; `None`: none of them.
+        /// The directory whose disk the callback may block on, if any.
         place: Option<Arc<LogDir>>,
         work: Box<dyn FnOnce() + Send>,
     },
@@ -72,7 +72,7 @@ pub enum Job {
 struct Line {
     queue: Mutex<Queue>,
     due: Mutex<Due>,
-    /// Flushes that sync their own files now.
+    /// The number of running flushes that sync their own files instead of the journal.
     own_syncs: std::sync::atomic::AtomicUsize,
     write_backs: Mutex<VecDeque<(Arc<Partition>, PartitionWriteBack)>>,
     notifier: Arc<Notifier>,
@@ -83,19 +83,20 @@ struct Line {
 
 /// The jobs of all log directories.
 pub struct FlushQueue {
-    /// In the order of the directories; of several, the last belongs to none.
+    /// One queue per directory, in order. With several directories, an extra last queue belongs to
+    /// none.
     lines: Vec<Line>,
     dirs: LogDirs,
-    /// Threads that share a line.
+    /// The number of threads that serve each queue.
     threads: AtomicUsize,
-    /// When it was last told that descriptors or room are scarce.
+    /// The time of the last warning about a lack of file descriptors or disk space.
     told_scarce: Mutex<Option<Instant>>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
 }
 
 impl FlushQueue {
-    /// The clock is for the metrics only.
+    /// Creates the queues. The clock is used only for metrics.
     pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>, dirs: &LogDirs) -> FlushQueue {
         let lines = match dirs.are_several() {
             true => dirs.iter().len() + 1,
@@ -111,18 +112,18 @@ impl FlushQueue {
         }
     }
 
-    /// How many lines there are: they are numbered as the log directories are, and with several
-    /// directories there is one more.
+    /// Returns the number of queues. They are numbered like the log directories, with one extra if
+    /// there are several directories.
     pub fn lines(&self) -> usize {
         self.lines.len()
     }
 
-    /// How many threads call [`FlushQueue::run_one_of`] for each directory.
+    /// Sets how many threads call [`FlushQueue::run_one_of`] for each directory.
     pub fn shared_by(&self, threads: usize) {
         self.threads.store(threads.max(1), Ordering::Relaxed);
     }
 
-    /// Has a stretch written back early.
+    /// Queues the early write-back of a byte range.
     pub fn write_back(&self, partition: &Arc<Partition>, write_back: PartitionWriteBack) {
         let number = self.line_of(&partition.log_dir());
         let line = &self.lines[number];
@@ -135,7 +136,7 @@ impl FlushQueue {
         }
     }
 
-    /// Writes back what is queued, one stretch after another; false when there was nothing.
+    /// Executes the queued write-backs in order. Returns false if there were none.
     fn run_write_backs_of(&self, line: usize) -> bool {
         let queued = std::mem::take(&mut *self.lines[line].write_backs.lock());
         for (_, write_back) in &queued {
@@ -144,7 +145,8 @@ impl FlushQueue {
             }
         }
         for (partition, write_back) in &queued {
-            // What failed shows at the sync; here it only stays in the budget until then.
+            // A write error surfaces at the next sync. Until then the bytes just stay in the dirty
+            // budget.
             match write_back.work.finish() {
                 Ok(()) => partition.wrote_back(write_back),
                 Err(error) => tracing::debug!(%error, "a write-back failed"),
@@ -159,14 +161,14 @@ impl FlushQueue {
         line.notifier.notify();
     }
 
-    /// The same for a job that comes before all others of its line.
+    /// Pushes a job to the front of its queue.
     pub fn push_first(&self, job: Job) {
         let line = &self.lines[self.line_for(&job)];
         line.queue.lock().push_first(job);
         line.notifier.notify();
     }
 
-    /// The line of a directory.
+    /// Returns the number of the directory's queue.
     pub fn line_of(&self, dir: &LogDir) -> usize {
         let last = self.lines.len() - 1;
         match last {
@@ -202,7 +204,7 @@ impl FlushQueue {
         self.arrange(partition, done.flush);
     }
 
-    /// Arranges what an append or a configuration change asked for.
+    /// Schedules the flush that an append or a configuration change requires.
     pub fn arrange(&self, partition: &Arc<Partition>, due: FlushDue) {
         match due {
             FlushDue::No => {}
@@ -225,14 +227,15 @@ impl FlushQueue {
         }
     }
 
-    /// Queues the partitions whose timers rang, of all lines.
+    /// Queues the partitions whose flush timers have expired, in all directories.
     pub fn ring_timers(&self, now: Instant) {
         for line in 0..self.lines.len() {
             self.ring_timers_of(line, now);
         }
     }
 
-    /// Queues the partitions of a line whose timers rang; returns when the next one rings.
+    /// Queues one directory's partitions whose flush timers have expired. Returns when the next
+    /// timer expires.
     pub fn ring_timers_of(&self, line: usize, now: Instant) -> Option<Instant> {
         let next = [self.ring_partitions(line, now), self.ring_commit(line, now)];
         next.into_iter().flatten().min()
@@ -255,13 +258,13 @@ impl FlushQueue {
         }
     }
 
-    /// The same as [`FlushQueue::run_one_of`], for whichever line has something.
+    /// Like [`FlushQueue::run_one_of`], for the first queue that has a job.
     pub fn run_one(&self) -> bool {
         (0..self.lines.len()).any(|line| self.run_one_of(line))
     }
 
-    /// Takes one job of a line and carries it out; false when there was none. Blocks as long as the
-    /// disk does. After true it must be called again: nobody else is woken for the next flush.
+    /// Executes one job from a queue, blocking on the disk. Returns false if there was none. After
+    /// true, the caller must call it again, because no other thread is woken for the next flush.
     pub fn run_one_of(&self, line: usize) -> bool {
         let (queue, threads) = (
             &self.lines[line].queue,
@@ -306,7 +309,7 @@ impl FlushQueue {
         }
     }
 
-    /// Takes one job out, for a scheduler that carries it out itself.
+    /// Removes one job from the queues, for a scheduler that executes it itself.
     pub fn take(&self) -> Option<Job> {
         let pop = |line: &Line| line.queue.lock().pop();
         self.lines.iter().find_map(pop)
@@ -317,7 +320,7 @@ impl FlushQueue {
         self.lines.iter().all(is_empty)
     }
 
-    /// Whether checkpoints of that directory wait for a thread.
+    /// Whether checkpoints of that directory are waiting for a thread.
     pub(crate) fn has_checkpoints(&self, dir: &LogDir) -> bool {
         self.lines[self.line_of(dir)].queue.lock().has_checkpoints()
     }
@@ -376,13 +379,13 @@ impl FlushQueue {
         if self.is_time_to_tell() {
             tracing::warn!(
                 partition = ?partition, %error,
-                "no descriptor was left for a sync: it is tried again, and producers wait; raise \
-                 the limit of open files"
+                "no descriptor was left for a sync: it will be retried, and producers are \
+                 waiting; raise the limit of open files"
             );
         }
     }
 
-    /// `returns_to`: the line that this thread looks at next.
+    /// Runs a flush and completes it. `returns_to` is the queue that this thread polls next.
     fn flush(&self, partition: Arc<Partition>, flush: Flush, returns_to: Option<usize>) {
         let began = self.clock.now();
         let result = flush.run();
@@ -414,13 +417,13 @@ impl FlushQueue {
         }
     }
 
-    /// When the answers are on their way.
+    /// Writes zeros ahead of the log end. Called after the waiting responses have been released.
     fn write_zeros_ahead(&self, partition: &Partition) {
         let Some(zeros) = partition.write_zeros_ahead() else {
             return;
         };
         self.metrics.wrote_zeros(zeros.len_bytes());
-        // Begun now, so that the next sync finds it done; a hint.
+        // Start the write-back now, so that the next sync finds it done. This is only a hint.
         if let Err(error) = zeros.start() {
             tracing::debug!(%error, "a write-back hint failed");
         }

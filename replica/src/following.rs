@@ -1,5 +1,5 @@
-//! Which partitions this broker follows, and whom: kept beside the partitions so that whoever
-//! fetches from a leader need not look at all of them.
+//! An index of the partitions that this broker follows, by leader, so that a replica fetcher need
+//! not scan all partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,33 +11,33 @@ use parking_lot::Mutex;
 use crate::partition::Partition;
 use crate::task::Notifier;
 
-/// A partition's name among those of all topics there ever were.
+/// Identifies a partition uniquely, even across deleted and recreated topics.
 pub type Key = (TopicId, i32);
 
 type Followed = BTreeMap<BrokerId, BTreeMap<Key, Arc<Partition>>>;
 
-/// See the module documentation.
+/// The followed partitions by leader; see the module documentation.
 #[derive(Default)]
 pub struct Following {
     by_leader: Mutex<Followed>,
     version: AtomicU64,
-    /// Leaders that have to be asked for something else since somebody looked.
+    /// The leaders whose fetch requests have become outdated since the last `take_changed`.
     changed: Mutex<BTreeSet<BrokerId>>,
     notifier: Arc<Notifier>,
 }
 
 impl Following {
-    /// Grows with every change.
+    /// Returns a counter that increases with every change.
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// `leader`: of another broker; `None`: nobody is followed.
+    /// Sets the broker that the partition is fetched from. `None` stops following.
     pub(crate) fn set(&self, partition: &Arc<Partition>, leader: Option<BrokerId>) {
         let key = (partition.topic_id, partition.index);
         let mut by_leader = self.by_leader.lock();
         let known = leader.and_then(|leader| by_leader.get(&leader)?.get(&key));
-        // Also when nothing moved: the leader epoch may be another one.
+        // Signal a change even if the leader is the same, because the leader epoch may differ.
         let stays = known.is_some_and(|known| Arc::ptr_eq(known, partition));
         if !stays {
             by_leader.retain(|_, partitions| {
@@ -63,7 +63,8 @@ impl Following {
         Arc::clone(&self.notifier)
     }
 
-    /// All that belongs to one change is known.
+    /// Wakes the fetchers if anything changed. Call it after a metadata change has been applied in
+    /// full.
     pub(crate) fn tell(&self) {
         let has_changes = !self.changed.lock().is_empty();
         if has_changes {
@@ -71,12 +72,12 @@ impl Following {
         }
     }
 
-    /// The leaders that were not asked yet for all that they lead.
+    /// Takes the leaders whose current fetch requests do not yet cover all their partitions.
     pub fn take_changed(&self) -> BTreeSet<BrokerId> {
         std::mem::take(&mut *self.changed.lock())
     }
 
-    /// It was taken, and could not be asked.
+    /// Puts back a leader that was taken but could not be sent a request.
     pub fn changed_again(&self, leader: BrokerId) {
         self.changed.lock().insert(leader);
     }

@@ -1,8 +1,10 @@
-//! The hold: retention and compaction leave alone what no backup in the archive has.
+//! The retention hold for the archive: retention and compaction do not remove records that no
+//! backup contains.
 //!
-//! It follows from the configuration, so it is there before a log is opened, and holds everything
-//! until it is told of a backup. It gives way on a disk that is short of room.
-//! Deliberately absent: the archive itself, and a file: each start is told anew.
+//! The hold is derived from the configuration, so it applies before a log is opened, and it covers
+//! all records until a backup is reported. It is suspended on a disk that is low on space. This
+//! module does not access the archive and stores nothing: the backups are reported again after
+//! every startup.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,10 +24,10 @@ use ottla_controller::MetadataImage;
 
 const SAY_EVERY_MS: i64 = 60_000;
 
-/// What the newest backup of a topic has.
+/// The time and extent of a topic's newest backup.
 struct Archived {
     time_ms: i64,
-    /// By partition.
+    /// The backup's end offsets, indexed by partition.
     ends: Vec<Offset>,
 }
 
@@ -50,38 +52,39 @@ impl Hold {
         }
     }
 
-    /// Replaces all that was known: for each topic the time and the ends of its newest backup.
+    /// Replaces the known backups with the time and end offsets of each topic's newest backup.
     pub fn release(&self, backups: impl Iterator<Item = (TopicId, i64, Vec<Offset>)>) {
         let archived = backups.map(|(id, time_ms, ends)| (id, Archived { time_ms, ends }));
         self.archived.store(Arc::new(archived.collect()));
     }
 
-    /// For whoever copies.
+    /// Lets the archiver update its metrics.
     pub fn count(&self, change: impl FnOnce(&mut ArchiveSample)) {
         change(&mut self.counted.lock());
     }
 
-    /// Where its newest backup ends, if one is known.
+    /// Returns the end offset of the partition's newest backup, if one is known.
     pub fn archived_end(&self, partition: &Partition) -> Option<Offset> {
         let archived = self.archived.load();
         let ends = &archived.get(&partition.topic_id)?.ends;
         ends.get(usize::try_from(partition.index).ok()?).copied()
     }
 
-    /// `None`: its topic is not archived.
+    /// Returns the first offset that the archive lacks, or `None` if the topic is not archived.
     fn lacks_from(&self, partition: &Partition) -> Option<Offset> {
         let is_archived = self.live_config.get().archive.includes(&partition.topic);
         is_archived.then(|| self.archived_end(partition).unwrap_or(Offset::ZERO))
     }
 
-    /// The offset from which on records must stay as they are.
+    /// Returns the offset from which records must not be removed, if a hold applies.
     pub(crate) fn on(&self, partition: &Partition) -> Option<Offset> {
         let from = self.lacks_from(partition)?;
         let is_short = matches!(partition.log_dir().space.room(), Room::Low | Room::Full);
         (!is_short).then_some(from)
     }
 
-    /// Retention or compaction has removed records below `end`.
+    /// Notes that retention or compaction has removed records below `end`, and logs an error if the
+    /// archive may lack them.
     pub(crate) fn note_removal(&self, partition: &Partition, end: Offset) {
         let from = self.lacks_from(partition);
         let Some(from) = from.filter(|from| *from < end) else {
@@ -99,7 +102,8 @@ impl Hold {
         }
     }
 
-    /// Age and lag are worked out here, so that they grow while the store hangs.
+    /// Returns the archive metrics. Age and lag are computed here, so that they keep growing while
+    /// the object store is unresponsive.
     pub fn sample(&self, partitions: &PartitionMap, image: &MetadataImage) -> ArchiveSample {
         let (config, mut sample) = (self.live_config.get(), *self.counted.lock());
         if config.archive.url.is_none() {

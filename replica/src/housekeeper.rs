@@ -23,29 +23,32 @@ use crate::scope::ScopedLogs;
 use crate::strays::Strays;
 use crate::task::{Executor, Notifier, Task};
 
-/// How often files that nobody uses are closed while very many are open.
+/// How often idle files are closed while very many files are open.
 const SWEEP_EVERY: Duration = Duration::from_secs(2);
-/// How often the room on the disks is looked at.
+/// How often the free disk space is checked.
 const SPACE_EVERY: Duration = Duration::from_secs(1);
-/// How often append times are written: a process that is killed loses those since.
+/// How often append times are written. A killed process loses those since the last write.
 const HISTORY_EVERY: Duration = Duration::from_secs(1);
-/// When so much was appended since the last look, the next one comes soon.
+/// If this much was appended since the last growth check, the next check follows after
+/// `BUSY_EVERY`.
 const BUSY_BYTES: u64 = 6 << 20;
 const BUSY_EVERY: Duration = Duration::from_millis(100);
-/// A log that was not used between two looks gives its memory and descriptors back.
+/// The interval of the idle check. A log that was unused between two checks releases its memory and
+/// file descriptors.
 const IDLE_EVERY: Duration = Duration::from_secs(20);
-/// Producers expire in logs that nobody touches, too; Kafka looks for them as often.
+/// How often producer ids are expired in idle logs. Kafka checks at the same interval.
 const EXPIRY_EVERY: Duration = Duration::from_secs(600);
-/// What is due so shortly after something else shares its wake-up.
+/// Tasks that are due within this time of each other share one wake-up.
 const SLACK: Duration = Duration::from_millis(20);
-/// So many idle logs at most write their indexes after one look, to be able to release them.
+/// The maximum number of idle logs per check that write their indexes in order to release them.
 const IDLE_CHECKPOINTS_MAX: usize = 256;
 
-/// What a start after a crash may have to check, whatever the number of logs that are written to.
+/// Limits on the bytes that recovery must validate after a crash, regardless of the number of
+/// active logs.
 #[derive(Clone, Copy)]
 struct Unchecked {
     max_bytes: u64,
-    /// Less in one log is not worth a checkpoint's files.
+    /// A log with fewer unchecked bytes is not worth a checkpoint.
     least_bytes: u64,
 }
 
@@ -54,11 +57,12 @@ const UNCHECKED: Unchecked = Unchecked {
     least_bytes: 4 << 20,
 };
 
-/// How much is appended, so that what no checkpoint covers stays bounded.
+/// Tracks appended bytes in order to bound the data that no checkpoint covers.
 struct Growth {
     unchecked: Unchecked,
     next_look: Instant,
-    /// What had been appended when it was looked at, and when logs were gone through.
+    /// The appended bytes at the last growth check. `bounded_bytes` is the value at the last scan
+    /// of the logs.
     seen_bytes: u64,
     bounded_bytes: u64,
 }
@@ -84,17 +88,19 @@ pub struct Housekeeper {
     next_files: Instant,
     next_idle: Instant,
     next_expiry: Instant,
-    /// A partition was touched since the last round of that kind.
+    /// Whether a partition was accessed since the last checkpoint round. `may_release` is the same
+    /// for the idle check.
     may_checkpoint: bool,
     may_release: bool,
     next_space: Instant,
     next_history: Instant,
-    /// What had been appended when times were written last.
+    /// The appended bytes when append times were last written.
     history_bytes: u64,
     growth: Growth,
     full_every: Duration,
     files_every: Duration,
-    /// What the checkpoint files say; they are left alone while it is the same.
+    /// A digest of the checkpoint files' content. The files are not rewritten while it is
+    /// unchanged.
     files_written: Option<u64>,
     keeper: Keeper,
 }
@@ -189,7 +195,7 @@ impl Housekeeper {
         for dir in dirs.iter().filter(|dir| dir.journal.seal()) {
             self.parts.flush.push_recycling(Arc::clone(dir));
         }
-        // On a slow disk the last round may not be over.
+        // On a slow disk the previous round of checkpoints may still be running.
         let is_busy = dirs.iter().any(|dir| self.parts.flush.has_checkpoints(dir));
         if !is_busy && std::mem::take(&mut self.may_checkpoint) {
             self.checkpoint_logs();
@@ -213,7 +219,7 @@ impl Housekeeper {
 
     fn write_moved_marks(&mut self) {
         if self.parts.logs.take(|dir| &dir.marks_moved) || self.files_written.is_none() {
-            // Windows move without appends, too.
+            // A log's window can move even without appends.
             self.write_histories();
             self.write_changed_files();
         }
@@ -242,13 +248,14 @@ impl Housekeeper {
         if appended.saturating_sub(growth.bounded_bytes) >= growth.unchecked.max_bytes / 2 {
             growth.bounded_bytes = appended;
             self.bound_unchecked(self.growth.unchecked);
-            // A checkpoint counts once these name it; the next look brings those begun just now.
+            // A checkpoint takes effect once the checkpoint files record it. Those started just now
+            // are recorded by the next check.
             self.write_changed_files();
         }
     }
 
     fn write_changed_files(&mut self) {
-        // Taken before the files are written: what changes meanwhile is seen the next time.
+        // Compute the digest before writing, so that concurrent changes are detected next time.
         let marks = Some(self.digest_of_marks());
         if marks == self.files_written {
             return;
@@ -289,15 +296,15 @@ impl Housekeeper {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(log_dir = %dir.path, %error, "the disk cannot be looked at");
-                    dir.report("a look at the disk", &error);
+                    tracing::warn!(log_dir = %dir.path, %error, "could not read the free space of the disk");
+                    dir.report("a free space check", &error);
                 }
             }
         }
         hurry
     }
 
-    /// A number that changes with anything the checkpoint files say.
+    /// Returns a hash of all offsets that the checkpoint files contain.
     fn digest_of_marks(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         let partitions = self.parts.logs.partitions();
@@ -311,7 +318,7 @@ impl Housekeeper {
         hasher.finish()
     }
 
-    /// Append times and windows, of the logs where they are new.
+    /// Writes the append times and windows of the logs in which they have changed.
     fn write_histories(&self) {
         for partition in self.parts.logs.partitions() {
             partition.write_history();
@@ -331,8 +338,8 @@ impl Housekeeper {
         }
     }
 
-    /// Checkpoints the logs that grew most until the others hold half of what is allowed: the next
-    /// look comes when the other half was appended.
+    /// Checkpoints the logs that grew most, until the unchecked bytes of the others are at most
+    /// half the limit. The next call happens once the other half has been appended.
     fn bound_unchecked(&self, bounds: Unchecked) {
         let partitions = self.parts.logs.partitions().into_iter();
         let mut grown: Vec<_> = partitions
@@ -350,7 +357,7 @@ impl Housekeeper {
         }
     }
 
-    /// All logs that were written to.
+    /// Checkpoints every log that has unchecked bytes.
     fn checkpoint_logs(&self) {
         for partition in self.parts.logs.partitions() {
             if partition.unchecked_bytes() > 0 {

@@ -1,7 +1,7 @@
-//! What lies in the `quarantine` folders of the log directories, for health reports.
+//! Tracks the contents of the log directories' `quarantine` folders for health reports.
 //!
-//! An incident is reported until an operator removes its folder. The folders are listed at the
-//! start, after each new incident, and every second while there is one.
+//! An incident is reported until an operator removes its folder. The folders are listed at startup,
+//! after each new incident, and every second while any incident exists.
 
 use std::sync::Arc;
 
@@ -11,12 +11,13 @@ use ottla_storage::layout;
 use ottla_storage::log::quarantine;
 use parking_lot::Mutex;
 
-/// What happened to a partition.
+/// The kind of incident that affected a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IncidentKind {
-    /// The leader lacked records that may have been committed, and this replica moved them aside.
+    /// The leader lacked records that may have been committed, and this replica moved them to the
+    /// quarantine.
     Quarantined,
-    /// The log of the only replica in sync was missing, or older than it had been.
+    /// The log of the only in-sync replica was missing, or had reverted to an older state.
     PossibleLoss,
 }
 
@@ -26,7 +27,7 @@ pub struct Incident {
     pub topic: Arc<str>,
     pub partition: i32,
     pub kind: IncidentKind,
-    /// Of the folder with the records, or with a note that names the cause.
+    /// The path of the folder that holds the records, or a note on the cause.
     pub path: String,
 }
 
@@ -70,7 +71,8 @@ impl Incidents {
         }
     }
 
-    /// Notices that an operator has removed a folder. Blocks on the disk.
+    /// Lists the quarantine again if it has incidents, to detect folders that an operator has
+    /// removed. Blocks on disk I/O.
     pub(crate) fn refresh_if_any(&self) {
         let has_any = !self.listed.lock().is_empty();
         if has_any {

@@ -1,6 +1,7 @@
-//! The partitions whose leader, this broker, wants another ISR. The controller decides; whoever has
-//! a way to it takes the changes from here and brings back what was refused. So also
-//! the partitions on which the controller must not rely, because their logs may be short.
+//! Pending ISR shrinks and expansions for the partitions that this broker leads. The controller
+//! decides on them: the caller takes the proposals from here, sends them as AlterPartition, and
+//! reports rejections back. This module also lists the logs that the controller must not rely on
+//! because they may have lost records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,11 +20,11 @@ use crate::partition::{Partition, Patience};
 use crate::task::Notifier;
 use crate::trust::Trust;
 
-/// A follower asks again at least this often while nothing happens, and so many times as long it
-/// may be silent.
+/// The number of fetch wait periods for which a follower may be silent. An idle follower fetches at
+/// least once per period.
 pub(crate) const SILENT_FETCHES: u32 = 4;
 
-/// See the module documentation.
+/// The partitions with a pending ISR change; see the module documentation.
 pub struct IsrChanges {
     partitions: Arc<PartitionMap>,
     metadata: Arc<MetadataCache>,
@@ -52,7 +53,7 @@ impl IsrChanges {
         Arc::clone(&self.notifier)
     }
 
-    /// A follower of the partition has caught up.
+    /// Requests an ISR expansion because a follower of the partition has caught up.
     pub fn want(&self, partition: &Arc<Partition>) {
         let key = (partition.topic_id, partition.index);
         let known = self.wanted.lock().insert(key, Arc::clone(partition));
@@ -61,8 +62,9 @@ impl IsrChanges {
         }
     }
 
-    /// What is to be proposed now: for those that are wanted, or for all that this broker leads,
-    /// whose followers may have fallen silent.
+    /// Returns the ISR changes to propose now. Checks the partitions with a pending expansion, or,
+    /// with `all`, every partition that this broker leads, in order to shrink the ISR where
+    /// followers have stopped fetching.
     pub fn take(&self, all: bool, now: Instant) -> Vec<(Arc<Partition>, IsrChange)> {
         let wanted = std::mem::take(&mut *self.wanted.lock());
         let partitions: Vec<_> = match all {
@@ -91,7 +93,8 @@ pub fn doubted(partitions: &PartitionMap) -> Vec<(Key, Trust)> {
     partitions.all().into_iter().filter_map(doubt).collect()
 }
 
-/// A follower refuses to cut off committed records. A leader that resigns shows up in [`doubted`].
+/// Handles a follower's refusal to truncate committed records. A leader that resigns as a result is
+/// listed by [`doubted`].
 pub fn hear_objection(partitions: &PartitionMap, follower: BrokerId, objection: Objection) {
     let topic = partitions.topic_by_id(objection.topic_id);
     let Some(partition) = topic
@@ -111,11 +114,12 @@ pub fn hear_objection(partitions: &PartitionMap, follower: BrokerId, objection: 
             "a follower has committed records that this leader lacks, but the leader has \
              acknowledged others since: the follower moves them to its quarantine"
         ),
-        Err(error) => tracing::debug!(?partition, %error, "an objection came too late"),
+        Err(error) => tracing::debug!(?partition, %error, "ignored an outdated truncation objection from a follower"),
     }
 }
 
-/// What the controller said. What was granted has come with the metadata before.
+/// Handles the controller's AlterPartition results. Accepted changes have already arrived with the
+/// metadata.
 pub fn answered(
     changes: &[(Arc<Partition>, IsrChange)],
     results: Option<&[Result<(), AlterPartitionError>]>,
@@ -124,7 +128,7 @@ pub fn answered(
         match results.and_then(|results| results.get(at)) {
             Some(Ok(())) => {}
             Some(Err(error)) => {
-                tracing::debug!(?partition, ?error, "the ISR stays as it is");
+                tracing::debug!(?partition, ?error, "the controller rejected an ISR change");
                 partition.isr_refused(change.partition_epoch);
             }
             None => partition.isr_unanswered(change),

@@ -1,9 +1,9 @@
-//! Orders the appends of one key to several partitions of a topic on this broker.
+//! Orders the appends of the same key to different partitions of a topic on this broker.
 //!
-//! A state takes the record with the latest append time, which has whole milliseconds, and of equal
-//! times that of the higher partition. So an append waits for the next millisecond if one of its
-//! keys went to a higher partition in this one. Large batches are not looked at: their round trip
-//! seldom fits into a millisecond.
+//! A topic's state uses the record with the latest append time, in whole milliseconds, and breaks
+//! ties in favour of the higher partition. An append therefore waits for the next millisecond if
+//! one of its keys was appended to a higher partition in the current one. Large batches are not
+//! inspected, because their round trip rarely fits into a millisecond.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -19,7 +19,7 @@ const BATCH_RECORDS_MAX: i32 = 64;
 const BATCH_BYTES_MAX: usize = 16 << 10;
 const SHARDS: usize = 16;
 
-/// The keys of one millisecond, by their hashes, each with its highest partition.
+/// The hashes of the keys appended in one millisecond, each with its highest partition.
 #[derive(Default)]
 struct Millisecond {
     time_ms: i64,
@@ -30,7 +30,8 @@ struct Millisecond {
 pub struct KeyOrder([Mutex<Millisecond>; SHARDS]);
 
 impl KeyOrder {
-    /// The append time of a batch that arrived at `now_ms`. It may wait for up to a millisecond.
+    /// Returns the append time for a batch that arrived at `now_ms`. May block for up to a
+    /// millisecond.
     pub(crate) fn time_ms(
         &self,
         (topic, partition): (TopicId, i32),

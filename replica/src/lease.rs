@@ -1,15 +1,17 @@
-//! Until when the controller surely takes this broker for the leader of its partitions. Afterwards
-//! it may have been replaced: what it alone acknowledged would be lost, so it stops to. Writes for
-//! all replicas need no lease: the replicas would not take them.
+//! The leader lease: the time until which the controller is certain to regard this broker as the
+//! leader of its partitions. After that the broker may have been replaced, and records that only it
+//! has acknowledged would be lost, so it stops acknowledging them. Writes with `acks=all` need no
+//! lease, because the followers would not replicate them.
 //!
-//! `broker/src/peers/heartbeats.rs` earns it.
+//! `broker/src/peers/heartbeats.rs` renews the lease.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
 
-/// See the module documentation. That of a broker which is alone has no end.
+/// The leader lease; see the module documentation. The lease of a single-node cluster never
+/// expires.
 #[derive(Default)]
 pub struct Lease {
     end: Mutex<Option<Instant>>,
@@ -17,7 +19,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// `None`: without end.
+    /// Sets the expiry time. With `None` the lease never expires.
     pub fn lasts_until(&self, end: Option<Instant>) {
         *self.end.lock() = end;
     }
@@ -26,7 +28,8 @@ impl Lease {
         !self.is_stalled() && self.end.lock().is_none_or(|end| now < end)
     }
 
-    /// A broker that cannot write its metadata log does not learn that it was replaced.
+    /// Suspends or resumes the lease. A broker that cannot write its metadata log would not learn
+    /// that it was replaced.
     pub fn set_stalled(&self, is_stalled: bool) {
         self.is_stalled.store(is_stalled, Ordering::Release);
     }

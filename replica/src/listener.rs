@@ -11,13 +11,14 @@ use crate::partition::map::HostedTopic;
 /// Recovery and metadata changes report to it. It is passed in an `Arc` because a call that waits
 /// for a hanging disk may be made after its caller has returned.
 pub trait PartitionListener: Send + Sync {
-    /// A topic exists with so many partitions; those that are here have their role. Called again
-    /// when any of that changes.
+    /// Called with a topic's partition count and its local replicas, once those have their leader
+    /// or follower role. Called again whenever any of this changes.
     fn hosted(&self, topic: &HostedTopic);
-    /// The topic is being deleted.
+    /// Called when the topic is being deleted.
     fn unhosted(&self, topic: &str);
-    /// Names and ids; what is written about it goes to the disk of `place`.
+    /// Called with the names and ids of deleted topics. The resulting writes must go only to the
+    /// disk of `place`.
     fn topics_deleted(&self, place: &Arc<LogDir>, topics: &[(String, TopicId)], now: Instant);
-    /// A start is under way: partitions are still missing.
+    /// Sets whether the broker is still starting, with some partitions not loaded yet.
     fn set_loading(&self, loading: bool);
 }

@@ -1,10 +1,10 @@
-//! The log directories of a broker: which there are, which still work, and which gets the next
-//! partition.
+//! A broker's log directories: their state, and the placement of new partitions.
 //!
-//! A directory fails once and stays failed until the broker starts again: its partitions go
-//! offline, everything else serves on. Whoever meets the error reports it here; taking partitions
-//! offline is `crate::failures`. A new partition goes where the fewest are, as in Kafka.
-//! Deliberately absent: files (`ottla_storage`), opening directories (`crate::start`).
+//! A failed directory stays failed until the broker restarts. Its partitions go offline, and all
+//! others keep serving. Code that hits an I/O error reports it here, and `crate::failures` takes
+//! the partitions offline. As in Kafka, a new partition goes to the directory with the fewest
+//! partitions. Files are handled by `ottla_storage`, and the directories are opened by the broker's
+//! startup code.
 
 mod errands;
 mod flag;
@@ -38,56 +38,57 @@ pub use task::{DiskProbeTask, DiskQueueTask};
 pub use watchdog::Watchdog;
 
 const DIRTY_BYTES_MIN: u64 = 256 << 20;
-/// A clean stop must write it, also on a slow disk.
+/// The upper bound of the default dirty budget. A clean shutdown must write this much, even on a
+/// slow disk.
 const DIRTY_BYTES_MAX: u64 = 1 << 30;
 
 /// One directory that holds logs.
 pub struct LogDir {
-    /// As configured: for people and for DescribeLogDirs.
+    /// The path as configured, used in messages and in DescribeLogDirs.
     pub path: Arc<str>,
     pub id: DirectoryId,
     pub disk: Arc<dyn Disk>,
     pub journal: Arc<Journal>,
-    /// What waits for its disk.
+    /// The budget for data that has not reached the disk yet.
     pub dirty: Arc<DirtyBudget>,
-    /// What its file of log starts says; held while it is written.
+    /// The content of the log start offset checkpoint. The lock is held while the file is written.
     pub(crate) log_starts: Mutex<PartitionOffsets>,
-    /// Partitions that are here or on their way here.
+    /// The number of partitions that are in this directory or being moved to it.
     replicas: AtomicUsize,
-    /// A log in it could not be closed.
+    /// Set if a log in this directory could not be closed.
     unclean: AtomicBool,
     failure: OnceLock<String>,
     on_trouble: OnceLock<Box<dyn Fn(Trouble) + Send + Sync>>,
-    /// Somebody looks whether it works.
+    /// Set while a probe of the directory is pending after a read error.
     under_examination: AtomicBool,
     has_metadata: AtomicBool,
-    /// It gets no new partitions.
+    /// A cordoned directory gets no new partitions.
     cordoned: AtomicBool,
     /// The checkpoint files or the windows of its partitions may have to be written.
     pub(crate) marks_moved: Flag,
     pub(crate) log_start_moved: Flag,
-    /// A read in one of its partitions has.
+    /// Set when a read in one of its partitions has found corrupt data.
     pub(crate) met_damage: Flag,
-    /// One of its partitions may want a checkpoint, or have memory to give back.
+    /// Set when one of its partitions may need a checkpoint or have memory to release.
     pub(crate) touched: Flag,
     pub space: Space,
     pub hang: Hang,
     pub errands: Errands,
     pub watchdog: Watchdog,
-    /// It has the file [`ottla_storage::layout::SUSPECT_MARKER`].
+    /// Whether the directory contains the file [`ottla_storage::layout::SUSPECT_MARKER`].
     pub(crate) is_marked_suspect: AtomicBool,
-    /// What its quarantine held when it was last listed.
+    /// The contents of the quarantine when it was last listed.
     pub(crate) incidents: Incidents,
 }
 
-/// What there is to do about a directory.
+/// A problem with a log directory that needs handling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// It has failed: its partitions must go offline.
+    /// The directory has failed, and its partitions must go offline.
     Failed,
-    /// Whether it works must be looked at.
+    /// A read failed, and the directory must be probed.
     Suspected,
-    /// Its disk does not answer: somebody must wait until it does.
+    /// The disk is stalled, and a thread must wait until it responds.
     Hangs,
 }
 
@@ -120,14 +121,14 @@ impl LogDir {
         }
     }
 
-    /// A configured directory that could not be opened.
+    /// Creates a failed entry for a configured directory that could not be opened.
     pub fn absent(path: Arc<str>, id: DirectoryId, why: String) -> LogDir {
         let dir = LogDir::new(path, id, Arc::new(AbsentDisk::new(why.clone())));
         let _ = dir.failure.set(why);
         dir
     }
 
-    /// Why it is offline.
+    /// Returns the reason why the directory is offline, if it is.
     pub fn failure(&self) -> Option<&str> {
         self.failure.get().map(String::as_str)
     }
@@ -136,7 +137,7 @@ impl LogDir {
         self.failure.get().is_none()
     }
 
-    /// The directory is not used any more; false when that was known.
+    /// Marks the directory as failed. Returns false if it had already failed.
     pub fn fail(&self, why: String) -> bool {
         let new = self.failure.set(why).is_ok();
         if new {
@@ -151,8 +152,8 @@ impl LogDir {
         }
     }
 
-    /// Somebody met this error here. Errors of the device take the whole directory offline, as in
-    /// Kafka; a full or read-only disk and scarce descriptors do not.
+    /// Reports an I/O error in this directory. Device errors take the whole directory offline, as
+    /// in Kafka. A full or read-only disk and a lack of file descriptors do not.
     pub fn report(&self, what: &str, error: &io::Error) {
         if is_of_the_device(error) {
             self.fail(format!("{what}: {error}"));
@@ -161,7 +162,7 @@ impl LogDir {
         }
     }
 
-    /// A read failed, which may be one bad sector: somebody must look.
+    /// Reports a failed read. The cause may be a single bad sector, so this only schedules a probe.
     pub fn suspect(&self, error: &io::Error) {
         let looked_at = || self.under_examination.swap(true, Ordering::AcqRel);
         if is_of_the_device(error) && self.is_online() && !looked_at() {
@@ -169,7 +170,7 @@ impl LogDir {
         }
     }
 
-    /// Fails if it takes no small file. Blocks on the disk.
+    /// Writes a probe file, and fails the directory on a device error. Blocks on disk I/O.
     pub fn examine(&self) {
         let probed = space::probe(&*self.disk);
         self.under_examination.store(false, Ordering::Release);
@@ -178,7 +179,7 @@ impl LogDir {
         }
     }
 
-    /// Writes a small file while the watchdog measures the time. Blocks on the disk.
+    /// Writes a probe file while the watchdog times it. Blocks on disk I/O.
     pub fn probe(&self, now: Instant) {
         self.watchdog.probe_begins(now);
         let probed = space::probe(&*self.disk);
@@ -188,12 +189,13 @@ impl LogDir {
         }
     }
 
-    /// Whether a request or a probe has found that its disk does not answer.
+    /// Whether a request or a probe has found the disk to be stalled.
     pub fn is_hung(&self, now: Instant) -> bool {
         self.hang.hangs() || self.watchdog.has_expired(now)
     }
 
-    /// For a thread of the network that may have to wait for the disk; `None`: it hangs.
+    /// Acquires a permit for a network thread to block on this disk. Returns `None` if the disk is
+    /// stalled.
     pub fn enter(&self) -> Option<Inside<'_>> {
         let inside = self.hang.enter();
         if inside.is_none() {
@@ -202,8 +204,8 @@ impl LogDir {
         inside
     }
 
-    /// The lock of something in here, for such a thread; `None`: its holder waits for a disk that
-    /// hangs.
+    /// Locks a mutex that guards data in this directory, for a network thread. Returns `None` if
+    /// the holder is blocked on a stalled disk.
     pub fn lock<'a, T>(&self, mutex: &'a sync::Mutex<T>) -> Option<sync::MutexGuard<'a, T>> {
         let guard = self.hang.lock(mutex);
         if guard.is_none() {
@@ -212,8 +214,8 @@ impl LogDir {
         guard
     }
 
-    /// Has `work` done by a thread of the directory, and waits for it; `None`: its disk hangs, and
-    /// it is done when that is over.
+    /// Runs `work` on the directory's thread and waits for the result. Returns `None` if the disk
+    /// is stalled; the work then runs once the disk recovers.
     pub fn errand<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -221,7 +223,8 @@ impl LogDir {
         self.send_errand(work, (Late::CarryOut, drop))
     }
 
-    /// The same for what nobody needs later: what was begun by then is for `take_back`.
+    /// Like `errand`, but the work is dropped on a timeout. If it has started by then, `take_back`
+    /// undoes its result.
     pub fn attempt<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -252,7 +255,7 @@ impl LogDir {
         }
     }
 
-    /// Writes a small file, however long that takes. Then the disk does not hang any more.
+    /// Writes a probe file without a timeout, then clears the stalled state.
     pub fn await_answer(&self) {
         let probed = space::probe(&*self.disk);
         tracing::warn!(log_dir = %self.path, "the disk of a log directory answers again");
@@ -262,12 +265,13 @@ impl LogDir {
         }
     }
 
-    /// On a full disk the journal would take the room that is kept for committed offsets.
+    /// Whether flushes go through the journal. On a full disk they do not, because the journal
+    /// would use the space reserved for offset commits.
     pub(crate) fn uses_journal(&self) -> bool {
         self.journal.is_enabled() && self.space.room().takes_records()
     }
 
-    /// Whether a batch of a client may be written.
+    /// Checks that there is space to write a client's batch of this size.
     pub fn admit(&self, bytes: u64) -> Result<(), NoRoom> {
         if self.space.admits(bytes) {
             return Ok(());
@@ -283,12 +287,13 @@ impl LogDir {
         })
     }
 
-    /// `on_trouble` is called without this directory's locks. Only the first call counts.
+    /// Registers the callback for directory problems, which runs without this directory's locks.
+    /// Only the first registration has an effect.
     pub fn on_trouble(&self, on_trouble: impl Fn(Trouble) + Send + Sync + 'static) {
         let _ = self.on_trouble.set(Box::new(on_trouble));
     }
 
-    /// The metadata log is in it, too.
+    /// Marks this directory as also holding the metadata log.
     pub fn set_has_metadata(&self) {
         self.has_metadata.store(true, Ordering::Release);
     }
@@ -301,7 +306,8 @@ impl LogDir {
         self.cordoned.load(Ordering::Acquire)
     }
 
-    /// A log here could not be closed: the next start must check the directory's logs.
+    /// Notes that a log could not be closed, so the next startup must recover this directory's
+    /// logs.
     pub fn set_unclean(&self) {
         self.unclean.store(true, Ordering::Release);
     }
@@ -310,12 +316,12 @@ impl LogDir {
         !self.unclean.load(Ordering::Acquire)
     }
 
-    /// How many partitions are here or on their way here.
+    /// Returns the number of partitions that are in this directory or being moved to it.
     pub fn replicas(&self) -> usize {
         self.replicas.load(Ordering::Relaxed)
     }
 
-    /// A place for one partition, counted as long as it lives.
+    /// Assigns a partition to this directory. It is counted until the returned value is dropped.
     pub fn seat(self: &Arc<Self>) -> Seat {
         self.replicas.fetch_add(1, Ordering::Relaxed);
         self.marks_moved.raise();
@@ -330,7 +336,7 @@ impl std::fmt::Debug for LogDir {
     }
 }
 
-/// Whether an error says that the device does not work, rather than that it or a limit is full.
+/// Whether an error indicates a device failure, as opposed to a full disk or an exhausted limit.
 pub fn is_of_the_device(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let device = [
@@ -350,7 +356,7 @@ pub fn is_of_the_device(error: &io::Error) -> bool {
         .any(|device| code == Some(device.raw_os_error()))
 }
 
-/// A partition's place in a directory.
+/// A partition's assignment to a log directory.
 pub struct Seat(Arc<LogDir>);
 
 impl Seat {
@@ -374,12 +380,12 @@ impl Drop for Seat {
     }
 }
 
-/// The directories that hold logs, in the order of the configuration; at least one. Clones are the
-/// same directories.
+/// The log directories in configuration order; there is at least one. Clones share the same
+/// directories.
 #[derive(Clone)]
 pub struct LogDirs {
     dirs: Vec<Arc<LogDir>>,
-    /// A partition is being placed: the next one must see where it went.
+    /// Serialises placement, so that each choice sees the result of the previous one.
     placing: Arc<Mutex<()>>,
 }
 
@@ -404,15 +410,15 @@ impl LogDirs {
         self.dirs.iter().find(|dir| !dir.is_online())
     }
 
-    /// How much may wait for the disk of each. Without a configured number they share a tenth of
-    /// the memory, which is half of what makes the kernel hold up every writer.
+    /// Sets each directory's dirty-bytes budget. By default the directories share a tenth of the
+    /// memory, which is half the threshold at which the kernel blocks every writer.
     pub(crate) fn limit_dirty(&self, configured: Option<u64>, memory_bytes: u64) {
         let share = memory_bytes / 10 / self.dirs.len() as u64;
         let bytes = configured.unwrap_or_else(|| share.clamp(DIRTY_BYTES_MIN, DIRTY_BYTES_MAX));
         self.dirs.iter().for_each(|dir| dir.dirty.set_limit(bytes));
     }
 
-    /// Cordons these, as `cordoned.log.dirs` names them, and no others.
+    /// Cordons exactly the directories that `cordoned.log.dirs` lists in `named`.
     pub fn cordon(&self, named: &[String]) {
         for dir in &self.dirs {
             let cordoned = named.iter().any(|name| name == ALL || **name == *dir.path);
@@ -420,20 +426,20 @@ impl LogDirs {
         }
     }
 
-    /// The place of a directory in the configuration.
+    /// Returns the directory's index in the configuration.
     pub fn number_of(&self, dir: &LogDir) -> Option<usize> {
         self.dirs
             .iter()
             .position(|known| std::ptr::eq(&**known, dir))
     }
 
-    /// The same, by its disk.
+    /// Returns the index of the directory that uses this disk.
     pub fn number_of_disk(&self, disk: &Arc<dyn Disk>) -> Option<usize> {
         let same = |dir: &Arc<LogDir>| std::ptr::addr_eq(Arc::as_ptr(&dir.disk), Arc::as_ptr(disk));
         self.dirs.iter().position(same)
     }
 
-    /// More than one is configured.
+    /// Whether more than one log directory is configured.
     pub fn are_several(&self) -> bool {
         self.dirs.len() > 1
     }
@@ -442,10 +448,10 @@ impl LogDirs {
         self.dirs.iter().find(|dir| *dir.path == *path)
     }
 
-    /// Where the next partition goes: the directory with the fewest, the first of several such;
-    /// one whose disk answers and has room, if there is one, and one that is not cordoned, if there
-    /// is one (a topic whose creator says which brokers host it gets a place anyway, as in Kafka).
-    /// `None`: no directory works.
+    /// Chooses the directory for a new partition: the first with the fewest partitions. Cordoned,
+    /// stalled and full directories are used only if there is no other (as in Kafka, a topic with a
+    /// manual replica assignment is placed even on a cordoned broker). Returns `None` if no
+    /// directory is online.
     pub fn place(&self) -> Option<Seat> {
         let _placing = self.placing.lock();
         let no_room = |dir: &LogDir| !dir.space.room().takes_records();
@@ -456,8 +462,7 @@ impl LogDirs {
         Some(self.online().min_by_key(by_need)?.seat())
     }
 
-    /// Whether there is a place to be found for partitions: all directories that work are cordoned
-    /// otherwise.
+    /// Checks that new partitions can be placed. Fails if all online directories are cordoned.
     pub fn takes_more(&self) -> Result<(), NoRoom> {
         let mut cordoned = self.online().map(|dir| dir.is_cordoned()).peekable();
         match cordoned.peek().is_some() && cordoned.all(|is| is) {
@@ -466,7 +471,7 @@ impl LogDirs {
         }
     }
 
-    /// Whether a topic may be created: some directory that may get it has room for its records.
+    /// Checks that a topic may be created: an eligible directory must have space for its records.
     pub fn room_for_more(&self) -> Result<(), NoRoom> {
         let mut refused = None;
         let all_cordoned = self.takes_more().is_err();
@@ -482,7 +487,8 @@ impl LogDirs {
         refused.map_or(Ok(()), Err)
     }
 
-    /// A place in the first directory, for a partition that cannot be anywhere.
+    /// Returns an assignment to the first directory, as a placeholder for a partition that cannot
+    /// be placed.
     pub fn nowhere(&self) -> Seat {
         self.dirs[0].seat()
     }
@@ -546,7 +552,7 @@ mod tests {
         let seats: Vec<Seat> = (0..3).map(|_| dirs.place().unwrap()).collect();
         assert!(seats.iter().all(|seat| *seat.path == *"/data1"));
         assert_eq!(dirs.takes_more(), Ok(()));
-        // Cordoned weighs more than full.
+        // A full directory is preferred to a cordoned one.
         let second = dirs.by_path("/data1").unwrap();
         second.report("a write", &Errno::ROFS.into());
         assert_eq!(place(), "/data1");

@@ -1,12 +1,13 @@
-//! The files of log starts, one in each log directory: where the logs begin whose first records
-//! were deleted by request.
+//! The log start offset checkpoint of each log directory, which records where logs start after
+//! records were deleted by request.
 //!
-//! A log start that a client was told of must survive a crash, so its file is written before the
-//! answer leaves: by a flusher thread of the directory, once for everybody who waits by then.
-//! Whoever writes holds the lock from the look at the partitions to the end of the write, so an
-//! older look never replaces a newer file. The file names topics, not their ids: a new partition
-//! takes out what an earlier one of its name left there before it takes records. What an offline
-//! partition had in the file stays, and so does, while a start is under way, what others had.
+//! A log start offset that was reported to a client must survive a crash, so the file is written
+//! before the response is sent. One of the directory's flusher threads writes it once for all
+//! requests that are waiting by then. A writer holds the lock from reading the partitions to the
+//! end of the write, so older offsets never replace a newer file. The file identifies topics by
+//! name, not by id, so a new partition removes the entry of an earlier partition of the same name
+//! before it accepts records. Entries of offline partitions are kept, as are, during startup, those
+//! of partitions that are not loaded yet.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +21,7 @@ use crate::log_dirs::LogDir;
 use crate::partition::map::PartitionMap;
 use crate::purgatory::Waiter;
 
-/// Requests that wait for the files.
+/// The requests that are waiting for checkpoint files to be written.
 pub struct LogStarts {
     partitions: Arc<PartitionMap>,
     /// It is set while a start is under way and `partitions` is incomplete.
@@ -29,21 +30,21 @@ pub struct LogStarts {
     waiting: Mutex<Vec<(Arc<LogDir>, Arc<Writing>)>>,
 }
 
-/// Files that are being written, and who waits for them.
+/// The pending checkpoint writes of one request, and its waiter.
 pub struct Writing {
     progress: Mutex<Progress>,
     waiter: Arc<Waiter>,
 }
 
-/// How far the files are that a request waits for.
+/// The progress of the writes that a request is waiting for.
 struct Progress {
-    /// So many are not written yet.
+    /// The number of files not yet written.
     left: usize,
     failed: bool,
 }
 
 impl Writing {
-    /// One of the files was written, or could not be.
+    /// Records that one file was written, or that its write failed.
     fn done(&self, written: bool) {
         let mut progress = self.progress.lock();
         progress.failed |= !written;
@@ -59,14 +60,14 @@ impl Writing {
         &self.waiter
     }
 
-    /// Whether all of them were written, once that is known.
+    /// Returns whether all files were written, or `None` while writes are pending.
     pub fn outcome(&self) -> Option<bool> {
         let progress = self.progress.lock();
         (progress.left == 0).then_some(!progress.failed)
     }
 }
 
-/// A partition comes from another directory and begins at `start`.
+/// Records the log start offset of a partition that is being moved in from another directory.
 pub fn put(dir: &LogDir, name: &TopicPartition, start: Offset) -> Result<(), CheckpointError> {
     let mut written = dir.log_starts.lock();
     let there = written.get(name).copied().unwrap_or(Offset::ZERO);
@@ -81,7 +82,7 @@ pub fn put(dir: &LogDir, name: &TopicPartition, start: Offset) -> Result<(), Che
     replace(dir, &mut written, now)
 }
 
-/// A partition that has no log yet begins: what the file says of that name was of another.
+/// Removes the entry for a new partition's name, which belongs to an earlier partition.
 pub fn begin(dir: &LogDir, name: &TopicPartition) -> Result<(), CheckpointError> {
     let mut written = dir.log_starts.lock();
     if !written.contains_key(name) {
@@ -146,9 +147,10 @@ impl LogStarts {
         (failed, first)
     }
 
-    /// Writes a directory's file for everybody who waits for it. Blocks on the disk.
+    /// Writes a directory's file and completes all requests waiting for it. Blocks on disk I/O.
     fn write_for_waiting(&self, dir: &Arc<LogDir>) {
-        // Taken before the look: who comes later may have raised a log start after it.
+        // Take the waiters before reading the offsets, because a later request may raise a log
+        // start offset after that read.
         let mut waiting = self.waiting.lock();
         let (here, elsewhere) = std::mem::take(&mut *waiting)
             .into_iter()
@@ -162,15 +164,15 @@ impl LogStarts {
             .for_each(|partition| partition.write_history());
         let result = self.write(dir);
         if let Err(error) = &result {
-            tracing::error!(log_dir = %dir.path, %error, "the log starts could not be written");
+            tracing::error!(log_dir = %dir.path, %error, "could not write the log start offset checkpoint");
         }
         for (_, writing) in here {
             writing.done(result.is_ok());
         }
     }
 
-    /// Has the log starts as they are now written to the files of `dirs`; `waiter` is fired when
-    /// that is over, however long the disks take.
+    /// Schedules a write of the current log start offsets in `dirs`. `waiter` fires when all writes
+    /// have finished; there is no timeout.
     pub fn write_soon(
         self: &Arc<Self>,
         dirs: Vec<Arc<LogDir>>,

@@ -42,10 +42,10 @@ use crate::strays::Strays;
 use crate::tombstones::TombstoneGuards;
 use crate::trust::LastRun;
 
-/// The partitions of one broker, and what looks after them.
+/// The partitions of one broker and the components that maintain them.
 pub struct ReplicaManager {
     pub node_id: BrokerId,
-    /// As started; see [`ReplicaManager::live_config`].
+    /// The configuration at startup; see [`ReplicaManager::live_config`].
     pub config: Arc<Config>,
     pub live_config: Arc<LiveConfig>,
     pub clock: Arc<dyn Clock>,
@@ -57,7 +57,7 @@ pub struct ReplicaManager {
     pub lease: Arc<Lease>,
     pub(crate) key_order: Arc<KeyOrder>,
     pub(crate) last_run: LastRun,
-    /// A start is under way: `partitions` does not have all of them yet.
+    /// Set during startup, while `partitions` is still incomplete.
     pub opening: Arc<AtomicBool>,
     pub flush: Arc<FlushQueue>,
     pub cold_reads: Arc<ColdReads>,
@@ -72,22 +72,22 @@ pub struct ReplicaManager {
     pub mover: Arc<Mover>,
     pub scrubber: Arc<Scrubber>,
     pub strays: Arc<Strays>,
-    /// What the newest batches of all partitions may take in memory.
+    /// The memory budget for caching the newest batches of all partitions.
     pub tail_budget: Arc<TailBudget>,
-    /// How large a segment is before zeros are written ahead of small syncs; smaller in the
-    /// simulator.
+    /// The segment size from which zeros are written ahead of small syncs. The simulator uses a
+    /// smaller value.
     pub zeros_from_bytes: AtomicU32,
     memory_bytes: u64,
     pub fatal: Arc<FatalError>,
     pub rng: Arc<Mutex<StdRng>>,
 }
 
-/// What a replica manager cannot make itself.
+/// The dependencies that are injected into a replica manager.
 pub struct Seams {
     pub config: Arc<Config>,
     pub clock: Arc<dyn Clock>,
     pub metrics: Arc<Metrics>,
-    /// What is known of the cluster so far.
+    /// The cluster metadata known so far.
     pub image: Arc<MetadataImage>,
     pub lease: Arc<Lease>,
     pub last_run: LastRun,
@@ -98,7 +98,7 @@ pub struct Seams {
 }
 
 impl ReplicaManager {
-    /// Without partitions: they come with recovery and with the metadata.
+    /// Creates a replica manager without partitions. Recovery and metadata updates add them.
     pub fn new(seams: Seams) -> Arc<ReplicaManager> {
         let config = seams.config;
         let tail_bytes = usize::try_from(config.tail_memory_bytes).unwrap_or(usize::MAX);
@@ -192,8 +192,8 @@ impl ReplicaManager {
             .collect()
     }
 
-    /// Turns the journals on once the cluster's level allows them. Those of the last run must have
-    /// been replayed.
+    /// Enables the journals once the cluster's feature level allows them. The journals of the last
+    /// run must already have been replayed.
     pub(crate) fn size_journals(&self, image: &MetadataImage) {
         let size_bytes = match Level::of(image) >= Level::JOURNAL {
             true => self.live_config().disk_writes.journal_bytes,
@@ -206,7 +206,7 @@ impl ReplicaManager {
         self.flush.space_commits(interval);
     }
 
-    /// What lies on disks that hang, are full or are read-only. Waits for no disk.
+    /// Reports the data that is on stalled, full or read-only disks. Never blocks on a disk.
     pub fn disk_trouble(&self, now: Instant) -> DiskTrouble {
         let is_troubled =
             |dir: &&Arc<LogDir>| dir.is_hung(now) || !dir.space.room().takes_records();
@@ -225,12 +225,13 @@ impl ReplicaManager {
         trouble
     }
 
-    /// The configuration in force: `config` with what was changed while the broker runs.
+    /// Returns the effective configuration: `config` with the dynamic changes applied.
     pub fn live_config(&self) -> Arc<Config> {
         self.live_config.get()
     }
 
-    /// Takes over what `image` sets for this broker or for all of them.
+    /// Applies the dynamic configuration that `image` sets for this broker or as the cluster
+    /// default.
     pub(crate) fn configure(&self, image: &MetadataImage) {
         let live = with_overrides(&self.config, image);
         self.log_dirs

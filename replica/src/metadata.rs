@@ -1,6 +1,6 @@
-//! The cluster metadata as this broker sees it: an immutable image, swapped whole. Reading it
-//! takes no lock and costs one reference count; whoever reads twice may see two images, so a
-//! handler reads once.
+//! This broker's view of the cluster metadata: an immutable image that is swapped atomically.
+//! Reading it takes no lock and costs one reference count. Two reads may return different images,
+//! so a handler should read it once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -38,8 +38,8 @@ impl MetadataCache {
         self.subscribers.lock().push(notifier);
     }
 
-    /// How many images the partitions have taken over whole, their configuration too: that comes
-    /// after an image is published.
+    /// Returns the number of images that have been fully applied to the partitions. This includes
+    /// topic configuration, which is applied after an image is published.
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
     }
@@ -52,18 +52,19 @@ impl MetadataCache {
             .for_each(|notifier| notifier.notify());
     }
 
-    /// Grows after each change of topics, their partitions or the racks of brokers was published.
-    /// Who reads it before the image sees no older image than it says.
+    /// Returns a counter that increases after each published change to topics, partitions or broker
+    /// racks. An image read after this counter is at least as new as the counter.
     pub fn topics_version(&self) -> u64 {
         self.topics_version.load(Ordering::Acquire)
     }
 
-    /// The image that was published last has other topics, partitions or racks.
+    /// Signals that the last published image changed topics, partitions or racks.
     pub fn topics_changed(&self) {
         self.topics_version.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Cheaper than a look at the image: every request asks.
+    /// Whether any quota is set. Every request checks this, and it is cheaper than loading the
+    /// image.
     pub fn has_quotas(&self) -> bool {
         self.has_quotas.load(Ordering::Relaxed)
     }
@@ -72,8 +73,8 @@ impl MetadataCache {
         self.image.load_full()
     }
 
-    /// Makes `image` the one everybody sees. Called by whoever drives the controller, after the
-    /// partitions were told.
+    /// Publishes `image` to all readers. The controller driver calls this after the partitions have
+    /// been updated.
     pub fn publish(&self, image: Arc<MetadataImage>) {
         let has_quotas = !image.quotas.is_empty();
         self.has_quotas.store(has_quotas, Ordering::Relaxed);
@@ -81,7 +82,7 @@ impl MetadataCache {
     }
 }
 
-/// How a request names a topic: by name up to some version, by id from there on.
+/// A topic as a request identifies it: by name in older API versions, by id in newer ones.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicKey {
     Name(Arc<str>),
@@ -104,8 +105,8 @@ impl TopicKey {
     }
 }
 
-/// Who leads a partition, for the hint in answers of a broker that does not. `None` when the
-/// partition does not exist or nobody leads it.
+/// Returns a partition's current leader, for the hint in a response from a non-leader. Returns
+/// `None` if the partition does not exist or has no leader.
 pub fn leader_hint(
     image: &MetadataImage,
     topic: &TopicKey,

@@ -1,11 +1,10 @@
 //! Moves replicas between the log directories of this broker (AlterReplicaLogDirs).
 //!
-//! One thread copies one partition at a time into a folder `…-future` of the other directory, as a
-//! follower copies from a leader. When the copy has nearly caught up the log is held, the rest is
-//! copied, everything is synced, and two renames make the copy the log. Every crash leaves either
-//! the log, with a copy that is not needed, or no log and a copy that is marked as complete:
-//! `crate::recovery` goes on from there.
-//! Deliberately absent: what the partition does meanwhile (`crate::partition`).
+//! One thread copies one partition at a time into a `…-future` folder in the target directory, much
+//! as a follower replicates from a leader. When the copy has nearly caught up, writes are paused,
+//! the rest is copied, everything is synced, and two renames replace the log with the copy. A crash
+//! leaves either the log and a disposable copy, or no log and a copy that is marked as complete;
+//! `crate::recovery` handles both. The partition's side of a move is in `crate::partition`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -31,27 +30,27 @@ use crate::log_starts::{self, LogStarts};
 use crate::partition::{Partition, PartitionError};
 use crate::task::{Executor, Notifier, Task};
 
-/// Copied at once.
+/// The number of bytes copied per step.
 const STEP_BYTES: u32 = 1 << 20;
-/// So much may be left to be copied while the log is held.
+/// The maximum number of bytes left to copy when writes are paused.
 const REST_BYTES_MAX: u64 = 256 << 10;
 /// A copy is synced whenever it has grown by this much.
 const SYNC_EVERY_BYTES: u64 = 64 << 20;
-/// The most rounds of catching up before the log is held anyway: each is shorter than the last,
-/// unless producers are faster than the copy.
+/// The maximum number of catch-up rounds before writes are paused anyway. Each round is shorter
+/// than the last, unless producers are faster than the copy.
 const ROUNDS_MAX: u32 = 1_000_000;
 const QUIET_STEP: Duration = Duration::from_millis(1);
 const QUIET_MAX: Duration = Duration::from_secs(10);
-/// A move that has to wait is tried again then.
+/// The delay before a postponed move is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// One partition to move.
+/// A request to move one partition.
 struct Wish {
     partition: Weak<Partition>,
     number: u64,
 }
 
-/// The moves of one broker.
+/// The queue of a broker's moves between log directories.
 #[derive(Default)]
 pub struct Mover {
     wishes: Mutex<VecDeque<Wish>>,
@@ -59,13 +58,13 @@ pub struct Mover {
     notifier: Arc<Notifier>,
 }
 
-/// Why a move was given up. The partition stays where it was.
+/// The reason why a move was abandoned. The partition stays in its directory.
 #[derive(Debug, thiserror::Error)]
 enum MoveError {
-    #[error("it is not wanted any more")]
+    #[error("the move was cancelled")]
     NotWanted,
-    /// Not now, but soon.
-    #[error("it has to wait")]
+    /// The move cannot proceed now and will be retried soon.
+    #[error("the move is postponed")]
     Later,
     #[error(transparent)]
     NoRoom(#[from] NoRoom),
@@ -87,7 +86,8 @@ enum MoveError {
 }
 
 impl MoveError {
-    /// Whether the move is to be tried again: it has to wait, or no descriptor was left.
+    /// Whether the move should be retried: it was postponed, or the process ran out of file
+    /// descriptors.
     fn is_for_now(&self) -> bool {
         let mut errors =
             std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
@@ -100,8 +100,8 @@ impl MoveError {
 }
 
 impl Mover {
-    /// Moves a partition there, soon. One that is there already stays, and a move of it elsewhere
-    /// is given up.
+    /// Requests that a partition be moved to `to`. If it is already there, it stays, and any move
+    /// to another directory is cancelled.
     pub fn ask(&self, partition: &Arc<Partition>, to: &Arc<LogDir>) -> Result<(), PartitionError> {
         let number = self.count.fetch_add(1, Ordering::Relaxed);
         if let Some(number) = partition.move_to(to, number)? {
@@ -163,7 +163,7 @@ fn tell(partition: &Arc<Partition>, number: u64, moved: Result<Arc<LogDir>, Move
     partition.end_move(number);
 }
 
-/// One partition on its way.
+/// The state of one running move.
 struct Move<'a> {
     task: &'a MoverTask,
     partition: &'a Arc<Partition>,
@@ -203,7 +203,7 @@ impl<'a> Move<'a> {
         }
         let folder = layout::future_dir(&self.name, self.unique());
         let moved = self.copy_and_swap(&to, &folder);
-        // After a stop the folder tells the next start that the move is to go on.
+        // On shutdown the folder is kept, so that the next startup resumes the move.
         let kept = matches!(moved, Err(MoveError::Stranded(_))) || self.executor.is_stopping();
         let given_up = moved.is_err() && !kept;
         if given_up && to.disk.exists(&folder).unwrap_or(false) {
@@ -235,7 +235,7 @@ impl<'a> Move<'a> {
         }
     }
 
-    /// The empty copy begins where the first batch does.
+    /// Creates the empty copy, starting at the offset of the log's first batch.
     fn begin(&self, to: &Arc<LogDir>, folder: &str) -> Result<Log, MoveError> {
         let first = self.partition.batches(None, 1)?;
         let bytes = bytes_of(&first.data).map_err(reading)?;
@@ -244,7 +244,7 @@ impl<'a> Move<'a> {
         Ok(self.partition.begin_copy(disk, folder, from)?)
     }
 
-    /// Copies until little is left.
+    /// Copies until only a small remainder is left.
     fn catch_up(&mut self, to: &LogDir, copy: &mut Log) -> Result<(), MoveError> {
         let mut unsynced = 0;
         for _ in 0..ROUNDS_MAX {
@@ -273,7 +273,7 @@ impl<'a> Move<'a> {
         }
     }
 
-    /// Copies a little; answers how much it was.
+    /// Copies one chunk and returns its size.
     fn step(&mut self, to: &LogDir, copy: &mut Log) -> Result<u64, MoveError> {
         let batches = self
             .partition
@@ -289,8 +289,7 @@ impl<'a> Move<'a> {
         Ok(copied)
     }
 
-    /// The log is held: the rest is copied, everything is made durable, and the folders change
-    /// their names.
+    /// With writes paused, copies the remainder, makes the copy durable, and renames the folders.
     fn finish(&mut self, to: &Arc<LogDir>, copy: &mut Log, folder: &str) -> Result<(), MoveError> {
         self.wait_until_quiet()?;
         while self.step(to, copy)? > 0 {}
@@ -299,9 +298,10 @@ impl<'a> Move<'a> {
         log_starts::put(to, &self.name, copy.log_start_offset())?;
         copy.complete_copy()?;
         let renamed = self.rename(to, folder);
-        // A stranded copy is all there is: the next start finds it complete.
+        // A stranded copy is the only one left, so it keeps its marker and the next startup finds
+        // it complete.
         if renamed.is_err() && !matches!(renamed, Err(MoveError::Stranded(_))) {
-            // Without the marker nobody takes the copy for more than that.
+            // Without the marker, recovery treats the folder as an incomplete copy.
             let _ = remove_copy_marker(&*to.disk, folder);
         }
         renamed?;
@@ -345,7 +345,7 @@ impl<'a> Move<'a> {
         Ok(())
     }
 
-    /// The old folder gets its name back.
+    /// Rolls back a failed swap by restoring the old folder's name.
     fn undo(
         &self,
         to: &LogDir,
@@ -354,8 +354,8 @@ impl<'a> Move<'a> {
         source: io::Error,
     ) -> MoveError {
         to.report("a rename", &source);
-        // The copy may have its new name already: then it goes back first. Where nobody can tell,
-        // its marker says at the next start that it is not the log.
+        // If the copy was already renamed, rename it back first. If that cannot be determined, its
+        // marker shows the next startup that it is not the log.
         if to.disk.exists(dir).unwrap_or(false)
             && let Err(error) = to.disk.rename(dir, folder)
         {
@@ -381,10 +381,10 @@ impl<'a> Move<'a> {
         }
         let dir = layout::partition_dir(&self.name);
         if let Err(error) = remove_copy_marker(&*to.disk, &dir) {
-            tracing::debug!(dir, %error, "the marker of a copy stays");
+            tracing::debug!(dir, %error, "could not remove the marker file of a moved log");
         }
         if let Err(error) = self.task.log_starts.write(to) {
-            tracing::warn!(%error, "log starts could not be saved");
+            tracing::warn!(%error, "could not write the log start offset checkpoint");
         }
         Ok(())
     }

@@ -1,16 +1,16 @@
-//! The one door to a partition: its log and its replica state behind one short lock.
+//! A partition: its log and its replica state, guarded by one briefly held lock.
 //!
-//! Every operation locks, works on `&mut` data, unlocks and only then carries out its effects
-//! (waking requests); nothing in here awaits or takes a second lock. A fsync runs without the lock
-//! between `begin_flush` and `finish_flush`. Readers that only want to know whether something
-//! changed look at `changes`, a counter bumped by everything a parked fetch could care about.
+//! Every operation locks, works on `&mut` data, unlocks, and only then carries out its effects
+//! (waking requests). Nothing here awaits or takes a second lock. An fsync runs without the lock,
+//! between `begin_flush` and `finish_flush`. Readers that only need to detect a change read
+//! `changes`, a counter that is bumped by every event relevant to a delayed fetch.
 //!
-//! One of the replicas leads, the others follow it (`partition/following.rs`); what only a leader
-//! may do is refused by the others under the same lock.
+//! One replica is the leader and the others follow it (`partition/following.rs`). Followers reject
+//! leader-only operations under the same lock.
 //!
-//! A partition whose log failed (could not be opened, or a sync failed) is offline: it answers
-//! `Offline` until the broker is restarted. Offsets, epochs and batches are the log's business, the
-//! high watermark is `partition/state.rs`.
+//! A partition whose log could not be opened or synced is offline: it returns `Offline` until the
+//! broker is restarted. The log manages offsets, epochs and batches; the high watermark is in
+//! `partition/state.rs`.
 
 mod compacting;
 mod divergence;
@@ -63,7 +63,7 @@ pub use retaining::Look;
 pub use transactions::{Epochs, Guard, Standing};
 pub use writing::{Appended, Flush, PartitionWriteBack, flush_policy};
 
-/// Why a partition did not do what it was asked.
+/// The reason why a partition operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PartitionError {
     #[error("the partition's log is offline after a disk error")]
@@ -77,11 +77,11 @@ pub enum PartitionError {
     #[error("fewer replicas than min.insync.replicas were in sync after the records were written")]
     TooFewInSyncAfterAppend,
     #[error(
-        "this broker hears neither all replicas in sync nor a majority of the controllers, which \
-         could shrink the ISR: start the missing nodes, or mend the network"
+        "this broker can reach neither all in-sync replicas nor a majority of the controllers, \
+         which could shrink the ISR: start the missing nodes, or repair the network"
     )]
     InMinority,
-    #[error("not all replicas in sync have fetched since that time: another broker may lead")]
+    #[error("not all in-sync replicas have fetched since that time: another broker may be the leader")]
     Unconfirmed,
     #[error("the transaction that the batch belongs to has ended")]
     TransactionEnded,
@@ -96,11 +96,11 @@ pub enum PartitionError {
     NoMirror,
     #[error("the partition is a mirror, or still has open transactions of its source")]
     Unreleased,
-    #[error("the stretch is refused: {0}")]
+    #[error("the batch range is refused: {0}")]
     BadStretch(#[from] BadStretch),
     #[error("the partition is changing its log directory; try again")]
     Moving,
-    /// It may come back: see `crate::log_dirs`.
+    /// The disk is stalled and may recover; see `crate::log_dirs`.
     #[error("the disk of the partition's log directory does not answer; try again")]
     Hangs,
     #[error("the leader epoch {asked} is older than the current one, {current}")]
@@ -123,7 +123,7 @@ pub enum PartitionError {
     Log(#[from] LogError),
 }
 
-/// What a directory's checkpoint files say about a partition.
+/// A partition's offsets as stored in its directory's checkpoint files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct CheckpointMarks {
     pub recovery_point: Offset,
@@ -132,18 +132,19 @@ pub struct CheckpointMarks {
     pub compacted_to: Offset,
 }
 
-/// What has to come true before a write is acknowledged.
+/// The condition that must hold before a write is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Promise {
-    /// Everything before it is kept.
+    /// All records before this offset must be committed.
     pub end: Offset,
-    /// By the leadership that wrote it: another one may have written something else there.
+    /// The leader epoch of the write. A later leader may have written other records at these
+    /// offsets.
     pub leader_epoch: LeaderEpoch,
-    /// By all replicas in sync, not by the leader alone.
+    /// Whether all in-sync replicas must have the records, not only the leader.
     pub by_all: bool,
 }
 
-/// What a topic's configuration says to one of its partitions.
+/// The settings that a topic's configuration implies for one of its partitions.
 pub struct Configured {
     pub topic: Arc<TopicConfig>,
     pub log: LogConfig,
@@ -157,33 +158,35 @@ pub struct Partition {
     pub index: i32,
     pub counters: PartitionCounters,
     changes: AtomicU64,
-    /// Batches that were appended: followers may read what others may not yet.
+    /// Counts appends. Followers may read appended records that consumers cannot read yet.
     appends: AtomicU64,
-    /// What is done with batches of clients before they are appended: known without the lock.
+    /// The validation and recompression to apply to client batches before an append. Readable
+    /// without the lock.
     record_work: ArcSwap<RecordWork>,
-    /// Not deleted or closed; known without the lock.
+    /// False once the partition is deleted or closed. Readable without the lock.
     hosted: AtomicBool,
     lease: OnceLock<Arc<Lease>>,
     clock: OnceLock<Arc<dyn Clock>>,
     key_order: OnceLock<Arc<KeyOrder>>,
-    /// What `config` says of it; every append asks.
+    /// Whether appends are ordered by key. Cached from `config`, because every append checks it.
     orders_keys: std::sync::atomic::AtomicBool,
     tombstone_guard: ArcSwapOption<TombstoneGuard>,
     config: ArcSwap<TopicConfig>,
-    /// Taken after `inner`, and never held while anybody waits for a disk.
+    /// The delayed consumer fetches. Locked after `inner`, and never held during disk I/O.
     fetches: Mutex<Watches>,
-    /// The same of followers.
+    /// The delayed follower fetches, with the same locking rules.
     follower_fetches: Mutex<Watches>,
     refused: Refused,
     suspicion: AtomicU8,
-    /// The directory of `inner.seat`, known without the lock: who holds it may wait for that disk.
+    /// The partition's log directory, readable without the lock, whose holder may be blocked on
+    /// that disk.
     place: ArcSwap<LogDir>,
-    /// The same of `inner.moving`.
+    /// The target directory of `inner.moving`, readable without the lock.
     bound_for: ArcSwapOption<LogDir>,
     inner: Mutex<Inner>,
 }
 
-/// Whether a read met damaged bytes that the scrub has not measured yet.
+/// The states that track whether a read found corrupt bytes that the scrubber has not examined yet.
 struct Suspicion;
 
 impl Suspicion {
@@ -195,7 +198,8 @@ impl Suspicion {
 enum LogSlot {
     Open(Box<Log>),
     Offline,
-    /// Deleted, or closed at shutdown; then with what the checkpoint files must say.
+    /// Deleted, or closed at shutdown. In the latter case it holds the offsets for the checkpoint
+    /// files.
     Closed(Option<CheckpointMarks>),
 }
 
@@ -203,28 +207,30 @@ struct Inner {
     slot: LogSlot,
     seat: Seat,
     state: PartitionState,
-    /// Produces that wait for the high watermark, by the offset they wait for (ascending, because
-    /// appends ascend).
+    /// Produce requests that wait for the high watermark, with their required offset, in ascending
+    /// order.
     produces: VecDeque<(Offset, Arc<ProduceWait>)>,
-    /// Produces that wait for the disk because its budget is spent, in the same way.
+    /// Produce requests that wait for a flush because the dirty budget is exhausted, in the same
+    /// order.
     slowed: VecDeque<(Offset, Arc<ProduceWait>)>,
     dirty: DirtyShare,
     config: Arc<TopicConfig>,
-    /// Where the log is to begin, once the checkpoint file says so.
+    /// The requested log start offset, which takes effect once it is checkpointed.
     log_start_wanted: Offset,
-    /// Read or written since the last look for idle partitions.
+    /// Whether the log was read or written since the last idle check.
     used: bool,
-    /// On its way to another directory.
+    /// Set while the partition is being moved to another directory.
     moving: Option<Moving>,
-    /// The last step of a move is under way: nothing is written or flushed.
+    /// Set during the last step of a move, when writes and flushes are paused.
     held: bool,
-    /// A flush was asked for meanwhile.
+    /// Whether a flush was requested while flushes were paused.
     flush_held: bool,
-    /// Flushes and checkpoints that run now.
+    /// The number of running flushes and checkpoints.
     flushing: u32,
-    /// It leads a released mirror in which foreign transactions are still open.
+    /// Whether this replica leads a released mirror that still has open transactions from its
+    /// source.
     owes_aborts: bool,
-    /// Somebody is inside; true for the next one only after a panic.
+    /// Set while an operation holds the lock. The next holder finds it set only after a panic.
     busy: bool,
 }
 
@@ -234,11 +240,12 @@ struct Effects {
     fetches: Vec<Arc<Waiter>>,
     produces: Vec<Arc<ProduceWait>>,
     trouble: Option<(Arc<LogDir>, DiskTrouble)>,
-    /// A round through all partitions found nothing to do here: that is no reason for another.
+    /// Set if a background scan found nothing to do here, so that the access does not trigger
+    /// another scan.
     found_nothing: bool,
 }
 
-/// An error of the disk, on its way to the directory.
+/// An I/O error to report to the log directory after the lock is released.
 enum DiskTrouble {
     Written(String, std::io::Error),
     Read(std::io::Error),
@@ -267,8 +274,9 @@ impl std::fmt::Debug for Partition {
 }
 
 impl Partition {
-    /// `log` is flushed to its end; if this replica leads, its leader epoch is recorded there as
-    /// the start of a new leadership. `committed` is what is known to be on all replicas in sync.
+    /// Creates a partition on `log`, which must be fully flushed. If this replica is the leader,
+    /// the start of its leader epoch is recorded in the log. `committed` is the offset up to which
+    /// all in-sync replicas are known to have the records.
     pub fn open(
         (topic, topic_id, index): (Arc<str>, TopicId, i32),
         (mut log, seat): (Log, Seat),
@@ -291,7 +299,8 @@ impl Partition {
         )
     }
 
-    /// A partition whose log cannot be used; clients are told to retry elsewhere or later.
+    /// Creates a partition whose log is unusable. Clients get an error that makes them retry later
+    /// or elsewhere.
     pub fn offline(
         name: (Arc<str>, TopicId, i32),
         seat: Seat,
@@ -313,7 +322,7 @@ impl Partition {
         state.insync.set_min_isr(min_isr(&config));
         let work = match &slot {
             LogSlot::Open(log) => log.config().record_work(),
-            // Nothing is appended there.
+            // Nothing is appended to such a log, so the default will do.
             LogSlot::Offline | LogSlot::Closed(_) => LogConfig::default().record_work(),
         };
         let dirty = DirtyShare::new(&seat.dirty);
@@ -361,15 +370,15 @@ impl Partition {
         }
     }
 
-    /// Locks, runs `f`, unlocks, carries out the effects. `f` is synchronous: nothing can await
-    /// in it. A panic in it is a defect that may have left the log half changed: whoever comes next
-    /// finds the partition offline.
+    /// Locks, runs `f`, unlocks and carries out the effects. `f` is synchronous and cannot await. A
+    /// panic in `f` may leave the log half modified, so the next operation takes the partition
+    /// offline.
     fn with<T>(&self, f: impl FnOnce(&mut Inner, &mut Effects) -> T) -> T {
         self.locked(self.inner.lock(), f)
     }
 
-    /// The same for the threads of the network: refused when whoever holds the lock waits for a
-    /// disk that hangs.
+    /// Like `with`, but for network threads: fails if the lock's holder is blocked on a stalled
+    /// disk.
     fn with_soon<T>(
         &self,
         f: impl FnOnce(&mut Inner, &mut Effects) -> Result<T, PartitionError>,
@@ -394,7 +403,7 @@ impl Partition {
         let mut effects = Effects::default();
         let before = (inner.checkpoint_marks(), inner.log_start_offset());
         if std::mem::replace(&mut inner.busy, true) {
-            tracing::error!(partition = ?self, "offline after a defect of the broker");
+            tracing::error!(partition = ?self, "the partition is offline after a panic in the broker");
             self.leave(&mut inner, LogSlot::Offline, &mut effects);
         }
         let result = f(&mut inner, &mut effects);
@@ -413,18 +422,18 @@ impl Partition {
         result
     }
 
-    /// Grows with everything a parked fetch could care about.
+    /// Returns a counter that increases with every event relevant to a delayed fetch.
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
 
-    /// The same for a follower.
+    /// Like [`Partition::changes`], but also counts appends, which followers can read immediately.
     pub fn changes_for_followers(&self) -> u64 {
         self.changes() + self.appends.load(Ordering::Acquire)
     }
 
-    /// Everybody who waits looks again. Comes after [`Partition::changed`], so that whoever is
-    /// registered meanwhile sees it.
+    /// Wakes all delayed fetches. Call it after [`Partition::changed`], so that a fetch that
+    /// registers concurrently sees the change.
     fn fire_fetches(&self, effects: &mut Effects) {
         self.fetches.lock().fire_all(&mut effects.fetches);
         self.follower_fetches.lock().fire_all(&mut effects.fetches);
@@ -434,8 +443,8 @@ impl Partition {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Forgets producers that are silent for long; gives memory and descriptors back when nobody
-    /// read or wrote since the last call. True when an idle checkpoint would free more.
+    /// Expires inactive producers, and releases memory and file descriptors if the log was neither
+    /// read nor written since the last call. Returns true if an idle checkpoint would free more.
     pub fn release_if_idle(&self, now_ms: i64) -> bool {
         self.with(|inner, effects| {
             let used = std::mem::take(&mut inner.used);
@@ -452,12 +461,12 @@ impl Partition {
         })
     }
 
-    /// News of the metadata: who leads, and who is in sync.
+    /// Applies a new leader and ISR from the metadata, which makes this replica leader or follower.
     pub fn assign(&self, assignment: Assignment, now: Instant) {
         self.with(|inner, effects| self.become_leader_or_follower(inner, assignment, now, effects));
     }
 
-    /// The same, refused while a disk hangs.
+    /// Like [`Partition::assign`], but fails if the disk is stalled.
     pub fn assign_soon(&self, assignment: Assignment, now: Instant) -> Result<(), PartitionError> {
         self.with_soon(|inner, effects| {
             self.become_leader_or_follower(inner, assignment, now, effects);
@@ -485,7 +494,8 @@ impl Partition {
             }
             self.note_deletion(inner);
             inner.look_for_foreign_transactions();
-            // What an earlier leadership promised this one cannot keep.
+            // Writes that are pending from an earlier leader epoch cannot be acknowledged in this
+            // one.
             inner.fire_produces(effects);
             self.changed();
             self.fire_fetches(effects);
@@ -495,23 +505,24 @@ impl Partition {
         self.became_readable(inner, readable, effects);
     }
 
-    /// From now on it acknowledges for itself only while that lease holds. Only the first counts.
+    /// Sets the lease that must be valid for this leader to acknowledge writes on its own. Only the
+    /// first call has an effect.
     pub fn lead_under(&self, lease: Arc<Lease>) {
         let _ = self.lease.set(lease);
     }
 
-    /// How many committed records of its leader this replica does not have yet.
+    /// Returns how many of the leader's committed records this replica lacks.
     pub fn behind(&self) -> i64 {
         self.with_soon(|inner, _| Ok(inner.state.behind()))
             .unwrap_or(0)
     }
 
-    /// Whether this replica leads, as far as it knows.
+    /// Whether this replica is the leader according to its metadata.
     pub fn is_led_here(&self) -> bool {
         self.with(|inner, _| inner.state.is_led_here())
     }
 
-    /// Who leads it, and in which epoch.
+    /// Returns the leader and the leader epoch.
     pub fn leadership(&self) -> (BrokerId, LeaderEpoch) {
         self.with(|inner, _| {
             let assignment = inner.state.insync.assignment();
@@ -519,14 +530,15 @@ impl Partition {
         })
     }
 
-    /// Others have replicas of it, too.
+    /// Whether the partition has replicas on other brokers.
     pub fn is_replicated(&self) -> bool {
         self.with_soon(|inner, _| Ok(inner.state.insync.is_replicated()))
             .unwrap_or(false)
     }
 
-    /// The ISR that the leader wants, if it is another one; [`Partition::isr_refused`] when it does
-    /// not get it. `registrations` are the brokers that are there.
+    /// Returns the ISR shrink or expansion that the leader proposes, if any. Call
+    /// [`Partition::isr_refused`] if the controller rejects it. `registrations` holds the epochs of
+    /// the live brokers.
     pub fn propose_isr(
         &self,
         registrations: &BTreeMap<BrokerId, BrokerEpoch>,
@@ -559,16 +571,17 @@ impl Partition {
         self.with(|inner, _| inner.state.insync.refused(partition_epoch));
     }
 
-    /// Whether another broker may lead although this one believes that it does: it has no lease,
-    /// and no followers that would have stopped fetching.
+    /// Whether another broker may have become leader without this one knowing: its lease has
+    /// expired, and no fetching followers confirm its leadership.
     pub fn may_be_deposed(&self, now: Instant) -> bool {
         let has_lapsed = self.lease.get().is_some_and(|lease| !lease.holds(now));
         let is_followed = || self.with_soon(|inner, _| Ok(inner.state.insync.is_followed(now)));
         has_lapsed && !is_followed().unwrap_or(false)
     }
 
-    /// For a client that is further than this log. Without its lease this may be a former leader,
-    /// and the client would reset its offset or give up its records for no reason.
+    /// Called for a client whose offset is beyond this log. Fails if the lease has expired, because
+    /// this may be a former leader, and the client would needlessly reset its offset or discard its
+    /// records.
     fn check_not_outdated(&self, inner: &Inner) -> Result<(), PartitionError> {
         let both = self.lease.get().zip(self.clock.get());
         let has_lapsed = both.is_some_and(|(lease, clock)| !lease.holds(clock.now()));
@@ -578,8 +591,8 @@ impl Partition {
         }
     }
 
-    /// A leader that cannot learn of new metadata knows its replacement only from followers that
-    /// no longer fetch. Its clients must look for the new leader then.
+    /// Fails if this leader cannot receive metadata and its followers have stopped fetching. That
+    /// is its only sign of having been replaced, and its clients must then look for the new leader.
     fn check_not_deserted(&self, inner: &Inner) -> Result<(), PartitionError> {
         let is_stalled = self.lease.get().is_some_and(|lease| lease.is_stalled());
         let is_deserted = |clock: &Arc<dyn Clock>| inner.state.insync.is_deserted(clock.now());
@@ -589,12 +602,12 @@ impl Partition {
         }
     }
 
-    /// Nobody knows what came of a proposal.
+    /// Notes that the outcome of a proposed ISR change is unknown.
     pub fn isr_unanswered(&self, change: &IsrChange) {
         self.with(|inner, _| inner.state.insync.unanswered(change));
     }
 
-    /// How far the followers are behind this leader; nothing where another broker leads.
+    /// Returns each follower's lag in time. Empty if this replica is not the leader.
     pub fn lags(&self, now: Instant) -> Vec<(BrokerId, Duration)> {
         let lags = self.with_soon(|inner, _| {
             inner.check_leads()?;
@@ -603,7 +616,7 @@ impl Partition {
         lags.unwrap_or_default()
     }
 
-    /// The directory it is in. Takes no lock, like [`Partition::is_in`].
+    /// Returns the partition's log directory. Takes no lock, like [`Partition::is_in`].
     pub fn log_dir(&self) -> Arc<LogDir> {
         self.place.load_full()
     }
@@ -612,12 +625,13 @@ impl Partition {
         self.config.load_full()
     }
 
-    /// A changed configuration takes effect with the next append. Returns what to arrange.
+    /// Applies a changed configuration, effective from the next append. Returns the flush to
+    /// schedule.
     pub fn set_config(&self, configured: Configured, now: Instant) -> FlushDue {
         self.with(|inner, effects| self.configure(inner, configured, now, effects))
     }
 
-    /// The same, refused while a disk hangs.
+    /// Like [`Partition::set_config`], but fails if the disk is stalled.
     pub fn set_config_soon(
         &self,
         configured: Configured,
@@ -652,7 +666,7 @@ impl Partition {
         Arc::ptr_eq(&self.place.load(), dir)
     }
 
-    /// The marks, if it is in that directory.
+    /// Returns the offsets to checkpoint, if the partition is in that directory.
     pub fn checkpoint_marks_in(&self, dir: &Arc<LogDir>) -> Option<CheckpointMarks> {
         if !self.is_in(dir) {
             return None;
@@ -663,18 +677,20 @@ impl Partition {
         })
     }
 
-    /// `None` while offline or deleted: the directory's checkpoint files keep what they said.
+    /// Returns the offsets to checkpoint. `None` while the partition is offline or deleted, in
+    /// which case the checkpoint files keep their entries.
     pub fn checkpoint_marks(&self) -> Option<CheckpointMarks> {
         self.with(|inner, _| inner.checkpoint_marks())
     }
 
-    /// Bytes of all segments; 0 while offline, and while nobody can say.
+    /// Returns the total size of the segments, or 0 if the partition is offline or its disk is
+    /// stalled.
     pub fn size_bytes(&self) -> u64 {
         self.with_soon(|inner, _| Ok(inner.log()?.size_bytes()))
             .unwrap_or(0)
     }
 
-    /// Bytes of the segments that take no more records; 0 while offline.
+    /// Returns the total size of the sealed segments, or 0 if the partition is offline.
     pub fn sealed_bytes(&self) -> u64 {
         self.with(|inner, effects| {
             effects.found_nothing = true;
@@ -682,7 +698,7 @@ impl Partition {
         })
     }
 
-    /// Whether what this leadership wrote below `end` is on all replicas in sync.
+    /// Whether all in-sync replicas have the records that this leader epoch wrote below `end`.
     #[cfg(any(test, feature = "testing"))]
     pub fn is_committed(&self, end: Offset) -> Result<bool, PartitionError> {
         let (_, leader_epoch) = self.leadership();
@@ -693,13 +709,13 @@ impl Partition {
         })
     }
 
-    /// Runs `f` with the lock, as whoever waits for the disk with it.
+    /// Runs `f` under the lock, to simulate a holder that is blocked on the disk.
     #[cfg(any(test, feature = "testing"))]
     pub fn with_lock<T>(&self, f: impl FnOnce() -> T) -> T {
         self.with(|_, _| f())
     }
 
-    /// True while a parked fetch waits here.
+    /// Whether a delayed fetch is waiting on this partition.
     #[cfg(any(test, feature = "testing"))]
     pub fn is_watched(&self) -> bool {
         !self.fetches.lock().is_empty()
@@ -714,19 +730,21 @@ impl Partition {
         self.with(|inner, _| matches!(inner.slot, LogSlot::Offline))
     }
 
-    /// The same without waiting for a disk. Nobody holds the lock of an offline partition for long.
+    /// Like `is_offline`, but never blocks on a disk. The lock of an offline partition is never
+    /// held for long.
     pub fn is_known_offline(&self) -> bool {
         let inner = self.inner.try_lock_for(Duration::from_millis(1));
         inner.is_some_and(|inner| matches!(inner.slot, LogSlot::Offline))
     }
 
-    /// Flushes and closes the log for a clean shutdown. Later requests get `NotHosted`. A log that
-    /// is offline cannot be closed: the next start must not trust what the kernel remembers of it.
+    /// Flushes and closes the log for a clean shutdown. Later requests get `NotHosted`. Closing an
+    /// offline log fails, because the next startup must not trust its data in the page cache.
     pub fn close(&self) -> Result<(), LogError> {
         self.close_log(false)
     }
 
-    /// The same, but a log that finds no descriptor stays open, to be closed later.
+    /// Like [`Partition::close`], but if the process is out of file descriptors, the log stays open
+    /// to be closed later.
     pub fn close_if_possible(&self) -> Result<(), LogError> {
         self.close_log(true)
     }
@@ -758,7 +776,7 @@ impl Partition {
         })
     }
 
-    /// Its directory has failed.
+    /// Takes the partition offline because its log directory has failed.
     pub fn take_offline(&self) {
         self.with(|inner, effects| {
             if !matches!(inner.slot, LogSlot::Closed(_)) {
@@ -767,7 +785,7 @@ impl Partition {
         });
     }
 
-    /// The topic is being deleted: from now on nobody finds it hosted. Waits for nothing.
+    /// Marks the partition as no longer hosted because its topic is being deleted. Never blocks.
     pub fn retire(&self) {
         self.hosted.store(false, Ordering::Release);
         self.changed();
@@ -776,14 +794,15 @@ impl Partition {
         effects.carry_out();
     }
 
-    /// The topic is deleted: everybody who waits is told, the files are the caller's.
+    /// Closes the partition of a deleted topic and wakes all waiting requests. The caller deletes
+    /// the files.
     pub fn forget(&self) {
         self.with(|inner, effects| {
             self.leave(inner, LogSlot::Closed(None), effects);
         });
     }
 
-    /// Stops serving: every waiting request looks again and finds the reason.
+    /// Stops serving, and wakes all waiting requests so that they see the error.
     fn leave(&self, inner: &mut Inner, to: LogSlot, effects: &mut Effects) -> LogSlot {
         if matches!(to, LogSlot::Closed(_)) {
             self.hosted.store(false, Ordering::Release);
@@ -797,7 +816,7 @@ impl Partition {
 }
 
 impl Inner {
-    /// Every produce that waits looks again, and finds the reason.
+    /// Wakes all waiting produce requests so that they check their outcome.
     fn fire_produces(&mut self, effects: &mut Effects) {
         let waits = self.produces.drain(..).chain(self.slowed.drain(..));
         effects.produces.extend(waits.map(|(_, wait)| wait));
@@ -850,7 +869,7 @@ fn min_isr(config: &TopicConfig) -> usize {
     usize::try_from(config.min_insync_replicas).unwrap_or(1)
 }
 
-/// An error of the system cannot be cloned, but its number can.
+/// Copies an I/O error, which is not `Clone`, keeping its OS error code.
 fn copy_of(error: &std::io::Error) -> std::io::Error {
     match error.raw_os_error() {
         Some(code) => std::io::Error::from_raw_os_error(code),

@@ -1,14 +1,15 @@
-//! Waiting without threads: a request that cannot be answered yet is parked on its connection,
-//! and whoever makes the awaited thing true fires its waiter.
+//! Delayed requests without threads. A request that cannot be answered yet is parked on its
+//! connection, and the code that fulfils its condition fires its waiter.
 //!
-//! Three layers, none of which knows about sockets: [`ConnectionSignal`] (one per connection:
-//! "somebody has something for you"), [`Waiter`] (one per parked request) and [`Watches`] (the
-//! requests that wait on one partition). Firing only sets flags; the connection resumes the
-//! request on its own thread. A watch is told how many bytes became readable and fires when its
-//! request's sum reaches what it asked for, so an append wakes only requests that it completes.
+//! There are three layers, none of which knows about sockets: [`ConnectionSignal`] (one per
+//! connection, signals pending work), [`Waiter`] (one per parked request) and [`Watches`] (the
+//! requests waiting on one partition). Firing only sets flags; the connection resumes the request
+//! on its own thread. A watch is credited with the bytes that became readable and fires when its
+//! request's total reaches the requested minimum, so an append wakes only the requests that it
+//! completes.
 //!
-//! Invariant: whoever re-checks a condition calls [`Waiter::rearm`] first, so that nothing that
-//! becomes true during the check is lost.
+//! Invariant: code that re-checks a condition calls [`Waiter::rearm`] first, so that no event
+//! during the check is lost.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,11 +17,12 @@ use std::time::Duration;
 
 use crate::sync::{AtomicBool, AtomicI64, AtomicUsize};
 
-/// When a request that was rung for looks again if it still has to wait: a partition whose lock
-/// could not be had, as its disk hung, does not know of it and will not ring.
+/// The polling interval for a woken request that must keep waiting. If a partition's lock was
+/// unavailable because of a stalled disk, the request is not registered there and would never be
+/// woken.
 pub const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
-/// Tells the owner of a connection (a tokio task, the simulator's scheduler) to call `process`
+/// Signals the owner of a connection (a tokio task, or the simulator's scheduler) to call `process`
 /// again.
 pub struct ConnectionSignal {
     raised: AtomicBool,
@@ -28,7 +30,8 @@ pub struct ConnectionSignal {
 }
 
 impl ConnectionSignal {
-    /// `wake` is called once per raise that was not yet taken; it must not block.
+    /// Creates a signal. `wake` is called when the signal goes from clear to raised, and must not
+    /// block.
     pub fn new(wake: impl Fn() + Send + Sync + 'static) -> Arc<ConnectionSignal> {
         Arc::new(ConnectionSignal {
             raised: AtomicBool::new(false),
@@ -43,7 +46,7 @@ impl ConnectionSignal {
         }
     }
 
-    /// True when it was raised since the last call.
+    /// Clears the signal, and returns whether it was raised.
     pub fn take(&self) -> bool {
         self.raised.swap(false, Ordering::AcqRel)
     }
@@ -57,7 +60,7 @@ impl std::fmt::Debug for ConnectionSignal {
     }
 }
 
-/// One parked request's bell.
+/// The notifier of one parked request.
 #[derive(Debug)]
 pub struct Waiter {
     fired: AtomicBool,
@@ -72,8 +75,7 @@ impl Waiter {
         })
     }
 
-    /// Marks the request as worth another look and signals its connection. Callable from any
-    /// thread.
+    /// Marks the request for a re-check and signals its connection. Callable from any thread.
     pub fn fire(&self) {
         if !self.fired.swap(true, Ordering::AcqRel) {
             self.signal.raise();
@@ -109,19 +111,20 @@ impl FetchWait {
         &self.waiter
     }
 
-    /// Sets what is still missing, after the partitions were read again.
+    /// Sets the number of bytes still missing, after the partitions were read again.
     pub fn expect(&self, missing_bytes: i64) {
         self.missing_bytes.store(missing_bytes, Ordering::Release);
     }
 
-    /// `bytes` became readable; true when the request has enough and must be fired.
+    /// Credits bytes that became readable. Returns true if the request has enough and must be
+    /// fired.
     fn credit(&self, bytes: i64) -> bool {
         self.missing_bytes.fetch_sub(bytes, Ordering::AcqRel) <= bytes
     }
 }
 
-/// A produce that waits until every one of its partitions has committed its batch. It counts one
-/// for the request itself, so that it cannot fire before the last partition was added.
+/// A delayed produce, which waits until all its partitions have committed their batches. The count
+/// includes one for the request itself, so that it cannot fire before the last partition is added.
 #[derive(Debug)]
 pub struct ProduceWait {
     waiter: Arc<Waiter>,
@@ -136,7 +139,7 @@ impl ProduceWait {
         })
     }
 
-    /// One more partition must commit.
+    /// Adds a partition to wait for.
     pub fn add_one(&self) {
         self.remaining.fetch_add(1, Ordering::AcqRel);
     }
@@ -145,12 +148,12 @@ impl ProduceWait {
         &self.waiter
     }
 
-    /// True when the last one is done.
+    /// Whether all partitions have completed.
     pub fn is_complete(&self) -> bool {
         self.remaining.load(Ordering::Acquire) == 0
     }
 
-    /// One partition is done, well or badly; the last one fires the request.
+    /// Completes one partition, successfully or not. The last one fires the request.
     pub fn complete_one(&self) {
         if self.remaining.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.waiter.fire();
@@ -158,11 +161,11 @@ impl ProduceWait {
     }
 }
 
-/// Makes a request's [`ProduceWait`] when the first partition needs it: most requests of the
-/// classes that do not wait never pay for one.
+/// Creates a request's [`ProduceWait`] when the first partition needs it. Most requests in the
+/// durability classes that do not wait never allocate one.
 pub struct LazyWait<'a> {
     signal: &'a Arc<ConnectionSignal>,
-    /// The bell to ring; made when it is needed.
+    /// The request's waiter, created on demand.
     waiter: Option<Arc<Waiter>>,
     wait: Option<Arc<ProduceWait>>,
     leader_only: bool,
@@ -178,7 +181,7 @@ impl<'a> LazyWait<'a> {
         }
     }
 
-    /// For a producer that is content when the leader has its records.
+    /// Sets whether the producer needs only the leader's acknowledgement (`acks=1`).
     pub fn for_leader_only(self, leader_only: bool) -> LazyWait<'a> {
         LazyWait {
             leader_only,
@@ -186,12 +189,12 @@ impl<'a> LazyWait<'a> {
         }
     }
 
-    /// The records are to be on all replicas in sync.
+    /// Whether all in-sync replicas must have the records (`acks=all`).
     pub fn is_for_all(&self) -> bool {
         !self.leader_only
     }
 
-    /// One that rings the bell of a request that has one already.
+    /// Creates a wait that fires a request's existing waiter.
     pub fn on(waiter: &'a Arc<Waiter>) -> LazyWait<'a> {
         LazyWait {
             waiter: Some(Arc::clone(waiter)),
@@ -199,12 +202,12 @@ impl<'a> LazyWait<'a> {
         }
     }
 
-    /// The bell of the request.
+    /// Returns the request's waiter, creating it if necessary.
     pub fn waiter(&mut self) -> &Arc<Waiter> {
         self.waiter.get_or_insert_with(|| Waiter::new(self.signal))
     }
 
-    /// The wait, counting one more partition.
+    /// Adds a partition to the wait and returns it.
     pub fn add_one(&mut self) -> Arc<ProduceWait> {
         let signal = self.signal;
         let waiter = self.waiter.get_or_insert_with(|| Waiter::new(signal));
@@ -215,7 +218,7 @@ impl<'a> LazyWait<'a> {
         Arc::clone(wait)
     }
 
-    /// The request is through all its partitions; `None` when none of them waits.
+    /// Marks all partitions as added. Returns `None` if none of them has to wait.
     pub fn finish(self) -> Option<Arc<ProduceWait>> {
         let wait = self.wait?;
         wait.complete_one();
@@ -223,12 +226,12 @@ impl<'a> LazyWait<'a> {
     }
 }
 
-/// Names one registered watch of one partition; used once, to take it out again.
+/// Identifies a watch registered on a partition. It is used once, to remove the watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatchKey(usize);
 
-/// The fetches that wait on one partition. Lives under a lock of that partition. Registering and
-/// removing are O(1); an idle partition holds no memory for it.
+/// The delayed fetches of one partition, guarded by one of its locks. Registering and removing are
+/// O(1), and an idle partition allocates no memory for them.
 #[derive(Debug, Default)]
 pub struct Watches {
     slots: Vec<Option<Arc<FetchWait>>>,
@@ -275,7 +278,8 @@ impl Watches {
         }
     }
 
-    /// Everybody must look again: leadership, log start or availability changed.
+    /// Adds every watch to `fire`, because the leadership, log start offset or availability
+    /// changed.
     pub fn fire_all(&self, fire: &mut Vec<Arc<Waiter>>) {
         fire.extend(
             self.slots

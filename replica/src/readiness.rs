@@ -1,5 +1,5 @@
-//! How far a start has come: set by whoever starts the broker, told by `/ready` and `/health`.
-//! Cheap to update from many recovery threads at once.
+//! Startup progress, set by the startup code and reported by `/ready` and `/health`. It is cheap to
+//! update from many recovery threads at once.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,7 +10,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// Configuration, directories, locks.
+    /// The configuration is read, and the directories are opened and locked.
     Starting,
     /// The metadata log is replayed and the broker registers.
     LoadingMetadata,
@@ -22,7 +22,7 @@ pub enum Phase {
     Stopping,
 }
 
-/// Where a start stands.
+/// The progress of a startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Progress {
     pub phase: Phase,

@@ -1,14 +1,14 @@
-//! Opening the logs of all log directories at start: what the checkpoints say, every assigned
-//! partition in any number of threads, and what lies around that belongs to nobody.
+//! Log loading at startup: reads the checkpoint files of all log directories, opens every assigned
+//! partition on any number of threads, and sets stray folders aside.
 //!
-//! One [`Recovery`] is made from the image that the registration left behind. Threads call
-//! `open_next` until it says false; what is open is served from the next `publish` on, and the last
-//! is `finish`. After a clean shutdown that reads next to nothing; after a crash each log checks
-//! what is above its recovery point. The logs of groups come first, and their coordinators are
-//! loaded by the thread that opened them.
+//! A [`Recovery`] is created from the metadata image after the broker's registration. Threads call
+//! `open_next` until it returns false. Opened partitions are served from the next `publish` on, and
+//! `finish` publishes the last ones. After a clean shutdown almost nothing is read; after a crash
+//! each log validates the data above its recovery point. The coordinators' logs are opened first,
+//! and each coordinator is loaded by the thread that opened its log.
 //!
-//! Until the end nothing in the metadata may change that concerns partitions: whoever drives the
-//! controller holds that back (`Mailbox::hold`).
+//! Metadata changes that affect partitions must not be applied until recovery has finished; the
+//! controller driver holds them back.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ use crate::partition::{Assignment, Partition};
 use crate::readiness::Readiness;
 use crate::trust::{self, DirEvidence, JournalEvidence, LogEvidence, Trust};
 
-/// A log directory that cannot be read as a whole; single logs that cannot go offline instead.
+/// A log directory as a whole cannot be read. A single unreadable log only goes offline.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     #[error(transparent)]
@@ -47,7 +47,7 @@ pub enum RecoveryError {
     List(#[source] std::io::Error),
     #[error(
         "the journal of {path} may have the only copy of acknowledged records, and cannot be \
-         replayed; make room or mend the disk, and start again: {source}"
+         replayed; free up space or repair the disk, and start again: {source}"
     )]
     Journal {
         path: Arc<str>,
@@ -61,17 +61,17 @@ struct Task {
     config: Arc<TopicConfig>,
     index: i32,
     place: Place,
-    /// It found no descriptor beside others once.
+    /// Whether this is a retry after the first attempt ran out of file descriptors.
     again: bool,
 }
 
-/// Where a partition is.
+/// The location of a partition's log.
 enum Place {
-    /// In the directory of that number.
+    /// The log is in the directory with this index.
     In(usize, Seat),
-    /// Nowhere: it has nothing yet.
+    /// The partition has no log yet.
     New(Seat),
-    /// It cannot be served, and why.
+    /// The partition cannot be served, for this reason.
     Nowhere(Seat, String),
 }
 
@@ -83,22 +83,22 @@ impl Place {
     }
 }
 
-/// What was found in one directory.
+/// The result of scanning one log directory.
 #[derive(Default)]
 struct Look {
     files: Checkpoints,
     folders: Vec<TopicPartition>,
-    /// Names of folders.
+    /// The folder names of future replicas, left by moves between directories.
     futures: Vec<String>,
 }
 
-/// What the files of one directory say.
+/// The contents of one directory's checkpoint and marker files.
 #[derive(Default)]
 struct Checkpoints {
     clean: bool,
     evidence: DirEvidence,
     replayed: Replayed,
-    /// Everything in it was synced at this start.
+    /// Whether the whole directory was synced during this startup.
     synced: bool,
     recovery_points: PartitionOffsets,
     log_starts: PartitionOffsets,
@@ -106,31 +106,32 @@ struct Checkpoints {
     high_watermarks: PartitionOffsets,
 }
 
-/// The opening of all logs.
+/// The loading of all logs at startup.
 pub struct Recovery {
     replicas: Arc<ReplicaManager>,
     listener: Arc<dyn PartitionListener>,
     now_ms: i64,
-    /// By the number of the directory, as what follows.
+    /// The checkpoints, indexed by directory, like `tasks`.
     checkpoints: Vec<Checkpoints>,
-    /// One queue for each directory, so that all of them are busy.
+    /// One queue per directory, so that all disks are kept busy.
     tasks: Mutex<Vec<VecDeque<Task>>>,
     next_queue: AtomicUsize,
-    /// And not served yet.
+    /// The partitions that are open but not yet published.
     opened: Mutex<Vec<Arc<Partition>>>,
-    /// Held while some of them begin to be served.
+    /// Held while partitions are being published.
     publishing: Mutex<()>,
-    /// Moves to begin anew, and where to.
+    /// The interrupted moves to restart, with the index of the target directory.
     moves: Vec<(TopicPartition, usize)>,
     readiness: Arc<Readiness>,
 }
 
-/// Where the folders of partitions are: the number of the directory; more than one is an error.
+/// The indexes of the directories that hold each partition's folder. More than one is an error.
 type Found = BTreeMap<TopicPartition, Vec<usize>>;
 
 impl Recovery {
-    /// Reads the checkpoints and puts aside what belongs to no partition of this broker. A
-    /// directory that cannot be read fails, unless it is the only one.
+    /// Reads the checkpoints, and sets aside folders that belong to no partition of this broker. An
+    /// unreadable directory is marked as failed; if it is the only one online, the error is
+    /// returned.
     pub fn begin(
         replicas: &Arc<ReplicaManager>,
         listener: Arc<dyn PartitionListener>,
@@ -234,8 +235,8 @@ impl Recovery {
         true
     }
 
-    /// Judges whether records that this replica had confirmed may be missing. If no other replica
-    /// is known to have them, it leaves a note.
+    /// Determines whether records that this replica had acknowledged may be missing. If no other
+    /// replica is known to have them, writes a note to the quarantine.
     fn judge(&self, task: &Task, role: &Assignment, report: &RecoveryReport) -> Trust {
         let files = match task.place {
             Place::In(number, _) => Some(&self.checkpoints[number]),
@@ -276,7 +277,7 @@ impl Recovery {
         evidence.trust(last)
     }
 
-    /// Whose log this is.
+    /// Loads the coordinator whose state is in this partition.
     fn load_coordinator(&self, topic: &TopicImage, partition: &Arc<Partition>) {
         let alone = HostedTopic {
             name: Arc::clone(&topic.name),
@@ -289,7 +290,7 @@ impl Recovery {
         self.listener.hosted(&alone);
     }
 
-    /// Serves what was opened since the last call; whether there was anything.
+    /// Starts serving the partitions opened since the last call. Returns whether there were any.
     pub fn publish(&self) -> bool {
         let _publishing = self.publishing.lock();
         let mut opened: BTreeMap<TopicId, Vec<Arc<Partition>>> = BTreeMap::new();
@@ -319,7 +320,7 @@ impl Recovery {
         !opened.is_empty()
     }
 
-    /// The directories take turns.
+    /// Takes the next task, round-robin across the directories.
     fn next_task(&self) -> Option<Task> {
         let mut queues = self.tasks.lock();
         let turn = self.next_queue.fetch_add(1, Ordering::Relaxed);
@@ -327,7 +328,7 @@ impl Recovery {
         (0..count).find_map(|n| queues[(turn + n) % count].pop_front())
     }
 
-    /// The log, and what was found in it.
+    /// Opens or creates the log, and returns it with its recovery report.
     fn open_log(&self, task: &Task) -> Result<(Log, RecoveryReport), LogError> {
         let name = TopicPartition::new(Arc::clone(&task.topic.name), task.index);
         let dir = layout::partition_dir(&name);
@@ -371,7 +372,7 @@ impl Recovery {
         Ok((log, report))
     }
 
-    /// What was known to be on all replicas in sync.
+    /// Returns the partition's checkpointed high watermark.
     fn committed(&self, task: &Task) -> Offset {
         let name = TopicPartition::new(Arc::clone(&task.topic.name), task.index);
         let files = match &task.place {
@@ -382,7 +383,7 @@ impl Recovery {
         known.copied().unwrap_or(Offset::ZERO)
     }
 
-    /// The highest offset that any directory knows the log to have reached.
+    /// Returns the highest offset that any directory has checkpointed for the log.
     fn recovery_point(&self, name: &TopicPartition) -> Offset {
         let files = self.checkpoints.iter();
         let files = files.flat_map(|files| [&files.recovery_points, &files.high_watermarks]);
@@ -390,12 +391,12 @@ impl Recovery {
         points.max().unwrap_or(Offset::ZERO)
     }
 
-    /// Every directory was closed in order: nothing has to be checked.
+    /// Whether every directory was shut down cleanly, so that no log needs validation.
     pub fn is_clean(&self) -> bool {
         self.checkpoints.iter().all(|files| files.clean)
     }
 
-    /// Serves the last of them. Every task must be done.
+    /// Publishes the remaining partitions. All tasks must be complete.
     pub fn finish(self) {
         self.publish();
         self.listener.set_loading(false);
@@ -410,17 +411,18 @@ impl Recovery {
             if let (Some(partition), Some(to)) = (partition, to)
                 && let Err(error) = self.replicas.mover.ask(&partition, to)
             {
-                tracing::warn!(%name, %error, "a move is not begun again");
+                tracing::warn!(%name, %error, "could not resume a move between log directories");
             }
         }
-        // What failed meanwhile had no partitions to take offline yet.
+        // A directory that failed during recovery had no published partitions to take offline at
+        // the time.
         for dir in self.replicas.log_dirs.iter().filter(|dir| !dir.is_online()) {
             self.replicas.dir_failures.went_offline(dir);
         }
     }
 }
 
-/// Before any log is opened or renamed.
+/// Replays the directory's journal. Must run before any log is opened or renamed.
 fn replay_journal(dir: &LogDir) -> std::io::Result<Replayed> {
     let replayed = journal::replay(&*dir.disk)?;
     let (log_dir, logs) = (&*dir.path, replayed.restored_bytes.len());
@@ -442,18 +444,18 @@ fn replay_journal(dir: &LogDir) -> std::io::Result<Replayed> {
     Ok(replayed)
 }
 
-/// After a crash: one sync of everything, where each log would need several of its own.
+/// After a crash, syncs the whole file system once, which saves several syncs per log.
 fn sync_once(disk: &dyn Disk) -> bool {
     match disk.sync_all() {
         Ok(()) => true,
         Err(error) => {
-            tracing::warn!(%error, "a log directory could not be synced: each log will be");
+            tracing::warn!(%error, "syncfs failed; syncing each log separately");
             false
         }
     }
 }
 
-/// What recovery found, in one line; nothing after a clean shutdown.
+/// Logs the result of a log's recovery in one line. Logs nothing after a clean shutdown.
 fn note(name: &TopicPartition, report: &RecoveryReport) {
     if report.is_corrupt() {
         tracing::error!(%name, ?report, "a log was damaged");
@@ -462,14 +464,15 @@ fn note(name: &TopicPartition, report: &RecoveryReport) {
             %name,
             truncated_bytes = report.truncated_bytes,
             log_end_offset = %report.log_end_offset,
-            "cut off an unfinished write"
+            "truncated an unfinished write"
         );
     } else if report.checked_bytes > 0 {
         tracing::debug!(%name, checked_bytes = report.checked_bytes, "recovered a log");
     }
 }
 
-/// A damaged or missing checkpoint costs time, not data: everything is checked then.
+/// Reads a checkpoint file. A damaged or missing one costs time but no data, because every log is
+/// then validated in full.
 fn read(disk: &dyn Disk, path: &str) -> PartitionOffsets {
     match checkpoint::read_offsets(disk, path) {
         Ok(offsets) => offsets.unwrap_or_default(),
@@ -480,7 +483,7 @@ fn read(disk: &dyn Disk, path: &str) -> PartitionOffsets {
     }
 }
 
-/// What a directory has: its files, and the folders of partitions of this broker.
+/// Scans a directory: reads its checkpoint files and finds the folders of this broker's partitions.
 fn look_at(
     replicas: &Arc<ReplicaManager>,
     image: &MetadataImage,
@@ -516,7 +519,7 @@ fn look_at(
     })
 }
 
-/// The topic is known to be here, its partitions are not served yet.
+/// Registers the topic as hosted, with none of its partitions served yet.
 fn host_nothing(replicas: &ReplicaManager, listener: &dyn PartitionListener, topic: &TopicImage) {
     let hosted = Arc::new(HostedTopic {
         name: Arc::clone(&topic.name),
@@ -535,8 +538,8 @@ fn hosted_topics(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<Arc<To
     image.topics.iter().filter(here).cloned().collect()
 }
 
-/// What is to be opened, by directory. Those that have a place take it before the new ones look
-/// for one.
+/// Builds the queues of partitions to open, by directory. Existing logs are counted in their
+/// directories before new ones are placed.
 fn tasks(
     replicas: &Arc<ReplicaManager>,
     image: &MetadataImage,
@@ -581,7 +584,8 @@ fn tasks(
             again: false,
         });
     }
-    // Clients find their partitions and places with them.
+    // Open the coordinators' logs first, because clients need them to find their assignments and
+    // offsets.
     for queue in &mut queues {
         let tasks = queue.make_contiguous();
         tasks.sort_by_key(|task| !assignments::keeps_coordinators(&task.topic.name));
@@ -595,7 +599,8 @@ fn twice(dirs: &[&Arc<LogDir>], numbers: &[usize]) -> String {
     format!("its folder is in {paths}: move all but the right one away and start again")
 }
 
-/// The place of a partition that has no folder. While a directory is missing it may be there.
+/// Places a partition that has no folder. While a directory is offline, the folder may be in it, so
+/// no new log is created.
 fn new_place(log_dirs: &LogDirs) -> Place {
     if let Some(offline) = log_dirs.first_offline() {
         let why = format!(
@@ -610,8 +615,8 @@ fn new_place(log_dirs: &LogDirs) -> Place {
     }
 }
 
-/// What becomes of the copy that a move left behind. Beside its original it is removed, and the
-/// move begins anew. Without one it takes its place if it is complete.
+/// Handles the copy that an interrupted move left behind. If the original exists, the copy is
+/// removed and the move restarts. Otherwise a complete copy becomes the log.
 fn interrupted(
     replicas: &Arc<ReplicaManager>,
     image: &MetadataImage,
@@ -619,7 +624,7 @@ fn interrupted(
     (number, folder): (usize, &str),
 ) -> Option<(TopicPartition, usize)> {
     let dir = replicas.log_dirs.iter().nth(number)?;
-    // The name may be cut; the id in it is not.
+    // The folder name may be shortened, so identify the topic by the id stored in the folder.
     let id = layout::read_partition_metadata(&*dir.disk, folder);
     let topic = id.ok().flatten().and_then(|id| image.topics.by_id(id));
     let name = topic.zip(layout::future_index(folder));
@@ -644,8 +649,8 @@ fn interrupted(
     None
 }
 
-/// A move whose last rename failed leaves the log and, on the disk that failed, a copy with its
-/// name. The copy still has its marker: it goes.
+/// Resolves duplicate folders. A move whose last rename failed leaves the log and, on the failed
+/// disk, a copy with the same name. The copy still has its marker, and is removed.
 fn settle_twins(replicas: &Arc<ReplicaManager>, found: &mut Found) {
     let dirs: Vec<_> = replicas.log_dirs.iter().collect();
     for (name, numbers) in found.iter_mut().filter(|(_, numbers)| numbers.len() > 1) {
@@ -714,7 +719,7 @@ fn newest_log(
     are_superseded.then_some(newest)
 }
 
-/// False: the copy is not complete.
+/// Renames a complete copy to become the log. Returns false if the copy is incomplete.
 fn take_over(disk: &dyn Disk, folder: &str, dir: &str) -> std::io::Result<bool> {
     if !is_complete_copy(disk, folder)? {
         return Ok(false);
@@ -725,8 +730,8 @@ fn take_over(disk: &dyn Disk, folder: &str, dir: &str) -> std::io::Result<bool> 
     Ok(true)
 }
 
-/// Removes what a deletion left behind and puts aside logs of no topic, or of an earlier topic of
-/// the same name; answers what is left: partitions, and copies of some on their way here.
+/// Removes the leftovers of deletions, and sets aside logs of unknown topics or of an earlier topic
+/// of the same name. Returns the remaining partition folders and future replica folders.
 fn sort_out(
     replicas: &Arc<ReplicaManager>,
     image: &MetadataImage,
@@ -768,7 +773,7 @@ fn belongs(
     if !assigned.is_some_and(|assigned| assigned.replicas.contains(&replicas.node_id)) {
         return false;
     }
-    // Without a readable id the name decides.
+    // If the topic id cannot be read, go by the name.
     match layout::read_partition_metadata(disk, dir) {
         Ok(Some(id)) => id == topic.id,
         Ok(None) | Err(_) => true,

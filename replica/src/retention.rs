@@ -1,11 +1,12 @@
-//! Retention: segments that no policy keeps leave their logs.
+//! Retention: deletes the segments that no policy keeps.
 //!
-//! One [`Keeper`] lives in each housekeeper's thread. A round wants new log starts, saves all of
-//! them with one write of their file, moves the logs there, takes the segments below out (also
-//! those that DeleteRecords has left behind) and removes their files after `file.delete.delay.ms`.
-//! A crash anywhere leaves a log that begins at its old or its new start. Where a segment may be
-//! younger than it claims, its records are walked first, some megabytes in each call.
-//! Deliberately absent: what a log must keep (`ottla_storage`), the file (`crate::log_starts`).
+//! Each log maintenance thread has one [`Keeper`]. A round computes new log start offsets,
+//! checkpoints all of them in one write, advances the logs, removes the segments below (including
+//! those left by DeleteRecords), and deletes their files after `file.delete.delay.ms`. After a
+//! crash at any point, a log starts at its old or its new offset. If a segment may be younger than
+//! its batch headers claim, its records are scanned first, a few megabytes per call.
+//!
+//! `ottla_storage` decides what a log must keep, and `crate::log_starts` writes the checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -26,22 +27,22 @@ use crate::tombstones::{TombstoneGuards, Waiter};
 use ottla_config::Config;
 use ottla_metrics::Metrics;
 
-/// Kafka waits as long before it looks for the first time.
+/// The delay before the first retention check, as in Kafka.
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(30);
-/// After a failed write, or when a checkpoint must come first.
+/// The retry interval after a failed write, or when a checkpoint must come first.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
-/// So much is walked before others get their turn.
+/// The number of bytes scanned per call, before other tasks get to run.
 const WALK_BYTES: u64 = 8 << 20;
 
-/// What waits for its time.
+/// The files that are scheduled for deletion.
 #[derive(Default)]
 pub struct Retention {
     trash: Mutex<Trash>,
     notifier: Arc<Notifier>,
 }
 
-/// Files that have left their logs, by when they are to be removed; the number keeps equal times
-/// apart.
+/// Files removed from their logs, keyed by deletion time. The sequence number distinguishes equal
+/// times.
 #[derive(Default)]
 struct Trash {
     files: BTreeMap<(Instant, u64), OldFiles>,
@@ -54,8 +55,8 @@ impl Retention {
         Arc::clone(&self.notifier)
     }
 
-    /// The files are to be removed at that time; `None` is never, as far as this process lasts:
-    /// the next start removes them.
+    /// Schedules the files for deletion at `at`. With `None`, this process never deletes them, and
+    /// the next startup does.
     pub fn discard(&self, old: OldFiles, at: Option<Instant>) {
         let Some(at) = at.filter(|_| !old.is_empty()) else {
             return;
@@ -65,17 +66,17 @@ impl Retention {
         let key = (at, trash.count);
         trash.files.insert(key, old);
         drop(trash);
-        // So that the keeper knows when to come again.
+        // Wake the retention task, so that it recomputes its next deadline.
         self.notifier.notify();
     }
 
-    /// Everything, whenever it is due.
+    /// Takes all scheduled files, due or not.
     fn all(&self) -> Vec<OldFiles> {
         let files = std::mem::take(&mut self.trash.lock().files);
         files.into_values().collect()
     }
 
-    /// What is due, and when the rest is.
+    /// Takes the files that are due, and returns when the next ones are.
     fn due(&self, now: Instant) -> (Vec<OldFiles>, Option<Instant>) {
         let mut trash = self.trash.lock();
         let mut due = Vec::new();
@@ -90,7 +91,7 @@ impl Retention {
     }
 }
 
-/// A log and the segments that it need not keep.
+/// A partition and its expired segments.
 type Found = (Arc<Partition>, Expired);
 
 /// The parts of the broker that retention works on.
@@ -105,16 +106,16 @@ pub(crate) struct KeeperParts {
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-/// Does the work of retention; see the module's description.
+/// Runs retention; see the module documentation.
 pub(crate) struct Keeper {
     parts: KeeperParts,
     next_check: Instant,
     check_every: Duration,
-    /// Log starts that could not be saved.
+    /// The new log start offsets that could not be checkpointed.
     unsaved: Vec<Found>,
-    /// Logs with segments below their start, which a checkpoint keeps for now.
+    /// The logs whose segments below the log start offset cannot be removed until a checkpoint.
     held_up: Vec<Arc<Partition>>,
-    /// Segments whose records are being walked.
+    /// The segments whose records are being scanned for their age.
     doubts: VecDeque<(Arc<Partition>, AgeCheck)>,
     next_retry: Option<Instant>,
 }
@@ -133,12 +134,12 @@ impl Keeper {
         }
     }
 
-    /// There is little room: looks now.
+    /// Makes the next check due immediately, because disk space is low.
     pub(crate) fn hurry(&mut self, now: Instant) {
         self.next_check = self.next_check.min(now);
     }
 
-    /// Does what is due; returns when it wants to be called again.
+    /// Runs the work that is due. Returns the time of the next run.
     pub(crate) fn run(&mut self, now: Instant) -> Instant {
         let check = now >= self.next_check;
         let mut logs = Vec::from_iter(self.walk());
@@ -160,7 +161,8 @@ impl Keeper {
         }
         let short = |dir: &Arc<LogDir>| dir.space.room() != Room::Ample;
         let (due, next_due) = match self.parts.logs.online().iter().any(short) {
-            // Readers keep the files they have open: nobody needs the delay.
+            // Disk space is low, so skip the delay. Readers keep access to the files they have
+            // open.
             true => (self.parts.retention.all(), None),
             false => self.parts.retention.due(now),
         };
@@ -172,7 +174,8 @@ impl Keeper {
         others.fold(self.next_check, Instant::min)
     }
 
-    /// Every log is looked at; those with segments to lose want to begin behind these.
+    /// Checks each log, and returns those with expired segments, which now request a later log
+    /// start offset.
     fn look_for_expired(&mut self, logs: Vec<Arc<Partition>>) -> Vec<Found> {
         let now_ms = self.parts.clock.wall_ms();
         let mut found = Vec::new();
@@ -191,7 +194,7 @@ impl Keeper {
                 Ok(looked) => looked,
                 Err(PartitionError::NotHosted | PartitionError::Offline) => continue,
                 Err(error) => {
-                    tracing::warn!(?partition, %error, "retention could not look at a log");
+                    tracing::warn!(?partition, %error, "the retention check of a log failed");
                     continue;
                 }
             };
@@ -209,15 +212,15 @@ impl Keeper {
         found
     }
 
-    /// Walks on through a segment; answers its log when that is done.
+    /// Continues the scan of a segment's records. Returns its partition once the scan is complete.
     fn walk(&mut self) -> Option<Arc<Partition>> {
         let (partition, check) = self.doubts.front_mut()?;
         match check.step(WALK_BYTES) {
             Ok(false) => return None,
             Ok(true) => partition.note_age(check),
-            // It stays, and the next look begins anew.
+            // The segment is kept, and the next check restarts the scan.
             Err(error) => {
-                tracing::warn!(?partition, %error, "the age of a segment could not be found out");
+                tracing::warn!(?partition, %error, "could not determine the age of a segment");
                 self.doubts.pop_front();
                 return None;
             }
@@ -225,14 +228,15 @@ impl Keeper {
         self.doubts.pop_front().map(|(partition, _)| partition)
     }
 
-    /// Saves the new log starts, then moves the logs there.
+    /// Checkpoints the new log start offsets, then advances the logs to them.
     fn move_log_starts(&mut self, found: Vec<Found>) -> Vec<Arc<Partition>> {
         if found.is_empty() {
             return Vec::new();
         }
         let (failed, error) = self.parts.log_starts.write_all(&self.parts.logs.online());
         if let Some(error) = error {
-            tracing::warn!(%error, "log starts could not be saved: nothing is deleted there");
+            tracing::warn!(%error, "could not checkpoint the log start offsets: retention deletes \
+                 nothing in that directory");
         }
         let mut moved = Vec::new();
         for (partition, expired) in found {
@@ -241,7 +245,7 @@ impl Keeper {
                 continue;
             }
             let start = expired.log_start_offset;
-            // Otherwise DeleteRecords or the leader has taken the records before.
+            // Otherwise DeleteRecords or the leader has already removed the records.
             if partition
                 .marks()
                 .is_ok_and(|it| it.log_start_offset < start)
@@ -274,7 +278,7 @@ impl Keeper {
                 }
                 Err(PartitionError::NotHosted | PartitionError::Offline) => {}
                 Err(error) => {
-                    tracing::warn!(?partition, %error, "old segments could not be taken away");
+                    tracing::warn!(?partition, %error, "could not remove expired segments");
                 }
             }
         }

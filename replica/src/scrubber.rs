@@ -30,25 +30,27 @@ use crate::partition::map::PartitionMap;
 use crate::scope::ScopedLogs;
 use crate::task::{Executor, Task};
 
-/// A pass takes so much of its interval; the rest is for what is written meanwhile.
+/// The fraction of the interval that a pass takes. The rest allows for data written in the
+/// meantime.
 const PASS_SHARE: f64 = 0.8;
-/// However little there is to read, it is read no slower than this.
+/// The minimum read rate, however little data there is.
 const SLOWEST_BYTES_PER_SECOND: f64 = 64.0 * 1024.0;
-/// A broker that has just started has other things to do.
+/// The delay before the first pass, to keep it out of the broker's startup.
 const FIRST_PASS_AFTER: Duration = Duration::from_secs(60);
-/// How often it looks for logs in which a client met damage, and whether it is switched on.
+/// How often the scrubber checks for logs in which a client found corruption, and whether it is
+/// enabled.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
 /// The state of the scrub in one broker.
 #[derive(Default)]
 pub struct Scrubber {
     counters: Mutex<ScrubSample>,
-    /// What was found, by log: told by `/health` until the log's files are replaced.
+    /// The corrupt ranges by log, reported by `/health` until the log's files are replaced.
     damaged: Mutex<BTreeMap<(TopicId, i32), Vec<DamagedPlace>>>,
 }
 
 impl Scrubber {
-    /// Every sealed segment of one log; false when `pace` ended it.
+    /// Scrubs every sealed segment of one log. Returns false if `pace` aborted it.
     fn scrub(&self, partition: &Arc<Partition>, pace: &mut dyn FnMut(u64) -> bool) -> bool {
         let mut from = Offset::ZERO;
         loop {
@@ -57,7 +59,7 @@ impl Scrubber {
                 Some(Ok(None)) | None => return true,
                 Some(Err(error)) => {
                     self.counters.lock().errors += 1;
-                    tracing::error!(?partition, %error, "a segment to scrub is not there");
+                    tracing::error!(?partition, %error, "could not open a segment to scrub it");
                     return true;
                 }
             };
@@ -109,7 +111,7 @@ impl Scrubber {
         self.counters.lock().damaged = damaged.values().map(|places| places.len() as u64).sum();
     }
 
-    /// Each damaged place in a few words.
+    /// Returns a short description of each corrupt range.
     pub fn worries(&self) -> Vec<String> {
         let damaged = self.damaged.lock();
         let places = damaged.values().flatten();
@@ -162,7 +164,8 @@ impl Task for ScrubberTask {
 }
 
 impl ScrubberTask {
-    /// Logs in which a client met damage: readers are served around it once its end is known.
+    /// Scrubs the logs in which a client found corruption. Reads can skip a corrupt range once its
+    /// end is known.
     fn look_at_suspects(&self, executor: &dyn Executor) {
         if !self.logs.take(|dir| &dir.met_damage) {
             return;
@@ -179,7 +182,7 @@ impl ScrubberTask {
         }
     }
 
-    /// Reads everything that is sealed; false when it was ended before.
+    /// Reads all sealed segments. Returns false if the pass was aborted.
     fn pass(&self, interval: Duration, executor: &dyn Executor) -> bool {
         self.scrubber.forget_gone(&self.logs.all_partitions);
         let (mut partitions, mut bytes) = (self.logs.partitions(), 0);

@@ -12,10 +12,10 @@ use crate::manager::ReplicaManager;
 use crate::scope::Scope;
 use crate::trust::Trust;
 
-/// What the controller calls a broker that never registered.
+/// The broker epoch of a broker that has never registered.
 const NEVER_REGISTERED: BrokerEpoch = BrokerEpoch(-1);
 
-/// A clean shutdown did not succeed; the next start checks the logs as after a crash.
+/// A clean shutdown failed. The next startup recovers the logs as after a crash.
 #[derive(Debug, thiserror::Error)]
 pub enum StopError {
     #[error("{failed} logs could not be closed; the next start will check them")]
@@ -32,9 +32,8 @@ pub enum StopError {
     Hung { path: Arc<str> },
 }
 
-/// The end of a clean shutdown, after all logs were closed and so many of them `failed`: the
-/// checkpoint files, and in each directory whose logs are all closed the marker that lets the next
-/// start trust it.
+/// Completes a clean shutdown after all logs were closed, `failed` of them unsuccessfully. Writes
+/// the checkpoint files, and the clean shutdown marker in each directory whose logs all closed.
 pub fn finish(replicas: &ReplicaManager, failed: usize) -> Result<(), StopError> {
     let online = replicas.log_dirs.online();
     let finished: Vec<_> = online.map(|dir| finish_dir(replicas, dir)).collect();
@@ -45,14 +44,14 @@ pub fn finish(replicas: &ReplicaManager, failed: usize) -> Result<(), StopError>
     }
 }
 
-/// The same for one directory.
+/// Completes a clean shutdown for one directory.
 pub fn finish_dir(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> Result<(), StopError> {
     let image = replicas.metadata.image();
     let registered = image.brokers.get(replicas.node_id);
     let epoch = registered.map_or(NEVER_REGISTERED, |registered| registered.epoch);
     dir.journal.close().map_err(StopError::Journal)?;
     checkpoints::write(&replicas.partitions, &replicas.log_starts, dir)?;
-    // A log that is not proven current must not be so for the next start.
+    // A log that is not proven current must not appear proven at the next startup.
     checkpoints::clear_suspect(&replicas.partitions, dir);
     let partitions = replicas.logs(Scope::One(Arc::clone(dir))).partitions();
     if dir.is_clean() && partitions.iter().all(|one| one.trust() == Trust::Proven) {

@@ -1,11 +1,11 @@
-//! Stray folders: logs that belong to no replica of this broker. A start renames them to `-stray`,
-//! and the housekeeper of their log directory reviews them here.
+//! Stray folders: logs that belong to no replica of this broker. They are renamed to `-stray` at
+//! startup, and the log maintenance of their directory reviews them here.
 //!
 //! A stray is removed only if the metadata records the deletion of its topic id, or the removal of
-//! this replica after the log's last leader epoch, or if an operator asks for it. That the metadata
-//! lacks a topic proves nothing: the node may have been started with another metadata log. The
-//! metadata is current enough, because it contains this process's registration before any folder is
-//! found.
+//! this replica after the log's last leader epoch, or if an operator requests it. A topic's absence
+//! from the metadata proves nothing, because the node may have been started with a different
+//! metadata log. The metadata is recent enough, because it contains this process's registration
+//! before any folder is found.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

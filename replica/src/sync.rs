@@ -1,9 +1,9 @@
-//! The locks and atomics of the places where threads meet on more than one lock: parking_lot's and
-//! std's.
+//! The locks and atomics (parking_lot's and std's) for code in which threads synchronise on more
+//! than one lock.
 //!
-//! In tests they are wrapped (`storage/src/sync/explored.rs`), so that shuttle can run the
-//! code that uses them under many schedules. Absent: locks that only guard one value and are held
-//! by one short function at a time; they are taken from parking_lot directly.
+//! In tests they are wrapped (`storage/src/sync/explored.rs`), so that shuttle can run that code
+//! under many schedules. A lock that guards a single value and is held by one short function at a
+//! time comes directly from parking_lot instead.
 
 #[cfg(any(test, feature = "testing"))]
 #[path = "../../storage/src/sync/explored.rs"]

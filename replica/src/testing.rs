@@ -1,6 +1,6 @@
-//! Partitions for tests: a replica manager on disks in memory, told by the real decider in the
-//! caller's thread, without raft, sockets, threads or files. The tests of the crates above build
-//! theirs around it.
+//! Test support: a replica manager on in-memory disks, driven by the real `decide` on the caller's
+//! thread, without Raft, sockets, threads or files. The tests of dependent crates build their
+//! fixtures on it.
 #![allow(clippy::unwrap_used)]
 
 use std::cell::RefCell;
@@ -38,10 +38,10 @@ use crate::partition::{Partition, PartitionError};
 use crate::scope::Scope;
 use crate::task::{Executor, Task};
 
-/// A broker's partitions, and what makes topics for them.
+/// A test broker's partitions, with helpers to create topics.
 pub struct TestReplicas {
     pub replicas: Arc<ReplicaManager>,
-    /// The first directory's.
+    /// The disk of the first log directory.
     pub disk: Arc<MemoryDisk>,
     pub disks: Vec<Arc<MemoryDisk>>,
     pub now: Instant,
@@ -123,7 +123,7 @@ pub fn log_dirs(disks: &[Arc<MemoryDisk>]) -> LogDirs {
     LogDirs::new(dirs)
 }
 
-/// Decides and applies at once.
+/// Decides a command and applies its records immediately.
 pub fn carry_out(
     replicas: &Arc<ReplicaManager>,
     listener: &Arc<dyn PartitionListener>,
@@ -193,7 +193,7 @@ impl TestReplicas {
         }
     }
 
-    /// A new cluster, which this broker has joined.
+    /// Bootstraps a new cluster and registers this broker.
     pub fn found_cluster(&self) {
         let mut records = bootstrap(&Arc::from("dGVzdC1jbHVzdGVyLWlkMQ"));
         records.push(registration(false));
@@ -281,7 +281,7 @@ impl TestReplicas {
         Ok(i64::try_from(size_bytes).unwrap())
     }
 
-    /// The values of a log, in order, committed or not.
+    /// Returns the record values of a log in order, committed or not.
     pub fn values(&self, topic: &str, partition: i32) -> Vec<Vec<u8>> {
         let read = self.partition(topic, partition).with_log(|log| {
             let (start, end) = (log.log_start_offset(), log.log_end_offset());
@@ -322,7 +322,7 @@ impl TestReplicas {
         }
     }
 
-    /// The disks do all that waits for them.
+    /// Runs all queued flusher jobs.
     pub fn settle(&self) {
         while self.replicas.flush.run_one() {}
     }
@@ -334,15 +334,14 @@ impl TestReplicas {
         self.settle();
     }
 
-    /// The broker registered anew, as at a restart: its partitions get the next leader epoch.
+    /// Bumps the leader epochs of the broker's partitions, as a restart does.
     pub fn bump_leader_epochs(&self) {
         let broker_id = BrokerId(1);
         let bumped = MetadataRecord::LeaderEpochsBumped { broker_id };
         apply(&self.replicas, &self.listener, &[bumped]);
     }
 
-    /// The only broker is no longer there, as far as the metadata knows; its partitions lose their
-    /// leader.
+    /// Fences the only broker in the metadata, so that its partitions lose their leader.
     pub fn fence(&self) {
         apply(&self.replicas, &self.listener, &[registration(true)]);
     }

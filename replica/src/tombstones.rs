@@ -16,7 +16,7 @@ use crate::partition::Partition;
 use crate::partition::map::PartitionMap;
 use crate::task::Notifier;
 
-/// Who waits for tombstones to be cleared.
+/// The activity that is waiting for tombstones to be cleared for removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Waiter {
     Compaction,
@@ -67,7 +67,8 @@ impl TombstoneGuards {
     }
 }
 
-/// The coordinators write each of their keys to one partition.
+/// Whether a key may occur in several partitions of the topic. The coordinators write each key to a
+/// single partition.
 fn may_share_keys(partitions: &PartitionMap, partition: &Partition) -> bool {
     let topic = partitions.topic_by_id(partition.topic_id);
     topic.is_some_and(|topic| topic.partitions.len() > 1)

@@ -1,8 +1,10 @@
-//! Whether a log that a start finds can be trusted to hold all that this replica had confirmed.
+//! Decides whether a log found at startup can be trusted to hold every record that this replica had
+//! acknowledged.
 //!
-//! The metadata names brokers, but a broker's id says nothing about its disks. The proof of a
-//! current log is the marker of a clean shutdown with the epoch of the broker's last registration.
-//! A log without that proof leads only after a comparison (`controller/src/decide/longest_log.rs`).
+//! The metadata identifies brokers, but a broker id implies nothing about its disks. A log is
+//! proven current by a clean shutdown marker with the epoch of the broker's last registration. A
+//! log without that proof leads only after a log comparison
+//! (`controller/src/decide/longest_log.rs`).
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -18,33 +20,33 @@ use uuid::Uuid;
 
 use crate::log_dirs::LogDir;
 
-/// What is known about a replica's log.
+/// How far a replica's log can be trusted to be complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trust {
-    /// It has all that the metadata says it has.
+    /// The log has every record that the metadata assumes it has.
     Proven,
-    /// No loss is known, but the log could be an older copy. It stays in the ISR or ELR, and asks
-    /// for a comparison when it is elected.
+    /// No loss is known, but the log could be an older copy. The replica stays in the ISR or ELR,
+    /// and requests a log comparison if it is elected.
     Unproven,
-    /// It may have lost committed records, and leaves ISR and ELR.
+    /// The log may have lost committed records, and the replica leaves the ISR and ELR.
     Suspect,
 }
 
-/// What the cluster knew of this broker before it registered for this run.
+/// The cluster's metadata about this broker from before its current registration.
 #[derive(Debug, Clone, Default)]
 pub struct LastRun {
-    /// Of its last registration.
+    /// The broker epoch of its previous registration.
     pub epoch: Option<BrokerEpoch>,
-    /// The directories that were online then.
+    /// The log directories that were online at that registration.
     pub log_dirs: Vec<Uuid>,
-    /// A log directory is gone since, or the id was not registered: a partition without a folder
-    /// may have had records.
+    /// Set if a log directory has disappeared since, or the broker id was not registered. A
+    /// partition without a folder may then have had records.
     pub may_lack_logs: bool,
     /// The metadata log on this node's disk ended before that registration.
     pub is_metadata_older: bool,
 }
 
-/// What one log directory says about how the last run ended.
+/// One log directory's evidence on how the last run ended.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DirEvidence {
     is_current: bool,
@@ -53,7 +55,7 @@ pub(crate) struct DirEvidence {
 }
 
 impl DirEvidence {
-    /// Call it before the marker of a clean shutdown is removed.
+    /// Reads the evidence. Call it before the clean shutdown marker is removed.
     pub(crate) fn read(
         last: &LastRun,
         image: &MetadataImage,
@@ -62,8 +64,8 @@ impl DirEvidence {
         let closed = layout::clean_shutdown_epoch(&*dir.disk).filter(|epoch| *epoch >= 0);
         let closed = closed.map(BrokerEpoch);
         let missed_a_run = closed.is_some() && closed < last.epoch;
-        // A copy of a single broker's directory brings its own metadata along, so that an earlier
-        // epoch there only tells of a start that failed.
+        // A copy of a single broker's directory includes its own metadata, so an earlier epoch
+        // there only indicates a failed startup.
         let is_alone = image.brokers.iter().count() == 1;
         let is_older = match dir.has_metadata() {
             true => !is_alone && (missed_a_run || last.is_metadata_older),
@@ -78,7 +80,7 @@ impl DirEvidence {
         })
     }
 
-    /// The same for a partition that is in none of these directories.
+    /// Combines the evidence of all directories, for a partition that is in none of them.
     pub(crate) fn of_all(dirs: impl Iterator<Item = DirEvidence> + Clone) -> DirEvidence {
         DirEvidence {
             is_current: dirs.clone().all(|dir| dir.is_current),
@@ -88,7 +90,7 @@ impl DirEvidence {
     }
 }
 
-/// What the replay of a journal says about one log.
+/// The journal replay's evidence about one log.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct JournalEvidence {
     is_damaged: bool,
@@ -97,7 +99,8 @@ pub(crate) struct JournalEvidence {
 }
 
 impl JournalEvidence {
-    /// `journals`: those of the directories that the log may have been in.
+    /// Collects the evidence from `journals`, those of the directories that the log may have been
+    /// in.
     pub(crate) fn of<'a>(
         journals: impl Iterator<Item = &'a Replayed> + Clone,
         folder: &str,
@@ -110,7 +113,7 @@ impl JournalEvidence {
     }
 }
 
-/// All that a start knows about one log.
+/// All evidence about one log at startup.
 pub(crate) struct LogEvidence<'a> {
     pub(crate) dir: DirEvidence,
     pub(crate) journal: JournalEvidence,
@@ -121,7 +124,8 @@ pub(crate) struct LogEvidence<'a> {
 }
 
 impl LogEvidence<'_> {
-    /// Why records may be missing that the topic's durability class should have kept.
+    /// Returns the reason, if any, why records may be missing that the topic's durability class
+    /// should have preserved.
     pub(crate) fn loss(&self, last: &LastRun) -> Option<&'static str> {
         let is_short = self.report.lost_below_recovery_point.is_some();
         if !self.has_folder && is_short {
@@ -141,7 +145,7 @@ impl LogEvidence<'_> {
         }
     }
 
-    /// Whether the next start could not find again why this log is suspect.
+    /// Whether the log is suspect for a reason that the next startup could not detect again.
     pub(crate) fn needs_marker(&self, last: &LastRun) -> bool {
         // Only a clean shutdown proves that a log without a folder never had records.
         let is_missing = (!self.has_folder && !self.dir.is_current) || self.journal.made_folder;

@@ -1,7 +1,7 @@
-//! The tokio glue: sockets in, sockets out, and nothing that decides anything. The machine of
-//! `connection.rs` does the protocol; here its input is read, its output sent (`sendmsg` for
-//! memory, `sendfile` for ranges of files) and its deadlines kept. Limits on connections are kept
-//! here too, because they count sockets.
+//! The tokio network layer, which does socket I/O and has no protocol logic. The state machine in
+//! `connection.rs` implements the protocol. This layer reads its input, sends its output (`sendmsg`
+//! for memory, `sendfile` for file ranges) and runs its timers. Connection limits are enforced here
+//! too, because they count sockets.
 
 mod admission;
 mod listener;

@@ -34,7 +34,7 @@ use ottla_broker::peers::{Greeting, Standing, Unknown, Word, raft_frame};
 
 type PassedOn = Box<dyn FnOnce(Passed) + Send>;
 
-/// One live connection with a peer.
+/// One live connection to a peer.
 struct Route {
     link: u64,
     incarnation: Uuid,
@@ -45,12 +45,12 @@ struct Route {
 struct Known {
     routes: BTreeMap<BrokerId, Vec<Route>>,
     greetings: BTreeMap<BrokerId, Greeting>,
-    /// Why a peer does not want this node.
+    /// The reason why a peer rejected this node.
     refusal: Option<String>,
 }
 
-/// A controller's address, and its node as far as that is known: from the configuration, or from
-/// whoever answers there.
+/// A controller's address and, if known, its node id. The id comes from the configuration or from
+/// the node that answers at the address.
 struct Place {
     address: Address,
     node: OnceLock<BrokerId>,
@@ -63,22 +63,23 @@ pub(crate) struct Network {
     pub(crate) incarnation: Uuid,
     session: Duration,
     answers_at: Option<(String, u16)>,
-    /// It may vote on the metadata.
+    /// Whether this node may vote in the metadata quorum.
     votes: bool,
-    /// Where the controllers are.
+    /// The addresses of the controllers.
     places: Vec<Place>,
-    /// Before there is a controller that could tell.
+    /// This node's membership state and cluster id. The membership state is used only until the
+    /// controller is running.
     standing: Mutex<(Standing, Option<String>)>,
     mailbox: OnceLock<Arc<Mailbox>>,
     known: Mutex<Known>,
     changed: Condvar,
     asked: Mutex<BTreeMap<u64, (u64, PassedOn)>>,
     numbers: AtomicU64,
-    /// Has every link greet at once.
+    /// Makes every connection send a `Greeting` immediately.
     hurry: watch::Sender<()>,
 }
 
-/// The thread of the network; it ends when this is dropped.
+/// The peer network's thread. Dropping this value stops the thread.
 pub(crate) struct NetworkThread {
     stop: Option<tokio::sync::oneshot::Sender<()>>,
     thread: Option<std::thread::JoinHandle<()>>,
@@ -122,8 +123,8 @@ impl Network {
         })
     }
 
-    /// Accepts and makes connections from now on; `listener` is bound, and missing where this node
-    /// has no vote.
+    /// Starts accepting and opening connections. `listener` is the bound controller listener, or
+    /// `None` if this node is not a voter.
     pub(crate) fn start(
         self: &Arc<Self>,
         listener: Option<std::net::TcpListener>,
@@ -148,12 +149,12 @@ impl Network {
         })
     }
 
-    /// What this node is, as long as its controller is not there.
+    /// Sets the membership state that this node announces until its controller is running.
     pub(crate) fn set_standing(&self, standing: Standing, cluster_id: Option<String>) {
         *self.standing.lock() = (standing, cluster_id);
     }
 
-    /// From now on the controller hears what others say.
+    /// Starts delivering peer messages to the controller's event queue.
     pub(crate) fn serve(&self, mailbox: &Arc<Mailbox>) {
         if self.mailbox.set(Arc::clone(mailbox)).is_ok() {
             let known = self.known.lock();
@@ -163,7 +164,8 @@ impl Network {
         }
     }
 
-    /// What others have said of themselves, or why they do not want this node.
+    /// Returns the latest `Greeting` of each connected peer, or the reason why a peer rejected this
+    /// node.
     pub(crate) fn greetings(&self) -> Result<BTreeMap<BrokerId, Greeting>, String> {
         let known = self.known.lock();
         match &known.refusal {
@@ -172,7 +174,7 @@ impl Network {
         }
     }
 
-    /// Controllers that this node has no connection with.
+    /// Returns the controllers to which this node is not connected.
     pub(crate) fn missing(&self) -> Vec<String> {
         let known = self.known.lock();
         let is_there = |node: &BrokerId| *node == self.node || known.greetings.contains_key(node);
@@ -190,7 +192,7 @@ impl Network {
         missing.collect()
     }
 
-    /// The nodes of all controllers; `None` while one of them is not known yet.
+    /// Returns the node ids of all controllers, or `None` while any of them is unknown.
     pub(crate) fn controllers(&self) -> Option<Vec<BrokerId>> {
         let mut nodes = Vec::new();
         for place in &self.places {
@@ -202,20 +204,20 @@ impl Network {
         Some(nodes)
     }
 
-    /// Whoever was reached at a controller's address has said who it is.
+    /// Records the id of the node that answered at a controller's address.
     fn answers_at(&self, place: usize, greeting: &Greeting) {
         if let Some(place) = self.places.get(place).filter(|_| greeting.votes) {
             let _ = place.node.set(greeting.node);
         }
     }
 
-    /// Waits for news of others, but no longer than this.
+    /// Blocks until a peer's state changes or `at_most` has elapsed.
     pub(crate) fn wait(&self, at_most: Duration) {
         let mut known = self.known.lock();
         self.changed.wait_for(&mut known, at_most);
     }
 
-    /// For the other end of a link.
+    /// Builds the `Greeting` frame for the peer on connection `link`.
     fn greeting(&self, link: u64, now: Instant) -> Bytes {
         let (mut standing, cluster_id) = self.standing.lock().clone();
         let (mut quorum, mut heartbeat) = (None, None);
@@ -251,8 +253,9 @@ impl Network {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A peer greets on a link. An error is told to it. Only a repeated greeting ends a refusal:
-    /// the peer sends its first one before it has judged this node.
+    /// Handles a peer's `Greeting` on connection `link`. An error is sent back to the peer. Only a
+    /// repeated `Greeting` clears an earlier rejection of this node, because the peer sends its
+    /// first one before it has checked this node.
     fn greeted(
         &self,
         link: u64,
@@ -314,7 +317,7 @@ impl Network {
         Ok(())
     }
 
-    /// A peer does not want this node.
+    /// Records that a peer rejected this node.
     fn refused(&self, why: String) {
         let mut known = self.known.lock();
         if known.refusal.as_ref() != Some(&why) {
@@ -325,7 +328,7 @@ impl Network {
         self.changed.notify_all();
     }
 
-    /// Returns the nodes that this was the last link to.
+    /// Handles a closed connection. Returns the nodes to which it was the last connection.
     fn closed(&self, link: u64) -> Vec<Greeting> {
         let mut known = self.known.lock();
         let (known, mut lost_nodes) = (&mut *known, Vec::new());
@@ -355,7 +358,7 @@ impl Network {
         self.known.lock().routes.contains_key(&node)
     }
 
-    /// Nobody listens where a voter should.
+    /// Reports that a node's process has exited, because connections to its address are refused.
     fn is_not_there(&self, node: BrokerId) {
         if self.known.lock().routes.contains_key(&node) {
             return;
@@ -365,8 +368,8 @@ impl Network {
         }
     }
 
-    /// A peer of a later release sent something that this one cannot read. The connection stays,
-    /// because it also carries raft.
+    /// Handles a message from a newer release that this release cannot parse. The connection stays
+    /// open, because it also carries Raft messages.
     fn heard_unknown(&self, from: BrokerId, unknown: &Unknown, frames: &mpsc::Sender<Bytes>) {
         tracing::debug!(%from, ?unknown, "a peer sent a message that this release does not know");
         match *unknown {
@@ -403,7 +406,8 @@ impl Network {
                         position,
                         reply,
                     };
-                    // Whoever is gone asks again.
+                    // If the reply cannot be queued, drop it: the peer then treats the command as
+                    // lost, and its caller may retry.
                     let _ = answers.try_send(answer.frame());
                 };
                 mailbox.submit_foreign(command, Box::new(done));
@@ -416,7 +420,7 @@ impl Network {
                 let asked = self.asked.lock().remove(&ticket);
                 match asked {
                     Some((on, done)) if on == link => done(Passed::Answered(position, reply)),
-                    _ => tracing::debug!(%from, ticket, "an answer that nobody waits for"),
+                    _ => tracing::debug!(%from, ticket, "received a reply to a command that is no longer pending"),
                 }
             }
         }
@@ -432,7 +436,7 @@ impl Peers for Network {
         let known = self.known.lock();
         let route = known.routes.get(&to).and_then(|routes| routes.last());
         if let Some(route) = route {
-            // Raft sends again what is lost.
+            // Raft retransmits lost messages.
             let _ = route.frames.try_send(raft_frame(&message));
         }
     }
@@ -451,7 +455,8 @@ impl Peers for Network {
             done(Passed::NotSent);
             return;
         };
-        // Before the lock goes: the end of the link must find it.
+        // Register the command before releasing the lock, so that `closed` finds it if the
+        // connection ends.
         self.asked.lock().insert(ticket, (link, done));
         drop(known);
         if frames.try_send(frame).is_err()
@@ -470,12 +475,12 @@ impl Drop for NetworkThread {
             .take()
             .is_some_and(|thread| thread.join().is_err())
         {
-            tracing::error!("the thread of the peers ended by a defect");
+            tracing::error!("the peer network thread panicked");
         }
     }
 }
 
-/// When somebody who waits should be told that it takes long.
+/// A timer for periodic "still waiting" messages during a long wait.
 pub(crate) struct Reminder {
     next: Instant,
 }

@@ -1,14 +1,16 @@
-//! From a configuration to a running broker, and back: the one place where the core, its threads,
-//! its sockets and its directory are put together.
+//! Broker startup and shutdown. This is the only place that wires together the core, its threads,
+//! its sockets and its directories.
 //!
-//! Order: listening sockets are bound (a taken port is known first), in company the other nodes are
-//! found (`company.rs`), the directory is locked and checked, the controller opens its log, the
-//! broker registers (which bumps the leader epochs of its partitions), connections are accepted,
-//! and logs are opened in parallel: each partition is served when its log is open, and until then
-//! its requests get NOT_LEADER_OR_FOLLOWER, which clients repeat. Changes of topics and
-//! configurations wait until all are open, and so does everything that looks after logs. A start
-//! can be watched from outside. Stopping goes the other way round and ends with the clean-shutdown
-//! marker. Dropping a [`Running`] without `stop` leaves the directory as a crash would.
+//! Startup binds the listening sockets first, so that a port conflict is detected early. In a
+//! multi-node cluster it then discovers the other nodes (`company.rs`). Next it locks and checks
+//! the directories, opens the controller's log, registers the broker (which bumps the leader epochs
+//! of its partitions), starts accepting connections and opens the logs in parallel. Each partition
+//! is served as soon as its log is open; until then its requests get the retriable
+//! NOT_LEADER_OR_FOLLOWER. Topic and configuration changes, as well as log maintenance, wait until
+//! all logs are open. Startup progress can be observed from outside.
+//!
+//! Shutdown runs in the reverse order and ends by writing the clean-shutdown marker. Dropping a
+//! [`Running`] without calling `stop` leaves the directories as a crash would.
 
 mod company;
 mod descriptors;
@@ -53,35 +55,37 @@ use ottla_broker::controller_driver::Mailbox;
 use ottla_broker::services::Services;
 use ottla_broker::tasks::{TASKS, TaskContext};
 
-/// Maps of sealed segments.
+/// The maximum number of memory mappings of sealed segments.
 const MAPS_MAX: usize = 32_000;
-/// So few logs are opened and closed without help, if there is nothing to check.
+/// Up to this many logs are opened and closed without helper threads, provided that they need no
+/// recovery.
 const ALONE_MAX: usize = 8;
-/// How often it is looked whether more logs are open.
+/// How often to check whether more logs have been opened.
 const PUBLISH_STEP: Duration = Duration::from_millis(2);
-/// To serve what is open takes one part in so many of the time.
+/// Publishing the opened logs may take about one part in this many of the elapsed time.
 const PUBLISH_PART: u32 = 20;
-/// With several log directories: threads that bring parts of files into memory which are on their
-/// way to sockets, so that a disk that hangs does not keep all of them.
+/// With several log directories, the number of threads that read file chunks into memory for
+/// sending. It is large so that one stalled disk cannot occupy all of them.
 const COLD_PARTS_MAX: usize = 256;
-/// With several log directories: a disk that keeps a write to memory for longer hangs.
+/// With several log directories, a disk is considered stalled if a write to the page cache takes
+/// longer than this.
 const HANG_PATIENCE: Duration = Duration::from_millis(500);
-/// After a shutdown began, connections that do not end by themselves are cut off.
+/// The time after which a shutdown forcibly closes the remaining connections.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 
-/// Where the data is kept.
+/// Where the broker stores its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Storage {
-    /// In `log.dirs`.
+    /// In the directories of `log.dirs`.
     Disk,
-    /// Nowhere: everything is gone when the process ends.
+    /// In memory only. All data is lost when the process exits.
     Memory,
 }
 
-/// Where the images of internal topics are kept, if anywhere.
+/// The location of the state stores for internal topics, if there is one.
 pub type Images = Option<Arc<dyn ImageHome>>;
 
-/// Why a broker did not start. Each text says what is wrong and where.
+/// The reason why a broker failed to start. Each message states the problem and where it occurred.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
@@ -128,7 +132,7 @@ pub enum StartError {
     Threads(#[source] io::Error),
 }
 
-/// Why a running broker ended by itself.
+/// The reason why a running broker terminated on its own.
 #[derive(Debug, thiserror::Error)]
 pub enum EndError {
     #[error(transparent)]
@@ -137,13 +141,13 @@ pub enum EndError {
     LogDirs(String),
 }
 
-/// A broker that serves clients.
+/// A running broker that serves clients.
 pub struct Running {
     broker: Arc<Broker>,
     kafka: Vec<(ListenerName, SocketAddr)>,
     inter_broker_address: Option<SocketAddr>,
     shutdown: watch::Sender<bool>,
-    /// Why the broker cannot go on.
+    /// Receives the fatal error if the broker cannot continue.
     failed: watch::Receiver<Option<String>>,
     accepting: Vec<JoinHandle<io::Result<()>>>,
     tasks: RunningTasks,
@@ -151,14 +155,15 @@ pub struct Running {
     readiness: Arc<Readiness>,
     mailbox: Arc<Mailbox>,
     audit: Arc<AuditWriter>,
-    /// The way to other nodes ends after the controller.
+    /// The peer network, which must be dropped after the controller has stopped.
     _company: Option<Neighbours>,
-    /// Declared last: the directories are unlocked when nothing can write to them any more.
+    /// Declared last, so that the directories are unlocked only when nothing can write to them any
+    /// more.
     _directories: Vec<layout::LogDir>,
 }
 
-/// A broker that has its ports and has touched nothing else. Whoever wants to tell of its start,
-/// as HTTP does, begins to watch now.
+/// A broker that has bound its ports and done nothing else yet. Components that report startup
+/// progress, such as HTTP, start observing at this point.
 pub struct Starting {
     pub config: Arc<Config>,
     pub readiness: Arc<Readiness>,
@@ -186,7 +191,8 @@ impl Starting {
         })
     }
 
-    /// The address each listener is bound to, with the port that the system chose for 0.
+    /// Returns each listener's bound address, with port 0 replaced by the port that the OS
+    /// assigned.
     pub fn kafka_addresses(&self) -> Vec<(ListenerName, SocketAddr)> {
         let bound = self.bound.iter();
         bound.map(|one| (one.name.clone(), one.address)).collect()
@@ -206,8 +212,9 @@ impl Starting {
         Some(address)
     }
 
-    /// Returns when the broker is ready; `booted` gets it before its logs are opened. `images` is
-    /// where the images of internal topics are kept; without one every start replays their logs.
+    /// Starts the broker and returns when it is ready. `booted` is called with the broker before
+    /// its logs are opened. `images` is the location of the state stores for internal topics;
+    /// without it, every startup replays their logs.
     pub fn start(
         self,
         storage: Storage,
@@ -303,7 +310,8 @@ impl Running {
         &self.broker
     }
 
-    /// The address each listener is bound to, with the port that the system chose for 0.
+    /// Returns each listener's bound address, with port 0 replaced by the port that the OS
+    /// assigned.
     pub fn kafka_addresses(&self) -> &[(ListenerName, SocketAddr)] {
         &self.kafka
     }
@@ -313,8 +321,8 @@ impl Running {
         self.inter_broker_address
     }
 
-    /// Resolves if the broker cannot go on: its metadata could not be written, or no log directory
-    /// is left.
+    /// Resolves if the broker cannot continue, because its metadata could not be written or no log
+    /// directory is left.
     pub fn failure(&self) -> impl Future<Output = Arc<EndError>> + Send + 'static {
         let mut failed = self.failed.clone();
         let mailbox = Arc::clone(&self.mailbox);
@@ -333,8 +341,8 @@ impl Running {
         }
     }
 
-    /// Ends connections after the requests they have begun, closes the logs and leaves the marker
-    /// of a clean shutdown.
+    /// Closes the connections after their in-flight requests, closes the logs and writes the
+    /// clean-shutdown marker.
     pub fn stop(mut self) -> Result<(), StopError> {
         self.readiness.enter(Phase::Stopping);
         self.audit.drain();
@@ -371,7 +379,7 @@ impl Running {
                 }
             };
             if tokio::time::timeout(DRAIN_MAX, all).await.is_err() {
-                tracing::warn!("connections were cut off because they did not end");
+                tracing::warn!("timed out draining connections; closing them forcibly");
             }
         });
         runtime.shutdown_timeout(DRAIN_MAX);
@@ -392,7 +400,8 @@ pub fn access(broker: &Broker) -> ottla_client::blocking::Access {
     Connector::of(broker).access()
 }
 
-/// The directories, and in company the cluster that they belong to.
+/// Opens the directories. In a multi-node cluster, also discovers the quorum and checks that the
+/// directories belong to that cluster.
 fn find_home(
     entry: &Arc<Entry>,
     storage: Storage,
@@ -429,7 +438,7 @@ fn listen(
     bound.into_iter().map(accept).collect()
 }
 
-/// Port 0 stands for the bound port.
+/// Returns the port to advertise. Port 0 is replaced by the bound port.
 fn port_of(listener: &Listener, bound: &[Bound]) -> u16 {
     if listener.port != 0 {
         return listener.port;
@@ -440,8 +449,8 @@ fn port_of(listener: &Listener, bound: &[Bound]) -> u16 {
         .map_or(0, |bound| bound.address.port())
 }
 
-/// Opens all logs, in as many threads as configured when there is enough to share, and has each
-/// partition served when its log is open.
+/// Opens all logs, using the configured number of threads if there is enough work. Each partition
+/// is served as soon as its log is open.
 fn recover(broker: &Arc<Broker>, recovery: Recovery, readiness: &Readiness) {
     let began = broker.clock.now();
     let partitions = recovery.partitions();
@@ -461,7 +470,7 @@ fn recover(broker: &Arc<Broker>, recovery: Recovery, readiness: &Readiness) {
     );
 }
 
-/// This thread has served what the others have opened.
+/// Opens the logs on helper threads, while this thread publishes the logs that they have opened.
 fn open_in_parallel(recovery: &Recovery, threads: usize, clock: &dyn Clock) {
     std::thread::scope(|scope| {
         let open = || while recovery.open_next() {};
@@ -477,7 +486,7 @@ fn open_in_parallel(recovery: &Recovery, threads: usize, clock: &dyn Clock) {
     });
 }
 
-/// Runs `work` on this thread and on so many helpers, until all of them return.
+/// Runs `work` on this thread and on `helpers` additional threads, and waits for all of them.
 fn in_parallel(helpers: usize, work: impl Fn() + Sync) {
     std::thread::scope(|scope| {
         for _ in 0..helpers {
@@ -491,8 +500,8 @@ fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// The threads of the network: as many as there are cores. With several log directories there is
-/// one more, and one of them never waits for a disk that hangs.
+/// Returns the number of network threads, by default one per core. With several log directories
+/// there is one extra, so that at least one thread is never blocked on a stalled disk.
 fn workers(broker: &Broker) -> usize {
     let wanted = match broker.config.worker_threads {
         0 => cores(),
@@ -507,7 +516,7 @@ fn workers(broker: &Broker) -> usize {
     wanted + 1
 }
 
-/// Threads that read for the network what is not in memory; they are made when they are needed.
+/// Returns the maximum number of blocking threads for cold reads. They are created on demand.
 fn blocking(broker: &Broker) -> usize {
     if !broker.replicas.log_dirs.are_several() {
         return broker.config.io_threads.max(1);

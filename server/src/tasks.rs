@@ -22,7 +22,8 @@ use replica_fetchers::FetcherManager;
 use traces::TraceExporter;
 use views::ViewTask;
 
-/// The files are compared by content: Kubernetes swaps links, and `cp -p` keeps times.
+/// The interval for checking the certificate files. They are compared by content, because
+/// Kubernetes swaps symlinks and `cp -p` preserves modification times.
 const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time for which no network thread may poll the sockets.
 const WAKE_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,5 +1,5 @@
-//! A whole broker in this process, over real sockets and a real directory: start, produce, fetch,
-//! crash, start again; and every way in which a start must be refused.
+//! Tests of a complete in-process broker with real sockets and a real directory: start, produce,
+//! fetch, crash and restart, and every case in which startup must fail.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener};
@@ -114,7 +114,7 @@ fn a_fetch_waits_for_records_and_is_woken_by_them() {
             .with_partitions(vec![partition]);
         let request = FetchRequest::default()
             .with_replica_id(BrokerId(-1))
-            // The client gives up long before this, so only the append can end the wait.
+            // The client times out long before this, so only the append can end the wait.
             .with_max_wait_ms(3_600_000)
             .with_min_bytes(1)
             .with_session_epoch(-1)
@@ -234,7 +234,7 @@ fn a_client_that_gives_up_is_noticed_while_all_its_requests_wait() {
         .with_min_bytes(1)
         .with_session_epoch(-1)
         .with_topics(vec![topic]);
-    // More than are begun at once, and more than are read.
+    // Send more requests than the broker starts at once, and more than it reads.
     for correlation_id in 0..400 {
         let frame = encode_request(correlation_id, "x", 11, &request).unwrap();
         client.stream.write_all(&frame).unwrap();

@@ -1,4 +1,4 @@
-//! A client of one connection for tests that run a broker in their own process.
+//! A single-connection client for tests that run a broker in their own process.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -66,7 +66,7 @@ impl Client {
         assert_eq!(self.try_create_topic(name, partitions), 0);
     }
 
-    /// The error code.
+    /// Returns the error code.
     pub(crate) fn try_create_topic(&mut self, name: &'static str, partitions: i32) -> i16 {
         let topic = CreatableTopic::default()
             .with_name(topic_name(name))
@@ -90,7 +90,7 @@ impl Client {
         base_offset
     }
 
-    /// The error code and the offset.
+    /// Returns the error code and the base offset.
     pub(crate) fn try_produce(
         &mut self,
         topic: &'static str,
@@ -140,7 +140,7 @@ impl Client {
         self.call(11, &request)
     }
 
-    /// Every value of a partition, in order.
+    /// Reads all values of a partition in order.
     pub(crate) fn read_all(&mut self, topic: &'static str, partition: i32) -> Vec<String> {
         let mut values = Vec::new();
         loop {
@@ -178,7 +178,7 @@ pub(crate) fn now_ms() -> i64 {
         .as_millis() as i64
 }
 
-/// A broker that nobody watches while it starts.
+/// Starts a broker without observing its startup.
 pub(crate) fn start(config: Config, storage: Storage) -> Result<Running, StartError> {
     Starting::bind(config)?.start(storage, None, Default::default(), |_| {})
 }

@@ -1,5 +1,6 @@
-//! A whole broker over several log directories: where partitions go, that they stay there, and what
-//! a start does with directories that are missing, empty, mixed up or somebody else's.
+//! Tests of a complete broker with several log directories: partition placement, its persistence
+//! across restarts, and startup with directories that are missing, empty, mixed up or from another
+//! broker.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ use crate::client::{self, Client};
 const STORAGE_ERROR: i16 = 56;
 const NOT_LEADER: i16 = 6;
 
-/// Directories `0`, `1`, ... of one broker.
+/// The log directories `0`, `1`, ... of one broker.
 struct World {
     root: tempfile::TempDir,
     names: Vec<&'static str>,
@@ -68,7 +69,7 @@ impl World {
         }
     }
 
-    /// The folders of a topic's partitions in a directory.
+    /// Returns the folders of a topic's partitions in a directory.
     fn folders(&self, name: &str, topic: &str) -> Vec<String> {
         let entries = std::fs::read_dir(self.path(name)).unwrap();
         let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -83,7 +84,7 @@ fn described(client: &mut Client) -> DescribeLogDirsResponse {
     client.call(4, &DescribeLogDirsRequest::default().with_topics(None))
 }
 
-/// Error code and partitions of each directory.
+/// Returns the error code and partitions that DescribeLogDirs reports for each directory.
 fn told(client: &mut Client) -> BTreeMap<String, (i16, Vec<String>)> {
     let response = described(client);
     let dirs = response.results.iter().map(|dir| {
@@ -131,7 +132,7 @@ fn partitions_spread_over_the_directories_and_stay_where_they_are() {
             "{name} lists its own:\n{points}"
         );
     }
-    // Once after a clean stop, once as after a crash.
+    // Restart once after a clean shutdown and once after a simulated crash.
     for _ in 0..2 {
         let running = world.start();
         let mut client = Client::connect(&running);
@@ -180,7 +181,7 @@ fn a_directory_of_another_cluster_is_refused_by_name() {
     other.start().stop().unwrap();
     std::fs::rename(other.path("x"), world.path("b")).unwrap();
     std::fs::create_dir(world.path("a")).unwrap();
-    // `a` is new, and `b` has data of a broker: that would begin a second cluster.
+    // `a` is empty while `b` has a broker's data, so starting would form a second cluster.
     let error = world.refused();
     assert!(
         matches!(error, StartError::MetadataElsewhere { .. }),
@@ -214,7 +215,8 @@ fn the_metadata_may_lie_in_a_directory_of_its_own() {
     assert_eq!(told(&mut client).len(), 2, "it holds no partitions");
     client.produce("t", 1, &one("x"));
     running.stop().unwrap();
-    // Without the key the first directory would be asked, and it has no metadata.
+    // Without the config key, the broker would look for the metadata in the first directory, which
+    // has none.
     world.more.clear();
     let (a, m) = (world.path("a"), world.path("m"));
     assert!(!a.join("ottla-metadata").exists() && m.exists());
@@ -232,7 +234,8 @@ fn a_missing_directory_takes_its_partitions_offline_and_no_other() {
     running.stop().unwrap();
     let away = world.path("away");
     std::fs::rename(world.path("b"), &away).unwrap();
-    // A mount point without its file system, and a path where no directory can be.
+    // Two cases: a mount point without its file system, and a path at which no directory can be
+    // created.
     for missing in [true, false] {
         match missing {
             true => std::fs::create_dir(world.path("b")).unwrap(),
@@ -254,7 +257,7 @@ fn a_missing_directory_takes_its_partitions_offline_and_no_other() {
         let dirs = told(&mut client);
         assert_eq!(dirs["a"].0, 0);
         assert_eq!(dirs["b"], (STORAGE_ERROR, Vec::new()));
-        // New partitions find a place.
+        // New partitions can still be placed.
         client.create_topic(if missing { "new" } else { "newer" }, 2);
         client.produce(if missing { "new" } else { "newer" }, 1, &one("x"));
         drop(running);
@@ -326,7 +329,7 @@ fn move_to(client: &mut Client, partition: i32, dir: &Path) -> i16 {
     client.call(2, &request).results[0].partitions[0].error_code
 }
 
-/// Waits until a directory has the partition of t and no copy is on its way.
+/// Waits until the partition of `t` is in the given directory and no move is in progress.
 fn wait_until_in(client: &mut Client, name: &str, partition: i32) {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
@@ -391,7 +394,7 @@ fn a_partition_moves_to_and_fro_under_a_producer_and_loses_nothing() {
     );
     assert_eq!(client.read_all("t", 0), expected);
     drop(running);
-    // As after a crash.
+    // Restart as after a crash.
     let running = world.start();
     let mut client = Client::connect(&running);
     assert_eq!(client.read_all("t", 0), expected);
@@ -431,7 +434,7 @@ fn the_told_sizes_are_those_of_the_files() {
     drop(running);
 }
 
-/// How many bytes of a segment are batches: zeros and reserved space come behind them.
+/// Returns the size of a segment's batches, excluding the zeros and preallocated space after them.
 fn batch_bytes(path: &Path) -> u64 {
     let bytes = std::fs::read(path).unwrap();
     let mut rest = &bytes[..];
@@ -442,7 +445,7 @@ fn batch_bytes(path: &Path) -> u64 {
     (bytes.len() - rest.len()) as u64
 }
 
-/// What Kafka calls the size of a log: its batches, and nothing that lies behind them.
+/// As in Kafka, a log's size counts only its batches and nothing that follows them in the files.
 #[test]
 fn the_told_size_is_that_of_the_batches_to_the_byte_through_rolls_zeros_moves_and_restarts() {
     let mut world = World::new(&["a", "b"]);
@@ -451,7 +454,7 @@ fn the_told_size_is_that_of_the_batches_to_the_byte_through_rolls_zeros_moves_an
     let running = world.start();
     let mut client = Client::connect(&running);
     client.create_topic("t", 1);
-    // One after another, so that zeros are written ahead.
+    // Produce one batch at a time, so that zeros are written ahead of the log end.
     for _ in 0..140 {
         client.produce("t", 0, &one(&"z".repeat(9_000)));
     }

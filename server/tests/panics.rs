@@ -1,5 +1,5 @@
-//! Panics under the server's hook. The hook ends its process, so each case runs in a child process:
-//! this test program again, with the name of the case in its environment.
+//! Tests of the server's panic hook. The hook terminates the process, so each case runs in a child
+//! process: this test binary, with the case's name in an environment variable.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Command;

@@ -6,23 +6,23 @@ use crate::Cut;
 use crate::question::Basis;
 use crate::topic::Window;
 
-/// A cut whose state the archive has exactly.
+/// A cut whose state the archive can rebuild exactly.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ArchivedCut {
     pub time_ms: Option<i64>,
     pub bases: Vec<Basis>,
     pub by_timestamps: bool,
-    /// See [`crate::topic::Moment::complete_from`].
+    /// See [`crate::topic::ResolvedCut::complete_from`].
     pub complete_from: Cut,
-    /// See [`crate::topic::Moment::may_have_expired`].
+    /// See [`crate::topic::ResolvedCut::may_have_expired`].
     #[serde(default)]
     pub may_have_expired: bool,
 }
 
-/// Why it does not have one.
+/// Why the archive cannot rebuild a cut.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Lack {
     pub why: String,
-    /// The oldest and the newest cut that it has, if any.
+    /// The oldest and newest cuts that the archive has, if any.
     pub window: Option<Window>,
 }

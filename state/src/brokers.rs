@@ -1,5 +1,5 @@
-//! The seam to a cluster, and how questions go through it: to all brokers at once, and again while
-//! leaders change.
+//! The interface to a cluster, and the sending of queries through it: to all brokers concurrently,
+//! with retries while leaders change.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,24 +14,25 @@ use crate::question::{
 use crate::topic::decided::TRANSACTIONS_TOPIC;
 use crate::{Refusal, StateError};
 
-/// How long a partition may be without an answer.
+/// How long a query for a partition is retried before it fails.
 const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// In this time all brokers that work are asked once how far they are.
+/// The interval within which all working brokers are polled once for their progress.
 const ROUND_MS: usize = 250;
 
 pub trait Brokers {
-    /// Of one topic, or of all. That the transaction coordinators have no topic is no error.
+    /// Returns the layout of one topic, or of all topics. It is not an error if the transaction
+    /// state topic does not exist.
     fn layout(&mut self, topic: Option<&str>) -> Result<Vec<TopicLayout>, StateError>;
-    /// [`StateError::Unreachable`] is tried again.
+    /// Sends a request to a broker. The caller retries on [`StateError::Unreachable`].
     fn call(&mut self, broker: BrokerId, request: Request) -> Result<Reply, StateError>;
-    /// Whether ACLs may keep topics out of [`Brokers::layout`].
+    /// Returns true if ACLs may hide topics from [`Brokers::layout`].
     fn may_hide_topics(&self) -> bool {
         false
     }
     fn now(&self) -> Instant;
     fn pause(&mut self, pause: Duration);
-    /// How far the step at hand is; false gives it up.
+    /// Reports the progress of the current step. Returning false cancels the work.
     fn progress(&mut self, done: u64, total: u64) -> bool;
 }
 
@@ -49,7 +50,7 @@ pub struct Replicas {
     pub in_sync: Vec<BrokerId>,
 }
 
-/// Waiting for something that usually takes a millisecond.
+/// Exponential backoff with a timeout, for conditions that usually resolve within a millisecond.
 #[derive(Default)]
 pub(crate) struct Patience {
     since: Option<Instant>,
@@ -57,7 +58,7 @@ pub(crate) struct Patience {
 }
 
 impl Patience {
-    /// False when it is used up.
+    /// Sleeps for the next backoff interval. Returns false once the timeout has passed.
     pub(crate) fn wait(&mut self, brokers: &mut dyn Brokers) -> Result<bool, StateError> {
         let since = *self.since.get_or_insert_with(|| brokers.now());
         self.pause = (self.pause * 2).clamp(Duration::from_millis(1), PAUSE_MAX);
@@ -76,14 +77,15 @@ pub(crate) fn go_on(brokers: &mut dyn Brokers, done: u64, total: u64) -> Result<
         .ok_or(StateError::GivenUp)
 }
 
-/// A question for one replica, or for whoever leads.
+/// A query for a specific replica, or for the current leader if the broker is `None`.
 pub(crate) type Addressed = (Option<BrokerId>, Question);
 
-/// A question that a broker works on while who asked does something else.
+/// A query that a broker is working on while the caller does other work.
 pub(crate) struct Begun(BrokerId, Reply);
 
 impl Begun {
-    /// `None` whatever went wrong: [`Leaders::ask`] gets over it, or names it.
+    /// Waits for the answer. Returns `None` on any error: the caller then uses [`Leaders::ask`],
+    /// which retries or reports it.
     pub(crate) fn answer<T: Expected>(self, brokers: &mut dyn Brokers) -> Option<T> {
         let Begun(broker, mut reply) = self;
         loop {
@@ -108,10 +110,10 @@ impl Begun {
     }
 }
 
-/// Who leads the partitions of one topic, or of all, as last heard.
+/// The cached partition leaders of some or all topics.
 #[derive(Debug)]
 pub(crate) struct Leaders {
-    /// `None`: all.
+    /// The topic names, or `None` for all topics.
     names: Option<Vec<String>>,
     known: Mutex<BTreeMap<TopicId, TopicLayout>>,
     changes: AtomicUsize,
@@ -125,7 +127,7 @@ impl Leaders {
         Ok(Leaders::new(topic, brokers.layout(topic)?))
     }
 
-    /// Of a topic and of the transaction coordinators, if there are any.
+    /// Loads the leaders of a topic, and of the transaction state topic if it exists.
     pub(crate) fn with_coordinators(
         brokers: &mut dyn Brokers,
         topic: &str,
@@ -150,12 +152,12 @@ impl Leaders {
         self.known.lock().values().cloned().collect()
     }
 
-    /// How often it was heard that a partition has another leader.
+    /// Returns the number of leader changes observed so far.
     pub(crate) fn changes(&self) -> usize {
         self.changes.load(Ordering::Relaxed)
     }
 
-    /// All answers, or the first refusal.
+    /// Sends the queries. Returns all answers, or the first refusal.
     pub(crate) fn ask<T: Expected>(
         &self,
         brokers: &mut dyn Brokers,
@@ -170,7 +172,7 @@ impl Leaders {
             .collect()
     }
 
-    /// One attempt, which does not wait for the answer.
+    /// Sends a query once, without retries and without waiting for the answer.
     pub(crate) fn begin(
         &self,
         brokers: &mut dyn Brokers,
@@ -239,7 +241,7 @@ impl Leaders {
             other => Leaders::new(None, other?).known.into_inner(),
         };
         for (id, known) in self.known.lock().iter_mut() {
-            // A new topic of the same name has another history.
+            // A recreated topic of the same name has a different history.
             let fresh = fresh
                 .remove(id)
                 .ok_or_else(|| StateError::UnknownTopic(known.name.clone()))?;
@@ -270,12 +272,12 @@ fn is_open(answer: &Result<Answer, Refusal>) -> bool {
     matches!(answer, Err(Refusal::NotNow(_)))
 }
 
-/// One broker's share of some questions, by their places.
+/// One broker's share of a list of queries, as indexes into that list.
 #[derive(Default)]
 struct Call {
     left: VecDeque<usize>,
     sent: Vec<usize>,
-    /// Its ticket and how far it is.
+    /// The ticket and progress of the request that the broker is working on.
     working: Option<(u64, u64)>,
 }
 
@@ -301,7 +303,7 @@ impl Call {
     }
 }
 
-/// Goes round the brokers until each has answered or failed.
+/// Polls the brokers in turn until each has answered or failed.
 fn exchange(
     brokers: &mut dyn Brokers,
     mut calls: BTreeMap<BrokerId, Call>,

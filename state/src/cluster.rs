@@ -1,5 +1,5 @@
-//! The question for the cluster's own state at a time, and its answer. They travel as those of
-//! [`crate::question`] do, under a tag of their own.
+//! The request for the cluster's metadata at a past time, and its response. They are sent like the
+//! messages of [`crate::query`], but under their own tag.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::question::{decode, encode};
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum When {
     TimeMs(i64),
-    /// By the broker's clock.
+    /// An age in milliseconds, by the broker's clock.
     AgeMs(i64),
 }
 
@@ -23,14 +23,14 @@ pub struct ClusterThen {
     pub resources: Vec<Resource>,
 }
 
-/// A topic, or something else on which keys were set.
+/// A topic, or another resource that has configuration entries.
 #[derive(Serialize, Deserialize)]
 pub struct Resource {
     pub kind: String,
     pub name: String,
     pub partitions: Option<usize>,
     pub replicas: Option<usize>,
-    /// `None` stands for a secret.
+    /// The configuration entries. A secret has the value `None`.
     pub configs: BTreeMap<String, Option<String>>,
 }
 
@@ -43,7 +43,7 @@ pub enum Untold {
         time_ms: i64,
         now_ms: i64,
     },
-    /// Asking again, or another broker, may help.
+    /// A retry, possibly on another broker, may succeed.
     Failed(String),
 }
 
@@ -53,7 +53,7 @@ pub fn question(when: When) -> ListOffsetsRequest {
     ListOffsetsRequest::default().with_unknown_tagged_field(METADATA_HISTORY_TAG, encode(&when, 0))
 }
 
-/// `None`: the request has no such question.
+/// Extracts the request from a ListOffsets request. Returns `None` if it has none.
 pub fn asked(request: &ListOffsetsRequest) -> Option<When> {
     decode(request.unknown_tagged_fields.get(&METADATA_HISTORY_TAG)?).ok()
 }

@@ -1,4 +1,4 @@
-//! Where a topic's history is cut, and how that is written.
+//! Cuts, which are points in a topic's history, and their text format.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,21 +7,21 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-/// The last millisecond that RFC 3339 can write.
+/// The last millisecond that RFC 3339 can represent.
 const TIME_MAX_MS: i64 = 253_402_300_799_999;
 
-/// How somebody names a cut.
+/// A cut as a user specifies it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum At {
     Latest,
-    /// Milliseconds since 1970.
+    /// A time in milliseconds since the Unix epoch.
     Time(i64),
-    /// So many milliseconds ago, by the brokers' clocks.
+    /// This many milliseconds ago, by the brokers' clocks.
     Age(i64),
     Offsets(Cut),
 }
 
-/// Of each partition the first offset that does not count.
+/// For each partition, the first offset that is not part of the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Cut(pub Vec<i64>);
 
@@ -60,7 +60,7 @@ impl FromStr for Cut {
     }
 }
 
-/// RFC 3339 with milliseconds, so that it names the same cut when it is typed in again.
+/// Formats a time as RFC 3339 with milliseconds, so that parsing it gives the same cut again.
 pub fn time_text(time_ms: i64) -> String {
     let since = Duration::from_millis(time_ms.clamp(0, TIME_MAX_MS) as u64);
     humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string()

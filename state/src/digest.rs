@@ -1,6 +1,7 @@
-//! The digest of a state. `docs/state.md` promises its formula: it never changes.
+//! The digest of a state. Its formula is documented in `docs/state.md` and must never change.
 //!
-//! It is a sum, so records may come in any order, and one is taken out as cheaply as it is put in.
+//! The digest is a sum, so the order of the records does not matter, and removing a record is as
+//! cheap as adding one.
 
 use std::fmt;
 use std::ops::{AddAssign, SubAssign};
@@ -17,7 +18,7 @@ pub struct Sum(u128, u128);
 pub struct Digest {
     pub keys: u64,
     pub whole: Sum,
-    /// For what applications hold.
+    /// The sum over keys and values only, for comparing with the data that applications hold.
     pub without_headers: Sum,
 }
 
@@ -45,7 +46,7 @@ impl Digest {
         };
     }
 
-    /// Nothing for a tombstone.
+    /// Returns the digest of one record. It is zero for a tombstone.
     pub fn of(record: &RecordRef<'_>) -> Digest {
         let mut digest = Digest::default();
         if let (Some(key), Some(value)) = (record.key(), record.value()) {
@@ -55,13 +56,13 @@ impl Digest {
     }
 }
 
-/// Four bytes of length, big-endian and -1 for null, then the bytes.
+/// Hashes a field as a big-endian four-byte length (-1 for null) followed by its bytes.
 fn feed(hasher: &mut Sha256, field: Option<&[u8]>) {
     hasher.update(field.map_or(-1, |bytes| bytes.len() as i32).to_be_bytes());
     hasher.update(field.unwrap_or_default());
 }
 
-/// Stands for a key where the keys of several partitions or cuts are compared.
+/// Returns a hash that represents a key when the keys of several partitions or cuts are compared.
 pub(crate) fn fingerprint(key: &[u8]) -> u128 {
     Sum::of(Sha256::new_with_prefix(key)).0
 }

@@ -1,4 +1,4 @@
-//! Why there is no answer: for one replica, and for a topic.
+//! The errors of state queries: for one replica, and for a whole topic.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,10 +6,10 @@ use crate::archive::Lack;
 use crate::cut::time_text;
 use crate::topic::Window;
 
-/// What a broker says instead of answering a question.
+/// The error that a broker returns for a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// A little later, or of a new leader, there may be an answer.
+    /// A retry may succeed, a little later or on a new leader.
     #[error("{0}")]
     NotNow(String),
     #[error("compaction or retention has removed records of the cut")]
@@ -64,12 +64,12 @@ pub enum StateError {
     NotServed,
     #[error("a broker's answer cannot be read: {0}")]
     Garbled(String),
-    /// No answer came; tried again for a while.
+    /// The broker did not respond. The request is retried for a while.
     #[error("{0}")]
     Unreachable(String),
-    #[error("the work was given up")]
+    #[error("the operation was cancelled")]
     GivenUp,
-    /// In the words of whoever implements [`crate::Brokers`].
+    /// An error from the implementation of [`crate::Brokers`].
     #[error(transparent)]
     Client(Box<dyn std::error::Error + Send + Sync>),
 }

@@ -1,4 +1,5 @@
-//! A set of offsets of one partition: at most a bit for each record between the first and the last.
+//! A set of offsets of one partition. It takes at most one bit per offset between the first and the
+//! last.
 
 use std::ops::{BitOrAssign, Range, Sub};
 
@@ -9,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct Offsets(RoaringTreemap);
 
 impl Offsets {
-    /// Quicker than `collect`.
+    /// Builds a set from ascending offsets, which is faster than `collect`.
     pub fn ascending(offsets: impl Iterator<Item = i64>) -> Offsets {
         let set = RoaringTreemap::from_sorted_iter(offsets.map(|offset| offset as u64));
         Offsets(set.expect("the offsets ascend"))
@@ -46,7 +47,7 @@ impl Offsets {
             .range_cardinality(range.start as u64..range.end as u64)
     }
 
-    /// In memory and on the wire, about.
+    /// Returns the approximate size in memory and on the wire.
     pub fn size_bytes(&self) -> usize {
         self.0.serialized_size()
     }
@@ -60,7 +61,7 @@ impl Offsets {
         self.0.insert_range(range.start as u64..range.end as u64);
     }
 
-    /// Those from `first` on.
+    /// Keeps only the offsets from `first` on.
     pub fn from(mut self, first: i64) -> Offsets {
         self.0.remove_range(..first.max(0) as u64);
         self

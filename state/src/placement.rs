@@ -1,14 +1,15 @@
-//! Which partition a key belongs to, as the families of clients have it.
+//! The default partitioners of the main client families, which map a key to a partition.
 
 use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
-/// Java's, librdkafka's and sarama's.
+/// The partitioners of the Java client, librdkafka and sarama.
 const PARTITIONERS: [fn(&[u8], i32) -> i32; 3] = [partition_of_key, by_crc32, by_fnv1a];
 
-/// The partitioners that would have put every key seen so far where it lies, a bit for each. When
-/// one is left over all partitions of a topic, no key is in two, and keys need not be compared.
+/// A bit set of the partitioners that are consistent with the partition of every key seen so far.
+/// If one partitioner is consistent with all partitions of a topic, no key is in two partitions,
+/// and keys need not be compared across partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placements {
     partition_count: i32,
@@ -37,7 +38,8 @@ impl Placements {
         }
     }
 
-    /// What was found before a topic got more partitions says nothing any more.
+    /// Intersects two sets. Results for different partition counts are not comparable, so they
+    /// leave no partitioner.
     pub fn and(mut self, other: Placements) -> Placements {
         match self.partition_count == other.partition_count {
             true => self.fitting &= other.fitting,
@@ -56,7 +58,8 @@ fn by_crc32(key: &[u8], partition_count: i32) -> i32 {
     (crc32(key) % partition_count as u32) as i32
 }
 
-/// The library takes as long for a short key as a table does for a hundred bytes.
+/// Computes CRC-32. Short keys use a lookup table, because the library's overhead equals the
+/// table's time for a hundred bytes.
 fn crc32(key: &[u8]) -> u32 {
     static OF_BYTE: LazyLock<[u32; 256]> = LazyLock::new(|| {
         let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * 0xedb8_8320);

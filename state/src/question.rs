@@ -1,5 +1,5 @@
-//! What is asked of a replica, and what it answers: MessagePack with named fields, in a tagged
-//! field of an otherwise empty ListOffsets.
+//! The queries that are sent to a replica, and its answers. They are encoded as MessagePack with
+//! named fields, in a tagged field of an otherwise empty ListOffsets request or response.
 
 use std::ops::RangeInclusive;
 
@@ -15,32 +15,33 @@ use crate::{At, Digest, Offsets, Refusal, StateError};
 
 /// The first version of ListOffsets with tagged fields.
 pub const VERSION: i16 = 6;
-/// Of one request. It is decoded on a thread of the network.
+/// The limits for one request, which is decoded on a network thread.
 pub(crate) const QUESTIONS_MAX: usize = 1024;
 pub(crate) const REQUEST_BYTES_MAX: usize = 4 << 20;
-/// Of one page of records.
+/// The limits for one page of records.
 pub const PAGE_RECORDS_MAX: usize = 16 << 10;
 pub const PAGE_BYTES_MAX: u32 = 2 << 20;
-/// The markers that Apache Kafka writes for one transaction are taken to be no further apart.
+/// The assumed maximum time between the markers that Apache Kafka writes for one transaction.
 pub const MARKER_SPREAD_MS: i64 = 15_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Request {
     pub work: Work,
-    /// After this long the broker says how far it is.
+    /// If the work is not done after this time, the broker replies with its progress.
     pub wait_ms: u16,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Work {
     New(Vec<Question>),
-    /// Work that nobody asks after for some seconds is ended.
+    /// Polls work in progress. Work that is not polled for some seconds is cancelled.
     Ticket(u64),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Reply {
-    /// `done`: thousandths of a question, of all together.
+    /// The work is in progress. `done` is the total progress of all its queries, in thousandths of
+    /// a query.
     Working {
         ticket: u64,
         done: u64,
@@ -59,34 +60,37 @@ pub struct Question {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Ask {
     Stand(Edge),
-    /// The commit markers with these stamps.
+    /// The commit markers whose decision timestamps (stamps) are in this range.
     Commits(RangeInclusive<i64>),
-    /// Of a partition of `__transaction_state`: commits with this topic that may lack markers.
+    /// For a partition of `__transaction_state`: the commits that involve this topic and whose
+    /// markers may not all be written yet.
     Committing(String),
-    /// Of any partition: the bases of all, with the markers that their cut tears. It is a cut by
-    /// this time, if there is one. A broker that hides no topic leaves that to the client.
+    /// For any partition: returns the bases of all partitions, with the markers of the transactions
+    /// that the cut tears. If a time is given, the cut is by that time. A broker that hides no
+    /// topics leaves this work to the client.
     Torn(Option<i64>, Vec<Basis>),
     State(Basis, Via, Want),
     Snapshots,
     TakeSnapshot(Basis),
     DeleteSnapshots,
-    /// Of any partition: the whole topic's cut in the archive of the cluster.
+    /// For any partition: the whole topic's cut in the cluster's archive.
     ArchivedCut(At),
-    /// Of any partition, at level 1: [`crate::topic::decided::wait`], where ACLs may hide the
-    /// coordinators.
+    /// For any partition, from feature level 1: the broker runs [`crate::topic::decided::wait`],
+    /// because ACLs may hide the coordinators from the client.
     Decided(i64),
-    /// At level 1: the transactions that Apache Kafka has written in that time.
+    /// From feature level 1: the transactions that Apache Kafka wrote in this time range.
     Endings(RangeInclusive<i64>),
 }
 
 impl Ask {
-    /// How far the work is at an offset. Never all of it: the log may be read more than once.
+    /// Estimates the progress at `offset`, in thousandths. It never reaches 1000, because the log
+    /// may be read more than once.
     pub fn thousandths(&self, offset: i64) -> u64 {
         let (Ask::State(basis, ..) | Ask::TakeSnapshot(basis)) = self else {
             return 0;
         };
         let part = (offset as f64 - basis.start as f64) / (basis.end as f64 - basis.start as f64);
-        // From a log, a digest begins at the newest record.
+        // A digest from the log is computed backwards, starting at the newest record.
         let is_backwards = matches!(self, Ask::State(_, Via::Best | Via::Log, Want::Digest));
         let part = if is_backwards { 1.0 - part } else { part };
         (part.clamp(0.0, 1.0) * 900.0) as u64
@@ -97,54 +101,58 @@ impl Ask {
     }
 }
 
-/// Where one partition is cut.
+/// The point at which one partition is cut.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Edge {
     Latest,
-    /// At the end of what was appended by then.
+    /// After the last record that was appended up to this time.
     Time(i64),
     Offset(i64),
-    /// At level 1: the same, with exactly the transactions whose stamps are not later.
+    /// From feature level 1: like `Time`, but with exactly the transactions whose decision
+    /// timestamps are not later.
     Stamp(i64),
 }
 
-/// All that makes a partition's state the same on every replica, now and later.
+/// The parameters that determine a partition's state, so that it is the same on every replica and
+/// at any later time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Basis {
     pub start: i64,
     pub end: i64,
     /// The leader epoch of the last record.
     pub epoch: i32,
-    /// Commit markers that do not count: their stamp is after the cut's time, or their transaction
-    /// has a marker beyond the cut elsewhere.
+    /// The commit markers that do not count: their decision timestamp is after the cut's time, or
+    /// their transaction has a marker beyond the cut in another partition.
     pub torn: Offsets,
     pub partition_count: i32,
-    /// At level 1: from here on only transactions count, whose markers came late.
+    /// From feature level 1: non-transactional records from this offset on are excluded. The cut
+    /// extends beyond it only to include late transaction markers.
     #[serde(default)]
     pub plain_end: Option<i64>,
-    /// At level 1: the cut lies before the window, and gets what the log still has.
+    /// From feature level 1: the cut is before the window, and is answered from the records that
+    /// the log still has.
     #[serde(default)]
     pub is_partial: bool,
 }
 
 impl Basis {
-    /// Below here everything counts that was committed.
+    /// Returns the offset below which all committed records are part of the state.
     pub fn whole_to(&self) -> i64 {
         let others = self.torn.first().into_iter().chain(self.plain_end);
         others.fold(self.end, i64::min)
     }
 }
 
-/// What an answer is made from.
+/// The source from which a query is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Via {
-    /// Whatever is quickest.
+    /// The fastest available source.
     Best,
     Log,
-    /// A snapshot, all of it read, and the log behind it.
+    /// A snapshot, which is read and verified completely, and the log after it.
     Snapshot,
     Index,
-    /// The log as it was archived.
+    /// The archived copy of the log.
     Archive,
 }
 
@@ -155,18 +163,18 @@ pub enum Want {
         prefix: Vec<u8>,
     },
     Digest,
-    /// The offset of its last record, be it a tombstone.
+    /// The offset of the key's last record, even if that is a tombstone.
     Key(#[serde(with = "serde_bytes")] Vec<u8>),
     History(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// As many of them as fit, and one at least.
+    /// As many of these records as fit in `max_bytes`, but at least one.
     Records {
         offsets: Offsets,
         max_bytes: u32,
     },
-    /// The same without values and headers, with append times for timestamps, and without those
-    /// that compaction has taken.
+    /// Like `Records`, but without values and headers, and with append times as timestamps. Records
+    /// that compaction has removed are omitted.
     Keys(Offsets),
-    /// At level 1: from which time on each of these records is in states.
+    /// From feature level 1: the time from which each of these records is part of the state.
     Times(Offsets),
 }
 
@@ -187,16 +195,19 @@ pub enum Answer {
     Times(Vec<Option<i64>>),
 }
 
-/// A leader's partition, seen from an edge.
+/// The leader's answer for one cut: the offset, leader epoch, log bounds and the append times
+/// around it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Stand {
     pub bounds: Bounds,
     pub offset: i64,
     pub epoch: i32,
     pub by_timestamps: bool,
-    /// No record before the edge was appended later, and none behind it earlier; if known.
+    /// The latest append time of the records before the cut, and the earliest of those after it, if
+    /// known.
     pub around_ms: (Option<i64>, Option<i64>),
-    /// Where the log began at that edge. `None`, from release 46b5426: where it begins now.
+    /// The log start offset at the cut. Release 46b5426 sends `None`, which means the current log
+    /// start offset.
     #[serde(default)]
     pub start: Option<i64>,
     /// See [`Basis`].
@@ -204,59 +215,64 @@ pub struct Stand {
     pub torn: Offsets,
     #[serde(default)]
     pub plain_end: Option<i64>,
-    /// Of a mirror of Apache Kafka, whose markers have no skew that would tell of them.
+    /// Set if a mirror of Apache Kafka ends in transactional batches. Its markers have no skew that
+    /// would reveal its transactions.
     #[serde(default)]
     pub ends_in_transaction: bool,
 }
 
-/// How far a replica's log reaches, and how far back it is exact.
+/// The offset bounds of a replica's log, and how far back it can rebuild states exactly.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Bounds {
     pub log_start: i64,
     pub last_stable: i64,
     pub high_watermark: i64,
     pub log_end: i64,
-    /// From here on compaction has removed nothing.
+    /// Compaction has removed no record from this offset on.
     pub compacted_to: i64,
     pub window_offset: i64,
     pub window_ms: Option<i64>,
     pub created_ms: Option<i64>,
     pub now_ms: i64,
-    /// How far a marker's append time may be from its stamp; `None`: there is none.
+    /// The maximum difference between a marker's append time and its decision timestamp. `None` if
+    /// there is no marker.
     pub marker_skew_ms: Option<i64>,
-    /// The broker takes [`Ask::ArchivedCut`].
+    /// The broker supports [`Query::ArchivedCut`].
     #[serde(default)]
     pub has_archive: bool,
-    /// Its records come from another log, with the append times that they have there.
+    /// The records are copied from another log, and keep that log's append times.
     #[serde(default)]
     pub is_mirror: bool,
-    /// Of a mirror: its link has all that the source had at this time.
+    /// For a mirror: its link has copied all records that the source had at this time.
     #[serde(default)]
     pub copied_ms: Option<i64>,
-    /// Of a mirror: up to this time the source had no partition that it lacks.
+    /// For a mirror: up to this time, the source had no partition that the mirror lacks.
     #[serde(default)]
     pub counted_ms: Option<i64>,
-    /// Of the topic, as this broker knows it.
+    /// The topic's partition count in this broker's metadata.
     #[serde(default)]
     pub partition_count: usize,
-    /// The cluster has finalised level 1, so every replica takes the questions of that level.
+    /// The cluster has finalized feature level 1, so every replica supports the queries of that
+    /// level.
     #[serde(default)]
     pub cuts_by_stamps: bool,
-    /// The fields above leave out what lies below the log start; see [`Bounds::kept`].
+    /// The bounds including expired records below the log start offset, which the fields above
+    /// exclude. See [`Bounds::kept`].
     #[serde(default)]
     pub with_expired: Option<Kept>,
-    /// Retention runs and the topic has a window, so the same offsets may name several states.
+    /// Retention is active and the topic has a window, so the same offsets may identify several
+    /// states.
     #[serde(default)]
     pub keeps_expired: bool,
 }
 
-/// How far back a log reaches with the records that retention has taken from clients.
+/// How far back a log reaches, including the expired records that clients can no longer read.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Kept {
     pub readable_from: i64,
     pub window_offset: i64,
     pub window_ms: Option<i64>,
-    /// Compaction has removed records that earlier cuts need.
+    /// Compaction has removed records that cuts before this offset need.
     pub exact_from: i64,
 }
 
@@ -271,18 +287,18 @@ impl Bounds {
     }
 }
 
-/// One partition's part of a transaction of Apache Kafka.
+/// One partition's part of a transaction that Apache Kafka wrote.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Ending {
     pub producer_id: i64,
     pub epoch: i16,
-    /// The newest timestamp among its records that were looked at.
+    /// The newest timestamp among the transaction's records that were scanned.
     pub last_record_ms: Option<i64>,
-    /// Its timestamp and whether it commits; `None` while the transaction is open.
+    /// The marker's timestamp, and whether it is a commit. `None` while the transaction is open.
     pub marker: Option<(i64, bool)>,
 }
 
-/// Names a committed transaction in all its partitions.
+/// Identifies a committed transaction across all its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Commit {
     pub producer_id: i64,
@@ -297,7 +313,7 @@ pub struct Survey {
     pub tombstones: Offsets,
     pub keyless: Offsets,
     pub placements: Placements,
-    /// Records whose transactions are open at the cut, or torn by it.
+    /// The records whose transactions are open at the cut, or torn by it.
     pub undecided: Offsets,
 }
 
@@ -309,12 +325,12 @@ impl Survey {
     }
 }
 
-/// Plain batches without producer and leader epoch.
+/// Uncompressed batches without a producer id or leader epoch.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Batches {
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
-    /// Where the next page begins.
+    /// The offset at which the next page starts.
     pub next_offset: i64,
 }
 
@@ -327,7 +343,7 @@ pub struct SnapshotInfo {
 }
 
 impl Answer {
-    /// About what it holds in memory.
+    /// Returns the approximate size in memory.
     pub fn size_bytes(&self) -> usize {
         match self {
             Answer::Commits(commits) => size_of_val(&commits[..]),
@@ -357,7 +373,7 @@ impl Answer {
     }
 }
 
-/// What one variant of [`Answer`] holds.
+/// Extracts the payload of one variant of [`Answer`].
 pub(crate) trait Expected: Sized {
     fn of(answer: Answer) -> Result<Self, StateError>;
 }
@@ -368,7 +384,7 @@ macro_rules! expected {
             fn of(answer: Answer) -> Result<Self, StateError> {
                 match answer {
                     Answer::$variant(held) => Ok(held),
-                    _ => Err(StateError::garbled("it belongs to another question")),
+                    _ => Err(StateError::garbled("it is the answer to a different type of query")),
                 }
             }
         }
@@ -386,10 +402,11 @@ impl Request {
         ListOffsetsRequest::default().with_unknown_tagged_field(STATE_QUERY_TAG, encode(self, 0))
     }
 
-    /// `None`: it is an ordinary ListOffsets.
+    /// Extracts the request from a ListOffsets request. Returns `None` for an ordinary ListOffsets
+    /// request.
     pub fn from_wire(request: &ListOffsetsRequest) -> Option<Result<Request, Refusal>> {
         let bytes = request.unknown_tagged_fields.get(&STATE_QUERY_TAG)?;
-        let too_large = || Refusal::Failed("the question is too large".to_owned());
+        let too_large = || Refusal::Failed("the state query is too large".to_owned());
         if bytes.len() > REQUEST_BYTES_MAX {
             return Some(Err(too_large()));
         }
@@ -400,7 +417,7 @@ impl Request {
             }) if all.len() > QUESTIONS_MAX => Err(too_large()),
             Ok(request) => Ok(request),
             Err(why) => Err(Refusal::Failed(format!(
-                "the question cannot be read: {why}"
+                "the state query cannot be decoded: {why}"
             ))),
         })
     }
@@ -424,13 +441,14 @@ impl Reply {
 
 pub fn encode(value: &impl Serialize, about_bytes: usize) -> Bytes {
     let mut bytes = Vec::with_capacity(about_bytes + 256);
-    rmp_serde::encode::write_named(&mut bytes, value).expect("plain data goes into memory");
+    rmp_serde::encode::write_named(&mut bytes, value).expect("encoding plain data into memory cannot fail");
     bytes.into()
 }
 
 pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, String> {
     let mut reader = rmp_serde::Deserializer::from_read_ref(bytes);
-    // Unknown fields are passed over by recursion, and the stacks of a broker are small.
+    // Limit the nesting depth: unknown fields are skipped recursively, and the broker's thread
+    // stacks are small.
     reader.set_max_depth(32);
     T::deserialize(&mut reader).map_err(|error| error.to_string())
 }

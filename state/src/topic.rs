@@ -1,5 +1,5 @@
-//! A topic's state, put together from what its partitions answer. It runs where somebody asks: in
-//! the command line, behind an HTTP route, or in a broker that serves a view.
+//! Assembles a topic's state from the answers of its partitions. This code runs on the caller's
+//! side: in the command line, in an HTTP route, or in a broker that serves a view.
 
 mod cutter;
 pub mod decided;
@@ -30,10 +30,10 @@ pub use tombstones::{Expendable, expendable_tombstones};
 pub use verify::{Check, Verdict};
 pub use window::{Window, window};
 
-/// So many keys are compared in one pass, in about 200 MB.
+/// The maximum number of keys that are compared in one pass, which takes about 200 MB.
 const KEYS_MAX: u64 = if cfg!(test) { 16 } else { 1_500_000 };
 
-/// Where a record lies.
+/// The partition and offset of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     pub partition: i32,
@@ -46,7 +46,7 @@ pub struct Entry {
     pub record: Record,
 }
 
-/// The keys of one of several passes.
+/// The subset of keys that is handled in one of several passes.
 #[derive(Clone, Copy)]
 struct Share {
     pass: u64,
@@ -59,7 +59,7 @@ impl Share {
         (0..passes).map(move |pass| Share { pass, passes })
     }
 
-    /// Its fingerprint, if the key is one of them.
+    /// Returns the key's fingerprint if the key belongs to this pass.
     fn admit(self, key: Option<&[u8]>) -> Option<u128> {
         let print = crate::digest::fingerprint(key?);
         (print as u64 % self.passes == self.pass).then_some(print)

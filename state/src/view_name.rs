@@ -1,8 +1,8 @@
 //! Names and ids of views: `orders@2026-12-18T03:00:00Z`, `orders@20261218T030000Z`,
-//! `orders@offsets.0-120.1-98`. No topic has an `@` in its name.
+//! `orders@offsets.0-120.1-98`. A topic name never contains `@`.
 //!
-//! A name means the same cut whenever and wherever it is read, so it has neither `latest` nor an
-//! age, and its time is UTC.
+//! A view name must identify the same cut at any time and place, so it cannot use `latest` or an
+//! age, and its time is in UTC.
 
 use std::time::UNIX_EPOCH;
 
@@ -11,11 +11,11 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{At, Cut, time_text};
 
-/// What a string of the wire, and the key of a committed offset, can hold.
+/// The maximum length of a string on the wire and in the key of a committed offset.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;
 const OFFSETS: &str = "offsets.";
 
-/// What follows the `@` is no fixed cut.
+/// The part of a view name after the `@` is not a fixed cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a view is named TOPIC@2026-12-18T03:00:00Z, TOPIC@20261218T030000Z or \
@@ -23,7 +23,7 @@ const OFFSETS: &str = "offsets.";
 )]
 pub struct BadViewName;
 
-/// The topic that a view shows. `None`: the name is not meant as that of a view.
+/// Returns the topic that a view shows, or `None` if `name` is not a view name.
 pub fn topic_of(name: &str) -> Option<&str> {
     name.split_once('@').map(|(topic, _)| topic)
 }
@@ -65,21 +65,22 @@ pub fn at_offsets(topic: &str, cut: &Cut) -> String {
     format!("{topic}@{OFFSETS}{offsets}")
 }
 
-/// Without colons, which tools take for the end of a topic's name.
+/// Returns the name of the view at a time. It has no colons, which tools treat as the end of a
+/// topic name.
 pub fn at_time(topic: &str, time_ms: i64) -> String {
     let time = time_text(time_ms).replace(['-', ':'], "");
     format!("{topic}@{}", time.replace(".000", ""))
 }
 
-/// The same on every broker and after every start; another one when the topic is made anew.
-/// Clients keep one name for an id, so each spelling of a cut has its own.
+/// Returns a view's id. It is the same on every broker and after every restart, and changes if the
+/// topic is recreated. Clients keep one name per id, so each spelling of a cut has its own id.
 pub fn id(topic: TopicId, name: &str) -> TopicId {
     let hash = Sha256::new().chain_update(topic.0).chain_update(name);
     let mut bytes = [0; 16];
     bytes.copy_from_slice(&hash.finalize()[..16]);
-    // As text an id must not begin with a minus, which looks like an option.
+    // The id's text form must not start with a minus, which would look like a command line option.
     bytes[0] &= 0x7f;
-    // Of version 8, which no topic's id is.
+    // A version 8 UUID, so that it cannot equal a topic's id.
     TopicId(uuid::Builder::from_custom_bytes(bytes).into_uuid())
 }
 
@@ -105,7 +106,7 @@ mod tests {
         }
     }
 
-    /// Committed offsets are stored with it.
+    /// Committed offsets are stored with this id.
     #[test]
     fn the_id_of_a_view_never_changes() {
         let id = id(TopicId(uuid::Uuid::from_u128(7)), "orders@offsets.0-1");

@@ -1,5 +1,5 @@
-//! Kafka's text checkpoints: offsets of all partitions of a log directory, and the leader epochs
-//! of one partition.
+//! Kafka's text checkpoint files: the offsets of all partitions in a log directory, and the leader
+//! epochs of one partition.
 //!
 //! ```text
 //! 0                 version
@@ -8,8 +8,8 @@
 //! orders 1 1200
 //! ```
 //!
-//! A file is replaced as a whole or not at all. A damaged one is an error that names the line; all
-//! of them can be rebuilt or done without, which is for the caller to decide and to log.
+//! A file is replaced atomically. A damaged file yields an error with the line number. Every
+//! checkpoint can be rebuilt or is optional, so the caller decides how to handle and log the error.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -23,22 +23,23 @@ use crate::disk::{Disk, read_file, write_file_atomically};
 #[cfg(test)]
 mod tests;
 
-/// Up to where the log is flushed: recovery starts there.
+/// The offset up to which each log is flushed, where recovery starts.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
-/// The first offset of logs whose beginning was deleted by request, not by segment.
+/// The log start offsets of logs whose first records were deleted by request rather than by whole
+/// segments.
 pub const LOG_START_OFFSETS: &str = "log-start-offset-checkpoint";
-/// Up to where compacted logs are compacted.
+/// The offset up to which each compacted log has been cleaned.
 pub const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
 /// High watermarks.
 pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-/// In the partition's own directory.
+/// The leader epoch history, stored in the partition's own directory.
 pub const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
 
 const VERSION: &str = "0";
 /// 100,000 partitions with the longest topic names take 28 MB.
 const FILE_SIZE_BYTES_MAX: u64 = 64 << 20;
 
-/// Where a leader epoch begins.
+/// A leader epoch and its start offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
     pub epoch: LeaderEpoch,
@@ -79,7 +80,7 @@ pub enum Problem {
 
 pub type PartitionOffsets = BTreeMap<TopicPartition, Offset>;
 
-/// `None` when the file does not exist or is empty.
+/// Reads an offset checkpoint. Returns `None` if the file is missing or empty.
 pub fn read_offsets(
     disk: &dyn Disk,
     path: &str,
@@ -95,8 +96,7 @@ pub fn write_offsets(
     write(disk, path, &format_offsets(offsets))
 }
 
-/// `None` when the file does not exist or is empty. `path`: of the file in the partition's
-/// directory.
+/// Reads the leader epoch checkpoint at `path`. Returns `None` if the file is missing or empty.
 pub fn read_leader_epochs(
     disk: &dyn Disk,
     path: &str,
@@ -112,7 +112,7 @@ pub fn write_leader_epochs(
     write(disk, path, &format_leader_epochs(entries))
 }
 
-/// Fails with the line and what is wrong there.
+/// Parses an offset checkpoint. An error carries the line number and the problem.
 pub fn parse_offsets(content: &[u8]) -> Result<PartitionOffsets, (u32, Problem)> {
     let mut offsets = PartitionOffsets::new();
     for_each_entry(content, |fields| {
@@ -137,7 +137,7 @@ pub fn format_offsets(offsets: &PartitionOffsets) -> String {
     text
 }
 
-/// Fails with the line and what is wrong there.
+/// Parses a leader epoch checkpoint. An error carries the line number and the problem.
 pub fn parse_leader_epochs(content: &[u8]) -> Result<Vec<EpochEntry>, (u32, Problem)> {
     let mut entries: Vec<EpochEntry> = Vec::new();
     for_each_entry(content, |fields| {
@@ -176,7 +176,7 @@ fn read<T>(
     parse: impl Fn(&[u8]) -> Result<T, (u32, Problem)>,
 ) -> Result<Option<T>, CheckpointError> {
     let content = match read_file(disk, path, FILE_SIZE_BYTES_MAX) {
-        // Kafka makes its files empty, and leaves them so until there is something to say.
+        // Kafka creates these files empty, and leaves them empty until there is an entry.
         Ok(content) if content.is_empty() => return Ok(None),
         Ok(content) => content,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -204,7 +204,8 @@ fn write(disk: &dyn Disk, path: &str, text: &str) -> Result<(), CheckpointError>
     })
 }
 
-/// Walks the frame that all checkpoints share; memory grows with the entries, not with the count.
+/// Parses the framing that all checkpoints share. Memory use depends on the actual entries, not on
+/// the declared count.
 fn for_each_entry(
     content: &[u8],
     mut entry: impl FnMut(&[&str]) -> Result<(), Problem>,
@@ -236,7 +237,7 @@ fn for_each_entry(
     }
 }
 
-/// A number that is not negative, of whatever width.
+/// Parses a non-negative integer of any width.
 fn number<T: TryFrom<i64>>(text: &str) -> Result<T, Problem> {
     let number: i64 = text.parse().map_err(|_| Problem::Entry)?;
     if number < 0 {

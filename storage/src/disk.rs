@@ -1,27 +1,31 @@
-//! The seam between the log and a disk: directories, files, and handles that outlive a request.
+//! The disk abstraction under the log: directories, files, and file handles that outlive a request.
 //!
-//! Paths are relative to the root of one log directory, `/`-separated, without `.` or `..`.
-//! Two implementations share one conformance suite (`disk/tests.rs`): [`RealDisk`] over a file
-//! system, and [`MemoryDisk`], which loses and tears what was not synced, on demand and by seed.
+//! Paths are relative to the root of one log directory, separated by `/`, and contain no `.` or
+//! `..`. Two implementations share one conformance suite (`disk/tests.rs`): [`RealDisk`] on a file
+//! system, and [`MemoryDisk`], which drops and tears unsynced writes on demand, determined by a
+//! seed.
 //!
-//! What the seam promises:
-//! - `write_at` is complete or an error. After an error the range holds anything.
-//! - Written data survives the process at once, and a power cut only after `sync_data`.
-//!   A new, renamed or removed name survives a power cut only after `sync_dir` of its directory.
-//! - After a failed `sync_data` nothing written since the last good one may be trusted: the kernel
-//!   marks such pages clean, so a second sync may succeed without the data. Never retry; poison.
-//!   Such pages outlive the process: who opens the file next calls `forget_clean` before reading.
-//!   A write-back that fails is remembered: the next `sync_data` fails, although the kernel does
-//!   not say it twice.
-//! - `preallocate` reserves space (a full disk is an error now, not at the write) and leaves the
-//!   length alone.
-//! - A view stays valid after its file is shortened, replaced or removed: an implementation that
-//!   maps files copies a file with live views before it shortens it.
-//! - A [`FileRange`] keeps its descriptor open however many other files are used meanwhile.
-//! - Where no descriptor is left, files that nobody uses give theirs; only if there are none is it
-//!   an error ([`is_out_of_descriptors`]), of an open and of nothing else: `sync_dir` has none.
+//! The contract:
 //!
-//! Deliberately absent: async, buffering, retries, knowledge of segments or checkpoints.
+//! - `write_at` writes everything or fails. After an error the range's content is undefined.
+//! - Written data survives a process crash immediately, and a power failure only after `sync_data`.
+//!   A created, renamed or removed name survives a power failure only after `sync_dir` on its
+//!   directory.
+//! - After a failed `sync_data`, nothing written since the last successful one can be trusted: the
+//!   kernel marks those pages clean, so a second sync may succeed without writing the data. Never
+//!   retry; poison the log. Such pages outlive the process, so the next process to open the file
+//!   calls `forget_clean` before reading. A failed write-back is remembered and fails the next
+//!   `sync_data`, although the kernel reports it only once.
+//! - `preallocate` reserves space without changing the file's length, so a full disk is reported
+//!   then and not at the write.
+//! - A view stays valid after its file is truncated, replaced or removed. An implementation that
+//!   maps files copies a file with live views before it truncates it.
+//! - A [`FileRange`] keeps its descriptor open, however many other files are used in the meantime.
+//! - When descriptors run out, idle files are closed. Only if there are none does an open fail
+//!   ([`is_out_of_descriptors`]). No other operation fails for that reason, not even `sync_dir`.
+//!
+//! This layer deliberately has no async, buffering or retries, and knows nothing of segments or
+//! checkpoints.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -49,8 +53,8 @@ pub use memory::MemoryDisk;
 pub use overlay::OverlayDisk;
 pub use real::RealDisk;
 
-/// No descriptor was left to open a file with, or no memory for one. Never the answer of a sync
-/// itself, so what was to be synced is as it was, and may be synced later.
+/// Whether an open failed for lack of file descriptors or memory. A sync itself never returns this
+/// error, so the unsynced data is intact and can be synced later.
 pub fn is_out_of_descriptors(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let code = error.raw_os_error();
@@ -61,12 +65,12 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
             .is_some_and(|inner| inner.is::<NoMemoryToOpen>())
 }
 
-/// ENOMEM of an open. By its code alone it cannot be told from one of a sync.
+/// ENOMEM from an open. The error code alone would not distinguish it from ENOMEM in a sync.
 #[derive(Debug, thiserror::Error)]
 #[error("no memory to open a file")]
 pub(crate) struct NoMemoryToOpen;
 
-/// The same error once more: it stays the error of the system that it was.
+/// Clones an I/O error, preserving its OS error code.
 pub(crate) fn same_error(error: &io::Error) -> io::Error {
     match error.raw_os_error() {
         Some(code) => io::Error::from_raw_os_error(code),
@@ -77,10 +81,10 @@ pub(crate) fn same_error(error: &io::Error) -> io::Error {
     }
 }
 
-/// Of less than this a copy costs less than a map: see `docs/adr/0003`, `ottla-bench views`.
+/// Below this size, copying is cheaper than mapping; see `docs/adr/0003` and `ottla-bench views`.
 pub const VIEW_BYTES_MIN: u64 = 64 << 10;
 
-/// More than any file of ours has.
+/// A length that exceeds that of any file Ottla writes.
 pub(crate) const WHOLE_FILE_BYTES: u64 = 1 << 40;
 
 /// One name in a directory. `len_bytes` is zero for directories.
@@ -91,7 +95,7 @@ pub struct DirEntry {
     pub len_bytes: u64,
 }
 
-/// Counts until its last clone is dropped.
+/// A permit to keep a file unsynced. It is held until its last clone is dropped.
 pub type UnsyncedPermit = Arc<dyn Send + Sync>;
 
 /// One log directory.
@@ -110,27 +114,29 @@ pub trait Disk: Send + Sync + 'static {
     /// Removes a file.
     fn remove(&self, path: &str) -> io::Result<()>;
     fn remove_dir_all(&self, path: &str) -> io::Result<()>;
-    /// Makes the names in a directory survive a power cut; `""` is the root. Never for want of a
-    /// descriptor an error: who changes names could not take them back.
+    /// Makes the names in a directory survive a power failure; `""` is the root. Never fails for
+    /// lack of descriptors, because the caller could not undo its changes to the names.
     fn sync_dir(&self, path: &str) -> io::Result<()>;
-    /// Makes everything that was written survive a power cut. For a start: what an earlier process
-    /// failed to write is not reported here, but missing when it is read after `forget_clean`.
+    /// Makes all written data survive a power failure. Intended for startup: a failed write of an
+    /// earlier process is not reported here, but its data is missing when read after
+    /// `forget_clean`.
     fn sync_all(&self) -> io::Result<()> {
         sync_below(self, "")
     }
-    /// When a file was last written, in milliseconds since 1970; `None` where nobody knows.
+    /// Returns a file's modification time in milliseconds since 1970, or `None` if it is unknown.
     fn modified_ms(&self, path: &str) -> io::Result<Option<i64>>;
-    /// Says that a file was last written then: a copy that is as old as its original. A hint.
+    /// Sets a file's modification time, so that a copy appears as old as its original. This is a
+    /// hint.
     fn set_modified_ms(&self, path: &str, modified_ms: i64) -> io::Result<()>;
-    /// Closes descriptors of files that nobody used since the last call, where very many are open:
-    /// what is used again is opened again. For somebody who calls it every few seconds; a hint.
+    /// If very many files are open, closes the descriptors of those unused since the last call.
+    /// They are reopened on demand. This is a hint, meant to be called every few seconds.
     fn close_idle(&self) {}
-    /// Permission to keep one more file unsynced for long, and so open; `None` where descriptors
-    /// are too few for that.
+    /// Returns a permit to keep one more file unsynced, and therefore open, for a long time.
+    /// Returns `None` if descriptors are too scarce.
     fn permit_unsynced(&self) -> Option<UnsyncedPermit> {
         Some(Arc::new(()))
     }
-    /// What is left for us; less than what is free where the system keeps a reserve.
+    /// Returns the space available to this process, which excludes the file system's reserve.
     fn free_bytes(&self) -> io::Result<u64>;
     /// The size of the whole file system.
     fn total_bytes(&self) -> io::Result<u64>;
@@ -156,53 +162,55 @@ pub trait DiskFile: Send + Sync + 'static {
     fn write_at(&self, position: u64, parts: &[IoSlice<'_>]) -> io::Result<()>;
     /// Fills `into` as far as the file reaches; fewer bytes only at the end of the file.
     fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize>;
-    /// The same as far as the bytes are in memory, without waiting for the disk: perhaps fewer than
-    /// the file has. `None`: not even the first, or nobody can tell.
+    /// Like `read_at`, but reads only cached bytes and never waits for the disk, so it may return
+    /// fewer than the file has. Returns `None` if the first byte is not cached or that cannot be
+    /// determined.
     fn read_at_if_resident(&self, position: u64, into: &mut [u8]) -> io::Result<Option<usize>>;
     fn len_bytes(&self) -> io::Result<u64>;
-    /// Reserves space for the first `len_bytes`; the length stays as it is. All or nothing: a full
-    /// disk takes nothing, and space reserved before may be released. Never beside a write.
+    /// Reserves space for the first `len_bytes` without changing the length. On a full disk nothing
+    /// is reserved, and earlier reservations may be released. Must not run concurrently with a
+    /// write.
     fn preallocate(&self, len_bytes: u64) -> io::Result<()>;
-    /// The same, but a failure keeps what was reserved before, and perhaps a part of the rest. Only
-    /// for a pinned file.
+    /// Like `preallocate`, but a failure keeps the earlier reservation and possibly part of the new
+    /// one. Only for a pinned file.
     fn preallocate_more(&self, len_bytes: u64) -> io::Result<()> {
         self.preallocate(len_bytes)
     }
-    /// Cuts or extends (with zeroes) to `len_bytes`; releases space reserved beyond it.
+    /// Truncates or zero-extends the file to `len_bytes`, and releases space reserved beyond that.
     fn truncate(&self, len_bytes: u64) -> io::Result<()>;
-    /// The same where nobody was ever shown a byte of what is cut off: views need no care.
+    /// Like `truncate`, for bytes that no reader has ever seen, so that views need no protection.
     fn trim(&self, len_bytes: u64) -> io::Result<()> {
         self.truncate(len_bytes)
     }
     fn sync_data(&self) -> io::Result<()>;
-    /// Asks for write-back of a range without waiting; a hint, promises nothing.
+    /// Starts write-back of a range without waiting. This is a hint and guarantees nothing.
     fn start_write_back(&self, range: Range<u64>) -> io::Result<()>;
-    /// Waits until write-back of a range is over, and starts it where nobody has. Promises nothing
-    /// either, but an error is as bad as that of a sync, and the next one has it too.
+    /// Starts write-back of a range if necessary and waits for it. This does not guarantee
+    /// durability, but an error is as serious as a failed sync, and also fails the next sync.
     fn finish_write_back(&self, range: Range<u64>) -> io::Result<()>;
-    /// Drops what is in memory of the file and need not be written, so that the next read says what
-    /// the disk holds: after a failed sync of an earlier process the two may differ. Writes that
-    /// are not synced stay. All of it: of a part the kernel keeps the pages at its border.
+    /// Drops the file's clean pages from the cache, so that the next read returns what the disk
+    /// holds. The two can differ after a failed sync of an earlier process. Unsynced writes are
+    /// kept. It applies to the whole file, because for a range the kernel keeps the boundary pages.
     fn forget_clean(&self) -> io::Result<()>;
-    /// Drops a range that was read once and is not wanted in memory. A hint.
+    /// Drops a range that was read once from the cache. This is a hint.
     fn forget_range(&self, range: Range<u64>) -> io::Result<()>;
-    /// Bytes that are written and will not be rewritten: mapped if there are enough of them and the
-    /// system allows, else copied.
-    /// Fails with `UnexpectedEof` when the range passes the end of the file.
+    /// Returns bytes that are written and will not be rewritten. They are mapped if the range is
+    /// large enough and the system allows it, and copied otherwise. Fails with `UnexpectedEof` if
+    /// the range extends past the end of the file.
     fn view(&self, range: Range<u64>) -> io::Result<Bytes>;
-    /// Whether reading the range would not wait for the disk, as far as probes tell; `true` when
-    /// unknown.
+    /// Whether the range appears to be cached, judging by probes. Returns `true` if unknown.
     fn is_resident(&self, range: Range<u64>) -> bool;
-    /// Whether reads and writes bypass the page cache, where the file system can. They must then be
-    /// whole pages, in memory too. Only for a pinned file that nobody else uses.
+    /// Enables or disables direct I/O, if the file system supports it. Reads and writes must then
+    /// be page-aligned, in memory too. Only for a pinned file that is not shared.
     fn set_direct(&self, _is_direct: bool) {}
-    /// The descriptor for `sendfile`: only of a pinned file; `None` where there is none.
+    /// Returns the descriptor for `sendfile`, or `None` unless the file is pinned and has one.
     fn fd(&self) -> Option<BorrowedFd<'_>>;
-    /// The same file as a handle whose descriptor stays open as long as the handle lives.
+    /// Returns a handle to the same file that keeps the descriptor open while it lives.
     fn pin(self: Arc<Self>) -> io::Result<Arc<dyn DiskFile>>;
 }
 
-/// A stretch of a file on its way to a socket. Made by [`FileRange::new`], which pins the file.
+/// A byte range of a file to be sent to a socket. Created by [`FileRange::new`], which pins the
+/// file.
 #[derive(Clone)]
 pub struct FileRange {
     pub file: Arc<dyn DiskFile>,
@@ -219,7 +227,8 @@ impl FileRange {
         })
     }
 
-    /// `None` on a disk without descriptors: the caller uses [`FileRange::read`].
+    /// Returns the descriptor, or `None` on a disk without descriptors. The caller then uses
+    /// [`FileRange::read`].
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.file.fd()
     }
@@ -289,8 +298,8 @@ pub fn read_file(disk: &dyn Disk, path: &str, max_bytes: u64) -> io::Result<Vec<
     Ok(content)
 }
 
-/// Replaces a small file so that after a crash either the old or the new content is there, whole.
-/// Concurrent writers of one path must be kept apart by the caller: they share `PATH.tmp`.
+/// Replaces a small file atomically: after a crash it has either the old or the new content. The
+/// caller must serialise writers of the same path, because they share `PATH.tmp`.
 pub fn write_file_atomically(disk: &dyn Disk, path: &str, content: &[u8]) -> io::Result<()> {
     let temporary = format!("{path}.tmp");
     match disk.remove(&temporary) {
@@ -310,7 +319,8 @@ pub fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
 
-/// Refuses what would leave the root. Paths come from our own layout, so this guards a defect.
+/// Rejects a path that would escape the root. Paths come from Ottla's own layout code, so this only
+/// guards against bugs.
 pub(crate) fn check_path(path: &str) -> io::Result<()> {
     let sound =
         |part: &str| !part.is_empty() && part != "." && part != ".." && !part.contains('\0');

@@ -1,18 +1,20 @@
-//! The seam of materialised images: keys and values that a coordinator derived from its partition
-//! of an internal topic, together with the offset up to which they are applied.
+//! The state store abstraction. An image here is the set of keys and values that a coordinator has
+//! derived from its partition of an internal topic, with the offset up to which records are
+//! applied.
 //!
-//! One store holds many images, one per partition. Two implementations share one conformance
-//! suite: [`MemoryStore`], and RocksDB behind the feature `rocksdb`.
+//! One store holds many images, one per partition. Two implementations share one conformance suite:
+//! [`MemoryStore`], and RocksDB behind the feature `rocksdb`.
 //!
-//! What the seam promises:
-//! - A write is atomic: its changes and its `applied_to` are both there or neither.
-//! - After a crash an image is as it was after one of its writes: the last one if only the process
-//!   died, none older than the last `sync` if the power failed.
-//! - An image is a projection of a log and may be lost. [`ImageError::Damaged`] is answered by
-//!   removing the store, opening a new one, and replaying the log from its start.
+//! The contract:
 //!
-//! Deliberately absent: transactions over several images, reads of older states, and any durable
-//! fact: nothing may be acknowledged because it is in an image.
+//! - A write is atomic: its changes and its `applied_to` are stored together or not at all.
+//! - After a crash, an image is in the state after one of its writes: the last one after a process
+//!   crash, and none older than the last `sync` after a power failure.
+//! - An image is derived from a log and may be lost. On [`ImageError::Damaged`], remove the store,
+//!   open a new one, and replay the log from its start.
+//!
+//! There are deliberately no transactions across images, no reads of older states, and no
+//! durability guarantee: nothing may be acknowledged merely because it is in an image.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -31,18 +33,18 @@ pub use memory::MemoryStore;
 #[cfg(feature = "rocksdb")]
 pub use rocks::{RocksHome, RocksStore};
 
-/// What went wrong, by what can be done about it.
+/// A state store error, classified by how to recover from it.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
     /// Remove the store and rebuild it.
     #[error("the image is damaged: {0}")]
     Damaged(#[source] Source),
-    /// Another process, or another store of this one, has it open.
+    /// The store is already open in this or another process.
     #[error("the image is in use: {0}")]
     InUse(#[source] Source),
     #[error("the disk of the image is full: {0}")]
     Full(#[source] Source),
-    /// The image must be opened again; what was written last is there or not.
+    /// The image must be reopened. The last write may or may not have been applied.
     #[error("the image failed: {0}")]
     Failed(#[source] Source),
 }
@@ -72,23 +74,24 @@ impl Change {
     }
 }
 
-/// Whether a scan goes on: `ControlFlow::Continue(())` or `ControlFlow::Break(())`.
+/// A scan callback. It returns `ControlFlow::Continue(())` or `ControlFlow::Break(())`.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// Where the images of one broker are kept: opened when they are first needed, so that a broker
-/// without groups pays nothing for them.
+/// The location of a broker's state store. The store is opened on first use, so a broker without
+/// groups pays nothing for it.
 pub trait ImageHome: Send + Sync {
-    /// Opens the store, or makes an empty one. There is at most one open store per home.
+    /// Opens the store, or creates an empty one. At most one store is open per location.
     fn open(&self) -> Result<Arc<dyn ImageStore>, ImageError>;
-    /// Removes what is there, damaged or not. The store must not be open.
+    /// Deletes the store, damaged or not. It must not be open.
     fn destroy(&self) -> Result<(), ImageError>;
 
-    /// A home beside this one for the indexes of topics' keys, which are large and come and go.
+    /// Returns a separate location for the key indexes of topics, which are large and short-lived.
     fn for_keys(&self) -> Option<Arc<dyn ImageHome>> {
         None
     }
 
-    /// Opens the store, or an empty one in place of a damaged one; why, if so.
+    /// Opens the store. A damaged store is replaced by an empty one, and the error is returned with
+    /// it.
     fn open_or_replace(&self) -> Result<(Arc<dyn ImageStore>, Option<ImageError>), ImageError> {
         match self.open() {
             Ok(store) => Ok((store, None)),
@@ -103,10 +106,10 @@ pub trait ImageHome: Send + Sync {
 
 /// The images of one broker.
 pub trait ImageStore: Send + Sync {
-    /// The image of that name (at most 255 bytes), empty if it is new. An image has one holder:
-    /// panics while another handle to the same name lives.
+    /// Opens the image of that name (at most 255 bytes), which is empty if it is new. Panics if
+    /// another handle to the same image exists.
     fn image(&self, name: &str) -> Result<Box<dyn Image>, ImageError>;
-    /// Forgets the image of that name; panics while a handle to it lives.
+    /// Deletes the image of that name. Panics if a handle to it exists.
     fn remove(&self, name: &str) -> Result<(), ImageError>;
     /// Makes everything written so far survive a power cut.
     fn sync(&self) -> Result<(), ImageError>;
@@ -114,7 +117,8 @@ pub trait ImageStore: Send + Sync {
 
 /// One partition's image.
 pub trait Image: Send {
-    /// The records before this offset are applied; `None`: nothing was ever written.
+    /// Returns the offset below which records are applied, or `None` if the image was never
+    /// written.
     fn applied_to(&self) -> Option<Offset>;
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ImageError>;
     /// Visits the keys that start with `prefix`, in the order of their bytes.

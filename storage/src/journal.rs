@@ -45,7 +45,7 @@ pub use replay::{Replayed, SALVAGED_SUFFIX, preview, remove_replayed, replay};
 /// The files of the journal, in the root of a log directory.
 pub const FILES: [&str; 2] = ["ottla-journal-0", "ottla-journal-1"];
 
-/// The appends of one commit should not be larger together.
+/// The recommended maximum total size of the appends in one commit.
 pub const COMMIT_BYTES_MAX: u64 = 4 << 20;
 
 /// A release with this bound covers all segments of a log.
@@ -54,45 +54,45 @@ pub const ALL_SEGMENTS: Offset = Offset(i64::MAX);
 /// The files take at most this fraction of a small disk, and reserve as much again.
 const DISK_FRACTION: u64 = 32;
 
-/// What a log and the journal tell each other without a lock.
+/// Lock-free state shared between a log and the journal.
 #[derive(Default)]
 pub(crate) struct LogState {
-    /// Counts the log's releases: an append that was begun before one is refused.
+    /// Counts the log's releases. An append that was prepared before a release is rejected.
     pub(crate) releases: AtomicU64,
-    /// A sync of its files failed, so the journal may have the only durable copy.
+    /// Set if a sync of the log's files failed, so that the journal may have the only durable copy.
     pub(crate) sync_failed: AtomicBool,
     /// The log was closed, and is synced.
     pub(crate) is_closed: AtomicBool,
 }
 
-/// Whole batches in a segment that follow what is durable of it.
+/// A range of whole batches in a segment, directly after the segment's durable part.
 pub(crate) struct Append {
     pub(crate) folder: Arc<str>,
     pub(crate) topic_id: TopicId,
     pub(crate) base_offset: Offset,
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) range: Range<u32>,
-    /// The folder, or a name in it, is not synced.
+    /// Whether the folder, or a name in it, is not synced yet.
     pub(crate) has_new_names: bool,
     pub(crate) log: Arc<LogState>,
     /// [`LogState::releases`] when the range was taken.
     pub(crate) releases: u64,
 }
 
-/// What a commit did.
+/// The result of a journal commit.
 #[derive(Debug, Default)]
 pub struct Committed {
     /// Which appends are durable. The others need a sync of their own.
     pub(crate) taken: Vec<bool>,
-    /// With headers and padding.
+    /// The bytes written, including headers and padding.
     pub written_bytes: u64,
-    /// Why the journal could not be written, so that it took none.
+    /// The error if the journal could not be written, in which case it accepted no append.
     pub write_error: Option<io::Error>,
-    /// A file was sealed: somebody should call [`Journal::recycle`].
+    /// Whether a file was sealed, in which case the caller should schedule [`Journal::recycle`].
     pub sealed: bool,
 }
 
-/// One use of one file.
+/// One use of a journal file, from its start to its recycling.
 struct Generation {
     file: JournalFile,
     covered: Covered,
@@ -107,7 +107,7 @@ struct Writer {
     files_made: usize,
     disk_bytes: u64,
     block: Block,
-    /// The last attempt to recycle failed: a commit does not wait for another.
+    /// Set if the last attempt to recycle failed, so that commits do not wait for another one.
     is_stuck: bool,
     /// A sync of the journal failed, or it was closed.
     is_stopped: bool,
@@ -116,11 +116,12 @@ struct Writer {
 /// The journal of one log directory. It has no files before its first commit.
 pub struct Journal {
     disk: Arc<dyn Disk>,
-    /// In every block, and unknown to clients: a record's bytes cannot pass for a block.
+    /// A value in every block that clients do not know, so that record data cannot be mistaken for
+    /// a block.
     salt: AtomicU64,
-    /// Of both files together; 0: the journal takes no appends.
+    /// The total size of both files. With 0, the journal accepts no appends.
     size_bytes: AtomicU64,
-    /// Taken before `writer`.
+    /// Serialises recycling. Locked before `writer`.
     recycling: Mutex<()>,
     writer: Mutex<Writer>,
 }
@@ -137,12 +138,13 @@ impl Journal {
         }
     }
 
-    /// `salt` is a random number.
+    /// Sets the salt, which must be a random number.
     pub fn set_salt(&self, salt: u64) {
         self.salt.store(salt, Ordering::Relaxed);
     }
 
-    /// With 0 the journal takes no more appends, and keeps what it has until that is recycled.
+    /// Sets the total size. With 0 the journal accepts no more appends, and keeps its content until
+    /// that is recycled.
     pub fn set_size_bytes(&self, size_bytes: u64) {
         self.size_bytes.store(size_bytes, Ordering::Relaxed);
     }
@@ -155,7 +157,7 @@ impl Journal {
     pub(crate) fn commit(&self, appends: &[&Append]) -> io::Result<Committed> {
         let mut writer = self.writer.lock();
         if self.is_full(&writer) && writer.sealed.is_some() && !writer.is_stuck {
-            // One sync of all segments takes less time than one for each.
+            // Recycle now: one sync of all segments is faster than a separate sync for each.
             drop(writer);
             let _ = self.recycle();
             writer = self.writer.lock();
@@ -179,7 +181,7 @@ impl Journal {
         if block.is_empty() {
             return Ok(committed);
         }
-        // Also a write that fails may reach the disk.
+        // Record the segments as covered first, because even a failed write may reach the disk.
         for (append, _) in appends.iter().zip(&taken).filter(|(_, taken)| **taken) {
             active.covered.add(append);
         }
@@ -203,8 +205,9 @@ impl Journal {
         self.writer.lock().covers(folder, ALL_SEGMENTS)
     }
 
-    /// Makes sure that no replay writes to the folder's segments with a base offset below `below`.
-    /// Those that stay must be synced. Blocks on the disk if the journal covers any of them.
+    /// Ensures that no replay writes to the folder's segments with a base offset below `below`. Any
+    /// of them that remain must already be synced. Blocks on disk I/O if the journal covers one of
+    /// them.
     pub fn release(&self, folder: &str, below: Offset) -> io::Result<()> {
         let mut writer = self.writer.lock();
         if !writer.covers(folder, below) {
@@ -233,21 +236,21 @@ impl Journal {
                 }
             }
         }
-        // To recycle needs no room on the disk.
+        // The release record could not be written. Recycle instead, which needs no disk space.
         drop(writer);
         self.recycle_while(|writer| writer.covers(folder, below))
     }
 
-    /// Ends the use of the current file, unless the other one waits to be recycled. True if there
-    /// is a file for [`Journal::recycle`].
+    /// Seals the current file, unless the other one is still waiting to be recycled. Returns true
+    /// if there is a file for [`Journal::recycle`].
     pub fn seal(&self) -> bool {
         let mut writer = self.writer.lock();
         writer.seal();
         writer.sealed.is_some()
     }
 
-    /// Syncs the segments that the sealed file covers, and makes the file ready for its next use.
-    /// Commits go on meanwhile. After an error the file keeps what it has.
+    /// Syncs the segments that the sealed file covers, and prepares the file for reuse. Commits
+    /// continue in the meantime. After an error the file keeps its content.
     pub fn recycle(&self) -> io::Result<()> {
         let _recycling = self.recycling.lock();
         let recycled = self.recycle_sealed();
@@ -264,13 +267,13 @@ impl Journal {
         drop(writer);
         covered.sync(&*self.disk)?;
         let writer = self.writer.lock();
-        // A log that was released meanwhile does not count.
+        // Check again under the lock, to ignore logs that were released in the meantime.
         let failed = writer.sealed.as_ref().and_then(|one| one.covered.failed());
         if let Some(folder) = failed {
             return Err(io::Error::other(format!("a sync in {folder} has failed")));
         }
         drop(writer);
-        // The other file comes between.
+        // The other file has the sequence number in between.
         file.restart(self.identity(file.sequence() + 2))?;
         let mut writer = self.writer.lock();
         writer.sealed = None;
@@ -330,7 +333,7 @@ impl Journal {
 
     fn make_file(&self, writer: &mut Writer) -> io::Result<JournalFile> {
         if writer.files_made == 0 {
-            // Earlier releases would ignore a journal.
+            // Raise the directory's format, because earlier releases would ignore a journal.
             layout::raise_format(&*self.disk)?;
             writer.disk_bytes = self.disk.total_bytes()?;
         }
@@ -353,7 +356,7 @@ impl Writer {
         generations.any(|one| one.covered.contains(folder, below))
     }
 
-    /// True if the active file is the sealed one now.
+    /// Seals the active file. Returns false if there is none, or if a sealed file already exists.
     fn seal(&mut self) -> bool {
         if self.sealed.is_some() || self.active.is_none() {
             return false;
@@ -364,8 +367,9 @@ impl Writer {
     }
 }
 
-/// Reads the batches from their segment into the block. False if the log was released since, or if
-/// they cannot be read as they were written: the log's own sync then decides.
+/// Copies the batches from their segment into the block. Returns false if the log has been released
+/// since, or if the batches do not read back intact. The log's own sync then determines the
+/// outcome.
 fn copy(append: &Append, block: &mut Block) -> bool {
     let place = Place {
         folder: &append.folder,

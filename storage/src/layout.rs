@@ -1,5 +1,6 @@
-//! What lies where in a log directory: names of directories and files, and the small files that
-//! say whose directory it is. Kafka's layout wherever Kafka has one, so that its tools can look.
+//! The layout of a log directory: the names of its directories and files, and the small files that
+//! identify its owner. It follows Kafka's layout wherever Kafka has one, so that Kafka's tools can
+//! inspect it.
 //!
 //! ```text
 //! .lock                              held by the one process that uses the directory
@@ -9,16 +10,16 @@
 //! *-checkpoint                       offsets of all partitions: see checkpoint.rs
 //! ottla-journal-0, ottla-journal-1   the write-ahead journal; absent after a clean shutdown
 //! ottla-metadata/                    the controller's log; in one of the directories
-//! ottla.directories                  beside it: which directories the broker had at its last start
-//! ottla-images/                      RocksDB: images of internal topics; may be deleted
+//! ottla.directories                  next to it: the broker's directories at its last startup
+//! ottla-images/                      RocksDB: state of internal topics; may be deleted
 //! ottla-keys/                        RocksDB: indexes of keys; may be deleted
-//! kafka-cluster-metadata/            Kafka's metadata log, of a directory that was adopted
+//! kafka-cluster-metadata/            Kafka's metadata log, in an adopted directory
 //! TOPIC-PARTITION/                   one partition: segments, partition.metadata, ...
 //! TOPIC-PARTITION.UUID-delete/       a deleted partition whose files are still to be removed
 //! ```
 //!
-//! Names are parsed as strictly as they are written: what this module would not have produced is
-//! [`DirName::Other`], and nobody touches it.
+//! Names are parsed strictly. Any name that this module would not have produced is
+//! [`DirName::Other`] and is left untouched.
 
 use std::io;
 
@@ -46,8 +47,8 @@ pub use identity::{
 pub const META_PROPERTIES: &str = "meta.properties";
 pub const FORMAT_STAMP: &str = "ottla.format";
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
-/// While this file is in a log directory, its logs are suspect: the evidence of a loss does not
-/// survive the start that found it. Releases of level 0 ignore the file.
+/// While this file exists, the directory's logs are suspect. It is needed because the evidence of
+/// data loss does not survive the startup that found it. Releases at level 0 ignore the file.
 pub const SUSPECT_MARKER: &str = "ottla.suspect";
 pub const CONTROLLER_DIR: &str = "ottla-metadata";
 pub const IMAGES_DIR: &str = "ottla-images";
@@ -55,7 +56,8 @@ pub const IMAGES_DIR: &str = "ottla-images";
 pub const KEYS_DIR: &str = "ottla-keys";
 pub const PARTITION_METADATA: &str = "partition.metadata";
 
-/// The format of a directory that never had a journal. Release 46b5426 reads it, and stamps it so.
+/// The format of a directory that has never had a journal. Release 46b5426 reads and writes this
+/// version.
 const FORMAT_WITHOUT_JOURNAL: u32 = 1;
 /// The format of a directory that may have a journal, and the highest that this build reads.
 pub const FORMAT_VERSION: u32 = 3;
@@ -110,13 +112,14 @@ impl LayoutError {
     }
 }
 
-/// What the name of a directory in a log directory says.
+/// The kind of folder that a name in a log directory denotes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DirName {
     Partition(TopicPartition),
-    /// To be removed. The name of a long topic is cut, so it does not say which partition it was.
+    /// A folder that awaits removal. Long topic names are shortened, so the name does not identify
+    /// the partition.
     Deleted,
-    /// A partition on its way from another log directory, unfinished (Kafka's).
+    /// An unfinished copy of a partition from another log directory (Kafka's future replica).
     Future,
     /// A partition that Kafka found without metadata for it.
     Stray,
@@ -127,8 +130,9 @@ pub fn partition_dir(partition: &TopicPartition) -> String {
     partition.to_string()
 }
 
-/// Where a deleted partition waits for its files to be removed; `unique` tells it from earlier
-/// ones of the same name. Long topic names are cut to what a file system allows, as Kafka does.
+/// Returns the name under which a deleted partition awaits removal. `unique` distinguishes it from
+/// earlier partitions of the same name. As in Kafka, long topic names are shortened to fit the file
+/// system's limit.
 pub fn deleted_dir(partition: &TopicPartition, unique: Uuid) -> String {
     let suffix = format!("-{}.{}-delete", partition.partition, unique.simple());
     let topic = &*partition.topic;
@@ -137,8 +141,8 @@ pub fn deleted_dir(partition: &TopicPartition, unique: Uuid) -> String {
     format!("{}{suffix}", topic.get(..len).unwrap_or_default())
 }
 
-/// Where the copy of a partition is made that is on its way from another log directory; Kafka's
-/// name, shortened as that of [`deleted_dir`].
+/// Returns the name for the copy of a partition that is being moved from another log directory. It
+/// is Kafka's name, shortened as in [`deleted_dir`].
 pub fn future_dir(partition: &TopicPartition, unique: Uuid) -> String {
     let suffix = format!("-{}.{}-future", partition.partition, unique.simple());
     let topic = &*partition.topic;
@@ -160,7 +164,7 @@ pub fn stray_origin(name: &str) -> Option<&str> {
     Uuid::try_parse(unique).is_ok().then_some(origin)
 }
 
-/// The partition's number in a name of [`future_dir`]; the topic may be cut.
+/// Parses the partition index from a [`future_dir`] name, whose topic may be shortened.
 pub fn future_index(name: &str) -> Option<i32> {
     let (partition, _) = name.strip_suffix("-future")?.rsplit_once('.')?;
     let (_, digits) = partition.rsplit_once('-')?;
@@ -203,7 +207,7 @@ pub enum SegmentFile {
     OffsetIndex,
     TimeIndex,
     TransactionIndex,
-    /// State of the producers at that offset, not part of the segment that starts there.
+    /// The producer state at that offset. It is not part of the segment that starts there.
     ProducerSnapshot,
 }
 
@@ -243,12 +247,12 @@ impl SegmentFile {
     }
 }
 
-/// The file that says which topic of that name a partition directory belongs to.
+/// Formats the file that records the topic id of a partition directory.
 pub(crate) fn format_partition_metadata(topic: TopicId) -> String {
     format!("version: 0\ntopic_id: {topic}")
 }
 
-/// `None` when there is no such file.
+/// Reads a partition directory's topic id. Returns `None` if the file is missing.
 pub fn read_partition_metadata(disk: &dyn Disk, dir: &str) -> Result<Option<TopicId>, LayoutError> {
     let path = format!("{dir}/{PARTITION_METADATA}");
     let Some(content) = read_small(disk, &path)? else {
@@ -274,7 +278,7 @@ pub fn read_partition_metadata(disk: &dyn Disk, dir: &str) -> Result<Option<Topi
     }
 }
 
-/// Leaves the marker of a clean shutdown: every log is flushed and checkpointed.
+/// Writes the clean shutdown marker, which states that every log is flushed and checkpointed.
 pub fn write_clean_shutdown(disk: &dyn Disk, broker_epoch: i64) -> Result<(), LayoutError> {
     let content = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
     write_file_atomically(disk, CLEAN_SHUTDOWN, content.as_bytes())
@@ -290,8 +294,8 @@ pub fn clean_shutdown_epoch(disk: &dyn Disk) -> Option<i64> {
     rest.split([',', '}']).next()?.trim().parse().ok()
 }
 
-/// Whether the last shutdown was clean. The marker is gone, durably, when this returns: from the
-/// first write on, a crash must not look like a clean shutdown.
+/// Returns whether the last shutdown was clean, and durably removes the marker, so that a crash
+/// after the first write does not look like a clean shutdown.
 pub fn take_clean_shutdown(disk: &dyn Disk) -> Result<bool, LayoutError> {
     let take = || {
         let clean = disk.exists(CLEAN_SHUTDOWN)?;

@@ -1,5 +1,6 @@
-//! One replica's log on one disk: segments in Kafka's file layout, checkpoints, and the seam to
-//! the disk below. Synchronous; knows no network, no clients and no clock: callers pass `now`.
+//! The storage layer for one replica's log on one disk: segments in Kafka's file layout,
+//! checkpoints, and the disk abstraction below them. It is synchronous and has no network, clients
+//! or clock: callers pass `now`.
 #![cfg_attr(
     test,
     allow(

@@ -1,26 +1,28 @@
 //! One partition's log on one disk: append, read, truncate, flush, recover.
 //!
-//! Owns the partition's directory in Kafka's layout: segments (`.log` with `.index`, `.timeindex`
-//! and, after an abort, `.txnindex`), producer snapshots, `leader-epoch-checkpoint`,
-//! `partition.metadata`. It does not know replicas, clients or time: callers pass `now`.
+//! The log owns the partition's directory, in Kafka's layout: segments (`.log` with `.index`,
+//! `.timeindex` and, after an abort, `.txnindex`), producer snapshots, `leader-epoch-checkpoint`
+//! and `partition.metadata`. It knows nothing of replicas or clients, and has no clock: callers
+//! pass `now`.
 //!
 //! Invariants:
-//! - `log_start_offset <= recovery_point <= log_end_offset` but for a start raised past the
-//!   recovery point; offsets of batches increase, leader epochs never decrease.
-//! - Bytes below the log end are never changed; what lies behind it in a file is zeros or garbage
-//!   that the next append overwrites. Sealed segments end with their data.
-//! - An append does one `pwritev`, and now and then a reservation of space or the creation of a
-//!   segment file. Indexes, snapshots and epochs are written by checkpoints, outside the lock.
-//! - Everything below the checkpointed offset is synced, and a producer snapshot for that offset
-//!   is synced with it. Whoever truncates below a snapshot removes it first, durably. Recovery
-//!   therefore trusts what lies below both the directory's recovery point and the newest snapshot,
-//!   and checks every byte above.
-//! - A flush through the directory's journal (`log/journaled.rs`) makes batches durable and leaves
-//!   the recovery point where it is.
-//! - A failed append leaves the log as it was; a failed sync always poisons it.
 //!
-//! Deliberately absent: high watermarks and policies (passed in), threads.
-//! Callers hold one lock around a log; only [`FlushWork::run`] is meant to run outside it.
+//! - `log_start_offset <= recovery_point <= log_end_offset`, except that the start may be advanced
+//!   past the recovery point. Batch offsets increase, and leader epochs never decrease.
+//! - Bytes below the log end never change. Bytes beyond it are zeros or garbage that the next
+//!   append overwrites. A sealed segment's file ends with its data.
+//! - An append does one `pwritev`, and occasionally reserves space or creates a segment file.
+//!   Indexes, snapshots and epochs are written by checkpoints, outside the lock.
+//! - Everything below the checkpointed offset is synced, together with a producer snapshot for that
+//!   offset. A truncation below a snapshot first removes the snapshot durably. Recovery therefore
+//!   trusts the data below both the directory's recovery point and the newest snapshot, and
+//!   validates every byte above.
+//! - A flush through the directory's journal (`log/journaled.rs`) makes batches durable without
+//!   moving the recovery point.
+//! - A failed append leaves the log unchanged. A failed sync always poisons it.
+//!
+//! High watermarks and policies are passed in, and there are no threads. Callers guard a log with
+//! one lock; only [`FlushWork::run`] is meant to run outside it.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -109,13 +111,14 @@ use tail::Tail;
 use unwritten::UnwrittenFirsts;
 use zeros::Zeros;
 
-/// How much of a client's batch is looked at before it is appended.
+/// How much log validation a client's batch gets before it is appended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Validation {
-    /// Every record, but for compressed batches of software that is known to write them right.
+    /// Validate every record, except in compressed batches from client software that is known to
+    /// write them correctly.
     #[default]
     Header,
-    /// Every record, whoever sent it.
+    /// Validate every record, regardless of the client.
     Strict,
 }
 
@@ -136,17 +139,18 @@ pub struct LogConfig {
     /// ([`Log::write_zeros_ahead`]).
     pub zeros_from_bytes: u32,
     pub producer_id_expiration_ms: i64,
-    /// How many producers stay in memory; beyond, those that wrote longest ago move to files.
+    /// The maximum number of producers in memory. Beyond it, the least recently active ones are
+    /// moved to files.
     pub producer_count_max: usize,
     pub compacted: bool,
-    /// Append times and the window are kept beside the log (`log/history.rs`).
+    /// Whether append times and the window are stored with the log (`log/history.rs`).
     pub keeps_history: bool,
     pub validation: Validation,
     /// The codec that batches of clients are stored in; `None`: the producer's.
     pub recompression: Option<Codec>,
-    /// How far a batch may expand when it is opened.
+    /// The limits on a batch's size after decompression.
     pub record_limits: RecordLimits,
-    /// Shared by the logs of a broker.
+    /// The memory budget for tail caches, shared by all logs of a broker.
     pub tail_budget: Arc<TailBudget>,
 }
 
@@ -176,29 +180,32 @@ impl Default for LogConfig {
     }
 }
 
-/// One partition's log. See the module's description for what always holds.
+/// One partition's log. See the module documentation for its invariants.
 pub struct Log {
     disk: Arc<dyn Disk>,
     dir: Arc<str>,
     topic_id: TopicId,
     config: LogConfig,
-    /// By base offset; the last one is active. Empty until the first append of a new log.
+    /// The segments in order of base offset; the last one is active. Empty until a new log's first
+    /// append.
     segments: Vec<Segment>,
     size_bytes: u64,
     log_start_offset: Offset,
     log_end_offset: Offset,
-    /// Everything below is synced.
+    /// All records below this offset are synced.
     recovery_point: Offset,
-    /// Everything before it is synced or in the journal.
+    /// All data before this position is synced or in the journal.
     durable: FilePosition,
     journal: Option<JournalLink>,
-    /// Everything below is synced together with its indexes, epochs and producer state.
+    /// All records below this offset are synced together with their indexes, epochs and producer
+    /// state.
     checkpointed: Offset,
     epochs: EpochHistory,
-    /// Incremented by each change of the epochs, and what of it is in the file.
+    /// Incremented by each change to the epochs. `epochs_written` is the version in the file.
     epochs_version: u64,
     epochs_written: u64,
-    /// The latest epoch has no record yet: it need not be in the file, as a start brings another.
+    /// Whether the latest epoch has no record yet. It then need not be written, because a restart
+    /// begins a new epoch anyway.
     epoch_unused: bool,
     producers: Producers,
     idle_producers: IdleProducers,
@@ -207,40 +214,41 @@ pub struct Log {
     directory: Directory,
     /// Producer snapshots in the directory.
     snapshots: BTreeSet<Offset>,
-    /// Taken at rolls, written by the next checkpoint.
+    /// Producer snapshots taken at segment rolls, to be written by the next checkpoint.
     pending_snapshots: Vec<(Offset, Vec<u8>)>,
-    /// The active segment is handed to write-back up to here.
+    /// The position in the active segment up to which write-back has been requested.
     written_back: u32,
-    /// Held while files other than segments are written; the generation of the files, so that a
-    /// checkpoint that was overtaken by a truncation or by compaction writes nothing.
+    /// Held while files other than segments are written. It contains the files' generation, so that
+    /// a checkpoint superseded by a truncation or by compaction writes nothing.
     writer: Arc<Mutex<u64>>,
     generation: u64,
     truncations: u64,
-    /// Below, compaction has been.
+    /// The offset below which the log has been compacted.
     compacted_to: Offset,
-    /// Below, there may be batches without records: a round may have ended there, or was begun.
+    /// Below this offset there may be batches without records, because a compaction round has
+    /// started or ended there.
     sparse_to: Offset,
-    /// Places in segments that cannot be read, as far as known; see `scrub.rs`.
+    /// The known unreadable ranges in segments; see `scrub.rs`.
     holes: Vec<DamagedPlace>,
     swap: Option<PendingSwap>,
-    /// Compaction made indexes that are in no file yet.
+    /// Whether compaction has built indexes that are not written yet.
     indexes_unwritten: bool,
-    /// A walk over some segment would stop at bytes that cannot be read.
+    /// Whether a scan of some segment would stop at unreadable bytes.
     damaged: bool,
     poisoned: bool,
-    /// Bytes of a failed write may lie behind the end of the active segment.
+    /// Whether bytes of a failed write may remain beyond the end of the active segment.
     cut_pending: bool,
     ahead: Ahead,
     zeros: Zeros,
     timeline: OwnTimeline,
 }
 
-/// What a sync of the directory would make durable.
+/// Tracks the unsynced changes to the log's directory.
 #[derive(Default)]
 struct Directory {
     exists: bool,
-    /// `partition.metadata` is not synced. Its handle is not kept: many new logs at once would
-    /// need twice as many descriptors.
+    /// Whether `partition.metadata` is unsynced. Its handle is not kept, because creating many logs
+    /// at once would then need twice as many descriptors.
     metadata_unsynced: bool,
     /// The directory's own name is not synced in its parent.
     new: bool,
@@ -309,7 +317,7 @@ impl Log {
         &self.dir
     }
 
-    /// From `partition.metadata`; zero when it is missing there.
+    /// Returns the topic id from `partition.metadata`, or zero if it is missing.
     pub fn topic_id(&self) -> TopicId {
         self.topic_id
     }
@@ -318,7 +326,7 @@ impl Log {
         &self.config
     }
 
-    /// Takes effect with the next append; what is in the log stays as it is.
+    /// Changes the configuration from the next append on. Existing records are unaffected.
     pub fn set_config(&mut self, config: LogConfig) {
         if !Arc::ptr_eq(&config.tail_budget, &self.config.tail_budget) {
             self.tail = Tail::new(Arc::clone(&config.tail_budget));
@@ -335,13 +343,14 @@ impl Log {
         self.log_end_offset
     }
 
-    /// Everything below is synced.
+    /// Returns the offset below which all records are synced.
     pub fn recovery_point(&self) -> Offset {
         self.recovery_point
     }
 
-    /// What the directory's `recovery-point-offset-checkpoint` may say: recovery starts there.
-    /// Behind [`Log::recovery_point`], because indexes and producer state must be synced too.
+    /// Returns the offset to store in the directory's `recovery-point-offset-checkpoint`, where
+    /// recovery starts. It trails [`Log::recovery_point`], because indexes and producer state must
+    /// be synced too.
     pub fn checkpointed_offset(&self) -> Offset {
         self.checkpointed
     }
@@ -351,7 +360,7 @@ impl Log {
         self.size_bytes
     }
 
-    /// The same without the active one.
+    /// Returns the size of all segments except the active one.
     pub fn sealed_bytes(&self) -> u64 {
         let active = self.segments.last().map_or(0, |last| last.size_bytes);
         self.size_bytes - u64::from(active)
@@ -366,7 +375,8 @@ impl Log {
         self.segments.last().map(|segment| segment.base_offset)
     }
 
-    /// After a failed sync nothing is appended or flushed any more; reads still work.
+    /// Whether a sync has failed. A poisoned log accepts no appends or flushes, but can still be
+    /// read.
     pub fn poisoned(&self) -> bool {
         self.poisoned
     }
@@ -384,8 +394,8 @@ impl Log {
         self.epoch_unused |= self.epochs.assign(epoch, self.log_end_offset);
     }
 
-    /// Forgets epochs under which nothing was written: this replica follows now, and what it gets
-    /// may be older than a leadership that it never used.
+    /// Removes the leader epochs in which nothing was written. Called when the replica becomes a
+    /// follower, because fetched batches may have an older epoch than one that it never used.
     pub fn forget_unused_epochs(&mut self) {
         let changed = self.epochs.truncate_from_end(self.log_end_offset);
         self.epochs_version += u64::from(changed && !self.epoch_unused);
@@ -397,7 +407,8 @@ impl Log {
         self.epochs.end_offset_for(epoch, self.log_end_offset)
     }
 
-    /// One producer of this cluster, also an idle one: that may wait for the disk.
+    /// Returns the state of one of this cluster's producers. For an idle producer this may read
+    /// from disk.
     pub fn producer(&self, id: ProducerId) -> Result<Option<Cow<'_, ProducerEntry>>, LogError> {
         if let Some(entry) = self.producers.get(id) {
             return Ok((!entry.is_foreign()).then_some(Cow::Borrowed(entry)));
@@ -409,12 +420,13 @@ impl Log {
         Ok(found.map(|entry| Cow::Owned(*entry)))
     }
 
-    /// Those in memory, among them all with an open transaction.
+    /// Returns the producers in memory, which include all those with an open transaction.
     pub fn producers(&self) -> &Producers {
         &self.producers
     }
 
-    /// Forgets producers that wrote nothing for their expiration time; answers how many in memory.
+    /// Expires the producers that have not written within the expiration time. Returns how many
+    /// were removed from memory.
     pub fn expire_producers(&mut self, now_ms: i64) -> usize {
         let expiration_ms = self.config.producer_id_expiration_ms;
         self.idle_producers
@@ -422,7 +434,7 @@ impl Log {
         self.producers.expire(now_ms, expiration_ms)
     }
 
-    /// Up to where a read_committed consumer may read.
+    /// Returns the last stable offset, up to which a read_committed consumer may read.
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         match self.producers.first_unstable(high_watermark) {
             Some(first) => first.max(self.log_start_offset).min(high_watermark),
@@ -430,20 +442,20 @@ impl Log {
         }
     }
 
-    /// The marker that was appended last for a producer ended the transaction of this number.
+    /// Records the number of the transaction that the producer's last marker ended.
     pub fn note_ended(&mut self, producer_id: ProducerId, number: i64) {
         self.producers.note_ended(producer_id, number);
     }
 
-    /// Lets go of bookkeeping about transactions that are replicated now; true when there were any,
-    /// so that more of the log may be stable.
+    /// Drops the state of ended transactions whose markers are now below the high watermark.
+    /// Returns true if there were any, in which case the last stable offset may have advanced.
     pub fn high_watermark_advanced(&mut self, high_watermark: Offset) -> bool {
         self.producers.forget_replicated(high_watermark)
     }
 
-    /// Lets go of what can be had again: the tail, reserved space, and the handles and indexes of
-    /// all segments that are synced. For a log that nobody used for a while. True when a
-    /// [`Log::begin_idle_checkpoint`] would let it release more.
+    /// Releases an idle log's reloadable resources: the tail cache, reserved space, and the handles
+    /// and indexes of synced segments. Returns true if [`Log::begin_idle_checkpoint`] would allow
+    /// it to release more.
     pub fn release_caches(&mut self) -> bool {
         self.tail.clear();
         self.timeline().release();
@@ -455,7 +467,7 @@ impl Log {
             && let Some(active) = self.segments.last()
             && (!self.config.preallocate || active.has_zeros())
         {
-            // Space that stays reserved is only space, and zeros are cut by the close at last.
+            // A failure is harmless: it only wastes space, and closing the log truncates the zeros.
             let _ = self.release_active_reserve();
         }
         let active = self.segments.len().saturating_sub(1);
@@ -478,15 +490,15 @@ impl Log {
         self.segments.iter().map(Segment::heap_bytes).sum()
     }
 
-    /// Where the offsets of the segment at this place end.
+    /// Returns the end offset of the segment at this index.
     fn segment_end(&self, at: usize) -> Offset {
         self.segments
             .get(at + 1)
             .map_or(self.log_end_offset, |next| next.base_offset)
     }
 
-    /// The place of the segment whose offsets include `offset`: the last one that starts at or
-    /// below it, or the first.
+    /// Returns the index of the segment that contains `offset`: the last one that starts at or
+    /// below it, or else the first.
     fn segment_of(&self, offset: Offset) -> usize {
         let after = self
             .segments
@@ -494,7 +506,7 @@ impl Log {
         after.saturating_sub(1)
     }
 
-    /// Asserts what must always hold; for debug builds, simulation and tests.
+    /// Asserts the log's invariants, for debug builds, simulation and tests.
     pub fn check_invariants(&self) {
         assert!(self.log_start_offset <= self.log_end_offset);
         assert!(self.recovery_point <= self.log_end_offset);

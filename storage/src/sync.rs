@@ -1,9 +1,9 @@
-//! The locks and atomics of the places where threads meet on more than one lock: parking_lot's and
-//! std's.
+//! Locks and atomics (from parking_lot and std) for code in which threads synchronize on more than
+//! one lock.
 //!
-//! In unit tests they are wrapped (`sync/explored.rs`), so that shuttle can run the code that uses
-//! them under thousands of schedules. Absent: locks that only guard one value and are held by one
-//! short function at a time; they are taken from parking_lot directly.
+//! In unit tests they are wrapped (`sync/explored.rs`), so that shuttle can run that code under
+//! thousands of schedules. A lock that only guards one value, within one short function at a time,
+//! uses parking_lot directly.
 
 #[cfg(test)]
 pub(crate) mod explored;

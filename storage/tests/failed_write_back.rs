@@ -1,7 +1,7 @@
-//! A write-back that fails while somebody only waits for it: the kernel tells that one, and not the
-//! sync that comes next, which must fail all the same.
+//! The kernel reports a failed write-back to the call that waits for it, and not to the next sync.
+//! That sync must fail anyway.
 //!
-//! The calls are made to fail with strace, in a process of its own: this test once more.
+//! The test runs itself again in a child process under strace, which injects the failures.
 
 use ottla_testkit::require;
 use std::path::Path;
@@ -14,11 +14,11 @@ use ottla_storage::disk::{Budget, RealDisk};
 use ottla_storage::log::{AppendAt, Log, LogConfig, Origin};
 
 const TEST: &str = "failed_write_back::a_write_back_that_failed_is_not_forgotten_by_the_next_sync";
-/// Where the traced process works, and whether its log must be poisoned in the end.
+/// The directory of the traced process, and whether its log must end up poisoned.
 const ROOT: &str = "OTTLA_TEST_ROOT";
 const POISONED: &str = "OTTLA_TEST_POISONED";
 
-/// Appends until a stretch is to be written back, has that done, and syncs.
+/// Appends until a range is due for write-back, writes it back, and syncs.
 fn write_back_and_sync(root: &Path) -> Log {
     let disk = RealDisk::open(root, &Budget::new(10, 10)).unwrap();
     let config = LogConfig::default();
@@ -43,7 +43,8 @@ fn write_back_and_sync(root: &Path) -> Log {
     log
 }
 
-/// `failure`: as strace takes it. A wait is two calls: the first begins, and the second waits.
+/// `failure` is in strace's syntax. Waiting for a write-back takes two calls: one starts it, and
+/// one waits.
 fn traced(failure: &str, poisoned: bool) {
     let root = tempfile::tempdir().unwrap();
     let output = Command::new("strace")
@@ -80,7 +81,7 @@ fn a_write_back_that_failed_is_not_forgotten_by_the_next_sync() {
     traced("EIO:when=1", true);
     traced("EIO:when=2", true);
     traced("ENOSPC:when=2", true);
-    // Where the call is not known, or there is no memory to begin with, nothing was lost.
+    // No data is lost if the call is unsupported, or if there is no memory to start the write-back.
     traced("ENOSYS", false);
     traced("ENOMEM:when=1", false);
 }

@@ -1,5 +1,5 @@
-//! Kafka's own `DumpLogSegments` over a directory that we wrote: every file of the layout must be
-//! what Kafka expects, index entries must lead where it looks, snapshots must load.
+//! Runs Kafka's `DumpLogSegments` on a directory written by Ottla. Every file must have the format
+//! Kafka expects, index entries must point to the right batches, and producer snapshots must load.
 
 use ottla_testkit::process::cache;
 use ottla_testkit::require;
@@ -65,7 +65,7 @@ fn append_some(log: &mut Log, epoch: i32, client: Origin) {
         }
         for record in 0..(step % 7 + 1) {
             let value = vec![b'a' + (step % 26) as u8; 20 + (step * 13 % 200) as usize];
-            // Times go up and down.
+            // The timestamps are not monotonic.
             let time = start + step * 2 - (step * 7 % 11) + record;
             builder.append(time, Some(b"key"), Some(&value), &[(b"header", Some(b"x"))]);
         }
@@ -108,7 +108,7 @@ fn dump(jars: &Path, arguments: &[&str], files: &[PathBuf]) -> String {
     text
 }
 
-/// Whether it came to its end, and what it said.
+/// Returns whether the tool ran to completion, and its output.
 fn run_tool(jars: &Path, arguments: &[&str], files: &[PathBuf]) -> (bool, String) {
     let files: Vec<String> = files
         .iter()
@@ -180,7 +180,8 @@ fn write_compacted_log(disk: Arc<RealDisk>) {
         let stats = compact(&log, &cleanable, limits, &mut |_| true, &mut remove).unwrap();
         assert!(stats.records_kept < stats.records_read, "{stats:?}");
     }
-    // An active segment with something in its indexes: of empty ones the tool says nothing.
+    // Put entries into the active segment's indexes, because the tool prints nothing for empty
+    // ones.
     let mut locked = log.0.lock();
     for n in 0..20u32 {
         let mut builder = BatchBuilder::new();
@@ -216,7 +217,7 @@ fn kafkas_dump_tool_finds_nothing_to_complain_about_in_a_compacted_log() {
     check_with_kafka(write_compacted_log, 1);
 }
 
-/// Each entry leads to the batch whose last offset it names.
+/// Checks that each entry points to the batch with the entry's offset as its last offset.
 fn check_offset_indexes(indexes: &[PathBuf]) {
     for index in indexes {
         let name = index.file_stem().unwrap().to_str().unwrap();
@@ -233,7 +234,7 @@ fn check_offset_indexes(indexes: &[PathBuf]) {
     }
 }
 
-/// With the tool's own lookups; it must also notice one entry that leads to the wrong place.
+/// Verifies the indexes with the tool, which must also detect an entry with a wrong position.
 fn verify_indexes(jars: &Path, indexes: &[PathBuf], to_damage: [PathBuf; 2]) {
     let verified = dump(jars, &["--verify-index-only"], indexes);
     let complaints = ["Mismatches", "not found", "out of order", "Found"];
@@ -246,15 +247,15 @@ fn verify_indexes(jars: &Path, indexes: &[PathBuf], to_damage: [PathBuf; 2]) {
         std::fs::write(&file, bytes).unwrap();
         let (ended, damaged) = run_tool(jars, &["--verify-index-only"], &[file]);
         let noticed = |complaint: &&str| damaged.contains(*complaint);
-        // Where an entry leads to bytes that are no batch, the tool looks for one all the same.
+        // If an entry points to bytes that are not a batch, the tool still tries to read one.
         let lost = !ended && damaged.contains("NoSuchElementException");
         assert!(lost || complaints.iter().any(noticed), "{damaged}");
     }
 }
 
-/// After a crash zeros may lie behind the data, as with Kafka's `preallocate`: its tool shows all
-/// batches and then ends with an exception, its broker cuts them off at the start. A close leaves
-/// none.
+/// After a crash, zeros may follow the data, as with Kafka's `preallocate`. Kafka's tool prints all
+/// batches and then throws an exception, and Kafka's broker truncates the zeros at startup. A clean
+/// close leaves no zeros.
 #[test]
 fn kafka_reads_up_to_zeros_that_a_crash_left_and_finds_none_after_a_close() {
     require!(JAVA);
@@ -291,7 +292,7 @@ fn kafka_reads_up_to_zeros_that_a_crash_left_and_finds_none_after_a_close() {
     assert!(!text.contains("invalid bytes"), "{text}");
 }
 
-/// `segments`: more than so many must have been written.
+/// The log must have more than `segments` segments.
 fn check_with_kafka(write: fn(Arc<RealDisk>), segments: usize) {
     require!(JAVA);
     let jars = cache().join("kafka/cp");
@@ -312,7 +313,7 @@ fn check_with_kafka(write: fn(Arc<RealDisk>), segments: usize) {
         assert!(!of(extension).is_empty(), "no {extension} was written");
     }
     check_offset_indexes(&of("index"));
-    // Deep: every record is decompressed and its offset and checksum looked at.
+    // Deep iteration decompresses every record and checks its offset and checksum.
     let logs = dump(&jars, &["--deep-iteration"], &of("log"));
     assert!(
         logs.contains("isvalid: true") && !logs.contains("isvalid: false"),

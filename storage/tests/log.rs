@@ -1,6 +1,6 @@
-//! The log against a model: random histories, every crash point, damage of every kind, on the
-//! memory disk; readers beside all of it on a real one. Seeds and counts are fixed, so a failure
-//! repeats; its message names the seed.
+//! Tests of the log against a model: random histories, every crash point and all kinds of
+//! corruption on the memory disk, and concurrent readers on a real disk. Seeds and counts are
+//! fixed, so failures are reproducible; the failure message gives the seed.
 
 mod ahead;
 mod compaction;

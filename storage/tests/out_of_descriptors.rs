@@ -1,7 +1,7 @@
-//! No descriptor is left in the process: idle files give theirs, a directory is synced without one,
-//! and where that is not enough an error changes nothing.
+//! The process runs out of file descriptors. Idle files are closed to free some, a directory is
+//! synced without one, and if that is not enough, the operation fails without changing anything.
 //!
-//! One test in a process of its own: the limit is the process's.
+//! This is a single test in its own process, because the limit applies to the whole process.
 #![allow(clippy::unwrap_used)]
 
 use std::cell::{Cell, RefCell};
@@ -18,7 +18,7 @@ use ottla_storage::log::compact::{
 use ottla_storage::log::{AppendAt, Log, LogConfig, LogError, OpenLog, Origin};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Takes every descriptor that the process may still have.
+/// Uses up all remaining file descriptors of the process.
 fn take_all() -> Vec<OwnedFd> {
     let mut taken = Vec::new();
     while let Ok(descriptor) = rustix::io::dup(std::io::stderr()) {
@@ -40,7 +40,7 @@ fn files_that_nobody_uses_give_theirs(budget: &Arc<Budget>) {
     let files: Vec<_> = (0..40).map(|n| put(&disk, &format!("f{n}"))).collect();
     let mut taken = take_all();
     assert!(budget.open_files() == 40 && !taken.is_empty());
-    // One is left: a list needs no more.
+    // Free one descriptor, which is all that listing a directory needs.
     taken.pop();
     assert_eq!(disk.list("").unwrap().len(), 40);
     assert_eq!(budget.open_files(), 40, "nobody had to give one");
@@ -92,7 +92,7 @@ fn append(log: &mut Log, key: &str) {
     log.append(builder.build().unwrap(), &at).unwrap();
 }
 
-/// A hundred records of ten keys, in several segments, all of it on the disk.
+/// A flushed log of a hundred records with ten keys, in several segments.
 fn log_of(disk: &Arc<dyn Disk>, dir: &str) -> Log {
     let mut log = Log::create(Arc::clone(disk), dir, TopicId::ZERO, config()).unwrap();
     (0..100).for_each(|n| append(&mut log, &format!("key {}", n % 10)));
@@ -131,7 +131,7 @@ fn a_truncation_waits_for_better_times(disk: &Arc<dyn Disk>) {
     assert_eq!(reopen(disk, "t-0").log_end_offset(), Offset(51));
 }
 
-/// Nothing is left as soon as a group of segments is to be swapped in.
+/// Uses up all file descriptors just before a group of compacted segments is swapped in.
 struct Scarce {
     log: RefCell<Log>,
     asked: Cell<u32>,

@@ -1,6 +1,7 @@
-//! The kernel refuses to map a file (ENOMEM: too many maps, or no address space): then it is read.
+//! If the kernel refuses to map a file (ENOMEM: too many maps, or no address space), the file is
+//! read instead.
 //!
-//! One test in a process of its own: the limit is the process's.
+//! This is a single test in its own process, because the limit applies to the whole process.
 #![allow(clippy::unwrap_used)]
 
 use std::io::IoSlice;
@@ -8,7 +9,7 @@ use std::io::IoSlice;
 use ottla_storage::disk::{Budget, Disk, RealDisk};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Address space that this process has.
+/// The size of this process's address space.
 fn address_space_bytes() -> u64 {
     let sizes = std::fs::read_to_string("/proc/self/statm").unwrap();
     let pages: u64 = sizes.split(' ').next().unwrap().parse().unwrap();
@@ -29,7 +30,7 @@ fn what_cannot_be_mapped_is_read_and_mapped_again_when_it_can_be() {
     file.write_at(0, &[IoSlice::new(&bytes)]).unwrap();
     let before = getrlimit(Resource::As).current;
 
-    // A map takes 32 MiB of it, a copy of the bytes a fraction of one.
+    // A map needs 32 MiB of address space; a copy of the bytes needs less than 1 MiB.
     limit_address_space(Some(address_space_bytes() + (8 << 20)));
     for start in [0, 50_000, 100_000] {
         let view = file.view(start..start + 100_000).unwrap();

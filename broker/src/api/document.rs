@@ -1,5 +1,5 @@
-//! The reference page of the protocol, generated from `APIS`: `docs/reference/apis.md`. A test
-//! keeps page and table equal.
+//! Generates the protocol reference page, `docs/reference/apis.md`, from `APIS`. A test checks that
+//! the page matches the table.
 
 use std::fmt::Write as _;
 
@@ -35,7 +35,7 @@ pub fn fuzz_targets() -> String {
     list
 }
 
-/// The whole page.
+/// Renders the whole reference page.
 pub fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
     for api in APIS {

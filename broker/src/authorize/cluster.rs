@@ -1,4 +1,5 @@
-//! The guards of requests about the cluster: its configurations, replicas, ACLs, users and tokens.
+//! Authorization guards for cluster-level requests: configurations, replicas, ACLs, users and
+//! delegation tokens.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,8 @@ use super::{Asker, Right, Verdict, each, take_refused};
 use crate::audit::bounded;
 use crate::handlers::configs::resource::ResourceType;
 
-/// Everybody is told the brokers. What the private tagged fields ask for needs the right.
+/// Any client may list the brokers. The information requested through Ottla's private tagged fields
+/// requires the Describe right.
 pub(super) fn describe(
     asker: &Asker,
     [describe]: [Right; 1],
@@ -26,7 +28,7 @@ pub(super) fn describe(
     })
 }
 
-/// The right that the asker lacks for a configuration.
+/// Returns the right that the principal lacks for a config resource, if any.
 fn lacking(
     asker: &Asker,
     [topic, group, cluster, link]: [Right; 4],
@@ -46,7 +48,7 @@ fn lacking(
     (!asker.may(right, name)).then_some(right)
 }
 
-/// The three APIs have the same fields in different types.
+/// A macro, because the three config APIs have the same fields in different types.
 macro_rules! take_refused_configs {
     ($asker:ident, $rights:ident, $request:ident, $result:ty $(, $configs:ident)?) => {
         take_refused(&mut $request.resources, |one| {
@@ -147,14 +149,15 @@ pub(super) fn elect_leaders(
                 .with_topic(topic.topic.clone())
                 .with_partition_result(partitions)
         });
-        // Version 0 has no code for the whole.
+        // Version 0 has no top-level error code.
         api::ElectLeadersResponse::default()
             .with_error_code(if asker.version > 0 { code } else { 0 })
             .with_replica_election_results(results.collect())
     })
 }
 
-/// "Altered the cluster" would not tell the audit log who was let in.
+/// Authorizes cluster-level changes and audits each one with its details. A bare "altered the
+/// cluster" entry would not show which principal was granted access.
 fn refusal_of_changes(
     asker: &Asker,
     right: Right,
@@ -168,7 +171,7 @@ fn refusal_of_changes(
     None
 }
 
-/// Of an ACL or a filter.
+/// Formats an ACL or an ACL filter for the audit log.
 fn acl_text(
     [permission, operation, resource, pattern]: [i8; 4],
     texts: [Option<&api::StrBytes>; 3],
@@ -262,7 +265,8 @@ pub(super) fn alter_quotas(
     })
 }
 
-/// With the stored keys of a user one can guess at its password, and pose as a broker to it.
+/// Reading a user's stored SCRAM keys requires ClusterAction, because the keys allow guessing the
+/// password and impersonating a broker to that user.
 pub(super) fn describe_users(
     asker: &Asker,
     [describe, as_broker]: [Right; 2],
@@ -307,7 +311,7 @@ pub(super) fn alter_users(
     })
 }
 
-/// A token for oneself needs no right.
+/// A principal needs no right to create a delegation token for itself.
 pub(super) fn create_token(
     asker: &Asker,
     [create]: [Right; 1],
@@ -330,7 +334,7 @@ pub(super) fn create_token(
     }
 }
 
-/// Whom a token names needs no right to see it.
+/// The owner, requester and renewers of a delegation token need no right to describe it.
 pub(super) fn describe_tokens(
     _: &Asker,
     [of_token, of_owner]: [Right; 2],

@@ -1,4 +1,4 @@
-//! The guards of requests about groups and their offsets.
+//! Authorization guards for requests about groups and their offsets.
 
 use ottla_coordinator::Turn;
 use ottla_coordinator::topics::{Topic, Topics};
@@ -46,7 +46,8 @@ pub(super) fn commit(
     Verdict::adding(refused, |response| &mut response.topics)
 }
 
-/// Which topics a group has offsets of, only the answer says.
+/// Topics are filtered in the response, because only the response shows which topics a group has
+/// offsets for.
 pub(super) fn fetch_offsets(
     asker: &Asker,
     [group, describe]: [Right; 2],
@@ -68,7 +69,7 @@ pub(super) fn fetch_offsets(
         for (one, is_for_all) in response.groups.iter_mut().zip(are_for_all) {
             one.topics
                 .retain(|topic| !is_for_all || asker.has(describe, &topic.name));
-            // Without a name it is an unknown id.
+            // An entry without a name stands for an unknown topic id.
             for topic in one.topics.iter_mut().filter(|topic| !topic.name.is_empty()) {
                 if let Some(error) = asker.refusal(describe, &topic.name) {
                     topic.partitions = each(&topic.partitions, |one| {
@@ -299,7 +300,8 @@ pub(super) fn heartbeat(
     })
 }
 
-/// Runs `command` so that regular expressions match only the topics that Metadata lists.
+/// Runs `command` with a topic view in which regex subscriptions match only the topics that
+/// Metadata would list for this principal.
 pub(crate) fn with_listed_topics<T>(
     asker: &Asker,
     turn: &mut Turn<'_>,

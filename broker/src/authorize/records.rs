@@ -1,4 +1,4 @@
-//! The guards of requests about the records of partitions, and of our own questions.
+//! Authorization guards for requests about partition records, and for Ottla's own state queries.
 
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::error::ErrorCode;
@@ -16,7 +16,8 @@ use super::{Asker, Right, Verdict, each, take_refused};
 use crate::fetch_session::Plan;
 use crate::observe::leaders;
 
-/// Why each of `topics` is refused, if it is. Whether a transaction is written to, the batches say.
+/// Returns the authorization error, if any, for each of `topics`. The batch headers determine
+/// whether the request is transactional.
 pub(crate) fn produce<'a>(
     asker: &Asker,
     view: &ProduceView,
@@ -37,20 +38,22 @@ pub(crate) fn produce<'a>(
         .collect()
 }
 
-/// Who fills a mirror chooses offsets, producer ids and markers, as otherwise only brokers do.
+/// Writing to a mirror topic requires ClusterAction, because the writer chooses offsets, producer
+/// ids and transaction markers, which otherwise only brokers do.
 pub(crate) fn mirror(asker: &Asker, topic: &TopicKey) -> Option<ErrorCode> {
     let [write, _, as_broker] = PRODUCE;
     let refusal = asker.refusal(as_broker, CLUSTER);
     refusal.or_else(|| asker.refusal_by_key(write, topic))
 }
 
-/// For a batch outside transactions. What is not gathered comes to [`produce`].
+/// Authorizes coalescing a non-transactional batch. A request that is not coalesced is checked by
+/// [`produce`].
 pub(crate) fn may_gather(asker: &Asker, topic: &str) -> bool {
     let [write, ..] = PRODUCE;
     asker.may_already(write, topic)
 }
 
-/// What the sender of a fetch may read.
+/// The topics that the sender of a Fetch request may read.
 #[derive(Clone, Copy)]
 pub(crate) enum Readable {
     Everything,
@@ -58,10 +61,11 @@ pub(crate) enum Readable {
     ByTopic,
 }
 
-/// Who poses as a replica becomes a consumer without a session, who may read nothing.
+/// Authorizes a Fetch request. An unauthorized client that claims to be a replica is treated as a
+/// sessionless consumer that may read nothing.
 pub(crate) fn fetch(asker: &Asker, request: &mut FetchRequest, as_replica: bool) -> Readable {
     let [_, replicate] = FETCH;
-    // Another user's session can be neither read nor closed.
+    // A client can neither use nor close another principal's fetch session.
     if !asker
         .broker
         .sessions
@@ -83,8 +87,8 @@ pub(crate) fn fetch(asker: &Asker, request: &mut FetchRequest, as_replica: bool)
     Readable::Nothing
 }
 
-/// The places of the refused targets. Those of a session are looked at anew for each request, and
-/// a new session becomes the asker's.
+/// Returns the index and error of each unauthorized fetch target. The targets of a fetch session
+/// are checked again on every request, and a new session is bound to the requesting principal.
 pub(crate) fn unreadable(
     asker: &Asker,
     readable: Readable,
@@ -123,7 +127,8 @@ pub(super) fn list_offsets(
     if leaders::is_question(request) && !asker.may(as_broker, CLUSTER) {
         return Verdict::Refuse(api::ListOffsetsResponse::default());
     }
-    // A ticket needs no right: it is random, and told only to who was allowed to ask.
+    // Presenting a ticket requires no right: tickets are random and are returned only to a client
+    // that was authorized for the original query.
     if let Some(Ok(asked)) = question::Request::from_wire(request)
         && let Work::New(all) = asked.work
         && let Some(refusal) = all.iter().find_map(|one| state(asker, as_broker, one))
@@ -131,7 +136,7 @@ pub(super) fn list_offsets(
         return Verdict::Refuse(question::Reply::Refused(refusal).to_wire());
     }
     let refused = take_refused(&mut request.topics, |topic| {
-        // This is how brokers tell each other the name of a view.
+        // Brokers use an entry without partitions to pass the name of a view to each other.
         if topic.partitions.is_empty() && asker.has(as_broker, CLUSTER) {
             return None;
         }
@@ -163,17 +168,17 @@ fn state(asker: &Asker, as_broker: Right, question: &Question) -> Option<Refusal
         | Ask::Decided(_)
         | Ask::Endings(_) => (describe, &*topic.name),
         Ask::Committing(named) => (read, named.as_str()),
-        // The list of snapshots has their digests.
+        // Listing snapshots requires Read, because the list includes their digests.
         Ask::State(..) | Ask::Snapshots => (read, &*topic.name),
         Ask::TakeSnapshot(_) | Ask::DeleteSnapshots => (alter, &*topic.name),
     };
-    // Brokers build views, and may fetch every record anyway.
+    // Brokers are allowed because they build views and may fetch every record anyway.
     let is_broker = right != alter && asker.has(as_broker, CLUSTER);
     let is_allowed = asker.record(right, name, is_broker || asker.has(right, name));
     (!is_allowed).then(|| Refusal::NotAuthorized(right.to_string()))
 }
 
-/// The past of the metadata is a listing of configurations, under today's ACLs.
+/// Metadata history is authorized like a listing of configurations, using the current ACLs.
 pub(crate) fn shows_past(asker: &Asker, resource: &Resource) -> bool {
     let [topic, group, cluster] = PAST;
     match resource.kind.as_str() {

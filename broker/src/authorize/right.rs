@@ -10,7 +10,7 @@ use ottla_security::acl::{Operation, ResourceType};
 pub(crate) struct Right(pub(crate) Operation, pub(crate) ResourceType);
 
 impl Right {
-    /// What is told to who lacks it.
+    /// The error code returned to a client that lacks this right.
     pub(super) fn error(self) -> ErrorCode {
         match self.1 {
             ResourceType::Topic => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
@@ -51,7 +51,7 @@ pub(crate) const PRODUCE: [Right; 3] =
 pub(crate) const FETCH: [Right; 2] = rights![Read Topic, ClusterAction Cluster];
 pub(crate) const METADATA: [Right; 4] =
     rights![Describe Topic, Create Topic, Create Cluster, Describe Cluster];
-/// Our own questions in tagged fields of ListOffsets.
+/// The rights for Ottla's state queries, which are sent in tagged fields of ListOffsets.
 pub(super) const STATES: [Right; 3] = rights![Describe Topic, Read Topic, Alter Topic];
 pub(super) const PAST: [Right; 3] =
     rights![DescribeConfigs Topic, DescribeConfigs Group, DescribeConfigs Cluster];

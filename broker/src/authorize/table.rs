@@ -1,5 +1,5 @@
-//! API, operation, resource: the rights that each request is checked for, and the guard that is
-//! given them. `docs/reference/apis.md` is made from it.
+//! The authorization table: for each API, the rights (operation and resource type) that are checked
+//! and the guard that checks them. `docs/reference/apis.md` is generated from this table.
 
 use ottla_protocol::messages;
 use ottla_security::acl::{CLUSTER, Operation, ResourceType};
@@ -20,8 +20,8 @@ macro_rules! table {
     )*};
 }
 
-/// The guard of a request about the cluster, or about what one field names, whose answer has one
-/// error code for all of it.
+/// Builds the guard for a request whose response has a single top-level error code. The resource is
+/// the cluster, or is named by one field of the request.
 macro_rules! whole {
     () => {
         |asker, [right]: [Right; 1], _| whole!(asker, right, CLUSTER)
@@ -83,7 +83,7 @@ table! {
     SaslAuthenticateRequest [] anybody;
     CreatePartitionsRequest [Alter Topic] topics::create_partitions;
     CreateDelegationTokenRequest [CreateTokens User] cluster::create_token;
-    // A token names who may renew and end it.
+    // The delegation token itself lists the principals that may renew or expire it.
     RenewDelegationTokenRequest [] anybody;
     ExpireDelegationTokenRequest [] anybody;
     DescribeDelegationTokenRequest [Describe DelegationToken, DescribeTokens User]

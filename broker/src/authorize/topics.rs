@@ -1,4 +1,4 @@
-//! The guards of requests that list, create and delete topics.
+//! Authorization guards for requests that list, create and delete topics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use super::right::METADATA;
 use super::{Asker, Right, Verdict, take_refused};
 use crate::handlers::wire::wire_name;
 
-/// Takes what is refused out of `wanted`, and out of `missing`: those that would be created.
+/// Removes unauthorized topics from `wanted` and from `missing` (the topics that would be
+/// auto-created).
 pub(crate) fn metadata(
     asker: &Asker,
     wanted: &mut Vec<TopicKey>,
@@ -59,7 +60,8 @@ pub(crate) fn amend_metadata(asker: &Asker, response: &mut api::MetadataResponse
     );
 }
 
-/// "All topics" becomes a list of names, so that no cursor names a hidden one.
+/// Expands a request for all topics into a list of authorized names, so that a pagination cursor
+/// never reveals a hidden topic.
 pub(super) fn describe(
     asker: &Asker,
     [describe]: [Right; 1],
@@ -115,7 +117,8 @@ pub(super) fn describe(
     )
 }
 
-/// Whether this setting gives a topic to a link, which would fill it with the link's login.
+/// Whether this config setting assigns the topic to a link, which would write to it using the
+/// link's credentials.
 pub(super) fn joins_link(asker: &Asker, topic: &str, key: &str, value: Option<&str>) -> bool {
     let value = value.unwrap_or_default().trim();
     key == MIRROR_OF && value.starts_with("link:") && {

@@ -1,4 +1,4 @@
-//! The guards of requests about producer ids and transactions.
+//! Authorization guards for requests about producer ids and transactions.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
@@ -26,7 +26,7 @@ pub(super) fn init_producer(
     })
 }
 
-/// All partitions are added, or none.
+/// Either all partitions are added to the transaction or none is.
 pub(super) fn add_partitions(
     asker: &Asker,
     [transaction, write, as_broker]: [Right; 3],

@@ -1,5 +1,6 @@
-//! The login of one connection on a SASL listener. Every frame passes here first, and without a
-//! session only ApiVersions gets on to a handler. A refusal is the connection's last answer.
+//! The SASL authenticator for one connection on a SASL listener. Every frame passes through it
+//! first, and until the client is authenticated only ApiVersions reaches a handler. An
+//! authentication failure is the last response on the connection.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,14 +22,17 @@ use crate::login;
 use crate::reply::{Answer, CloseReason, Reply};
 use crate::strangers::Stranger;
 
-/// From the connection to its first session.
+/// The time allowed from accepting the connection to the first successful authentication.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
-/// Without a session. SCRAM after two tries of ApiVersions takes five.
+/// The maximum number of frames accepted without a valid session. SCRAM after two ApiVersions
+/// attempts needs five.
 const FRAMES_MAX: u8 = 10;
-/// Clients count it in nanoseconds or put it into timers of 32 bits.
+/// The longest session lifetime reported. Clients convert it to nanoseconds or store it in 32-bit
+/// timers.
 const SESSION_MS_MAX: u64 = i32::MAX as u64;
 
-/// A frame's answer, or the frame back for its handler.
+/// The authenticator's reply to a frame, or `Err` with the frame if it should go to its normal
+/// handler.
 type Taken = Result<(Option<&'static Api>, Reply<Answer>), BytesMut>;
 
 struct Session {
@@ -42,9 +46,9 @@ pub(super) struct Gate {
     opened: Instant,
     frames: u8,
     exchange: Option<Exchange>,
-    /// After a handshake of version 0 the messages come without Kafka's headers.
+    /// After a version 0 SaslHandshake, SASL messages are sent without Kafka request headers.
     is_bare: bool,
-    /// Holds until its end, also while the client logs in again.
+    /// The current session. It stays valid until it expires, even during re-authentication.
     session: Option<Session>,
     shut: Option<CloseReason>,
 }
@@ -62,7 +66,7 @@ impl Gate {
         }
     }
 
-    /// Nobody has logged in yet.
+    /// Whether the client has never authenticated on this connection.
     fn is_stranger(&self) -> bool {
         self.session.is_none()
     }
@@ -71,12 +75,14 @@ impl Gate {
         (self.is_stranger() && self.shut.is_none()).then(|| self.opened + LOGIN_MAX)
     }
 
-    /// Why the connection ends after the answers so far. No frame may be taken any more.
+    /// The reason for closing the connection once the pending responses are sent. If it is set, no
+    /// more frames may be processed.
     pub(super) fn shut(&self) -> Option<CloseReason> {
         self.shut
     }
 
-    /// With the first login, `input` gets the bounds of a user.
+    /// Handles one frame. After the first successful authentication, switches `input` to the limits
+    /// for authenticated clients.
     pub(super) fn pass(
         &mut self,
         caller: &Caller<'_>,
@@ -168,13 +174,14 @@ impl Gate {
             (0, Ok(len)) => {
                 Answer::Bytes([&len.to_be_bytes(), &*response.auth_bytes].concat().into())
             }
-            // There is no place for an error code.
+            // The headerless format has no field for an error code.
             _ => Answer::Close(CloseReason::LoginFailed),
         };
         self.reply(caller, response.error_code, answer)
     }
 
-    /// A refusal is parked for `connection.failed.authentication.delay.ms`.
+    /// Builds the reply. A failure response is delayed by
+    /// `connection.failed.authentication.delay.ms`.
     fn reply(&mut self, caller: &Caller<'_>, code: i16, answer: Answer) -> Reply<Answer> {
         if code == ErrorCode::NONE.0 {
             return Reply::Now(answer);
@@ -214,7 +221,8 @@ impl Gate {
         response.unwrap_or_else(|refusal| refuse(caller, mechanism, refusal))
     }
 
-    /// How long the session lasts; 0 for ever.
+    /// Starts a session for the authenticated user and returns its lifetime in milliseconds, or 0
+    /// if unlimited.
     fn admit(
         &mut self,
         caller: &Caller<'_>,
@@ -280,7 +288,7 @@ fn failure(code: ErrorCode, why: String) -> SaslAuthenticateResponse {
     response.with_error_message(Some(StrBytes::from_string(why)))
 }
 
-/// With its version and correlation id.
+/// Decodes a request and returns it with its version and correlation id.
 fn decode<R: Request>(mut frame: BytesMut) -> Option<(R, i16, i32)> {
     let (_, version, id) = RequestHeader::peek_key_version(&frame).ok()?;
     api::find(R::KEY).filter(|api| api.serve.contains(version))?;

@@ -1,11 +1,12 @@
-//! The bytes a client has sent and nobody has handled: framing without trusting lengths.
+//! Buffers the bytes received from a client and splits them into frames, without trusting the
+//! length prefixes.
 //!
-//! Small frames share one buffer, so that one read takes many pipelined requests. A frame above
-//! [`SMALL_FRAME_BYTES_MAX`] gets a buffer of its own that grows as bytes arrive and ends exactly
-//! where the frame does: its record batches are then cut out of it without a copy. Memory follows
-//! what was received, never what a length field claims: the shared buffer of a connection that
-//! sends little stays small, and one that sends nothing for a while gives it back. Beyond
-//! [`FREE_BYTES`] a connection claims its memory from what all connections share.
+//! Small frames share one buffer, so that one read can take in many pipelined requests. A frame
+//! larger than [`SMALL_FRAME_BYTES_MAX`] gets its own buffer, which grows as bytes arrive and ends
+//! exactly at the end of the frame, so its record batches can be split off without copying.
+//! Allocation depends on the bytes received, never on the claimed length: the shared buffer stays
+//! small on a connection that sends little, and is released when the connection is idle for a
+//! while. Memory beyond [`FREE_BYTES`] is claimed from a budget shared by all connections.
 
 use std::sync::Arc;
 
@@ -14,18 +15,19 @@ use ottla_protocol::frame::{FRAME_LEN_BYTES, FrameError, frame_len};
 
 use crate::request_memory::{Claim, RequestMemory};
 
-/// Frames up to here are read into the shared buffer.
+/// Frames up to this size are read into the shared buffer.
 const SMALL_FRAME_BYTES_MAX: usize = 64 * 1024;
-/// The shared buffer starts here and doubles while reads fill it.
+/// The initial size of the shared buffer. It doubles as long as reads fill it.
 const READ_BYTES_MIN: usize = 4 * 1024;
 const READ_BYTES_MAX: usize = 256 * 1024;
-/// What every connection may hold without asking.
+/// The memory that each connection may hold without claiming it from the shared budget.
 const FREE_BYTES: usize = 8 * 1024;
-/// What a large frame gets before more of it has arrived.
+/// The initial allocation for a large frame, before more of it has arrived.
 const LARGE_FIRST_BYTES: usize = 1024 * 1024;
-/// The buffer of a large frame up to this size serves the next one: a new one costs a fault a page.
+/// A large frame's buffer up to this size is reused for the next one, because a new buffer costs
+/// one page fault per page.
 const SPARE_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// The least room offered to a read.
+/// The minimum spare capacity offered to a read.
 const ROOM_BYTES_MIN: usize = 512;
 
 /// A frame being received into its own buffer.
@@ -33,7 +35,7 @@ const ROOM_BYTES_MIN: usize = 512;
 struct Large {
     frame: BytesMut,
     len: usize,
-    /// Of the buffer when the frame began; a used one may be larger than the frame.
+    /// The buffer's capacity when the frame began. A reused buffer may be larger than the frame.
     buffer_bytes: usize,
     _claim: Claim,
 }
@@ -42,18 +44,19 @@ struct Large {
 pub(super) struct Input {
     small: BytesMut,
     large: Option<Large>,
-    /// The empty end of the last large frame: all of its buffer once the request is done with it.
+    /// The empty tail of the last large frame's buffer. It can reclaim the whole buffer once the
+    /// request has released it.
     spare: Option<(BytesMut, Claim)>,
     read_bytes: usize,
-    /// How much `small` holds once the read that is under way fills it.
+    /// The length of `small` if the read in progress fills it completely.
     full_bytes: Option<usize>,
     frame_bytes_max: u32,
     memory: Arc<RequestMemory>,
-    /// For reads of more than `READ_BYTES_MIN`.
+    /// The memory claim for reads larger than `READ_BYTES_MIN`.
     reads: Option<Claim>,
-    /// For a frame in the shared buffer that this had to grow for.
+    /// The memory claim for a frame that forced the shared buffer to grow.
     frame: Option<Claim>,
-    /// A frame waits for memory; nothing is read meanwhile.
+    /// Whether a frame is waiting for memory. Nothing is read in the meantime.
     starved: bool,
 }
 
@@ -73,13 +76,13 @@ impl Input {
         }
     }
 
-    /// Other bounds from the next frame on.
+    /// Changes the frame size limit and the memory budget, starting with the next frame.
     pub(super) fn bound(&mut self, frame_bytes_max: u32, memory: &Arc<RequestMemory>) {
         (self.frame_bytes_max, self.memory) = (frame_bytes_max, Arc::clone(memory));
         (self.read_bytes, self.reads) = (READ_BYTES_MIN, None);
     }
 
-    /// Where the next bytes go; has room.
+    /// Returns the buffer to read into. It always has spare capacity.
     pub(super) fn buffer(&mut self) -> &mut BytesMut {
         if self.large.is_none() {
             self.make_room();
@@ -98,9 +101,9 @@ impl Input {
         }
     }
 
-    /// Makes room for a read. The same memory is used again and again: frames are gone once they
-    /// are handled, so what lies before an incomplete one is free. One read then takes all that
-    /// the socket has, and neither allocations nor cold memory are part of a request's cost.
+    /// Reserves capacity for a read. The same memory is reused: handled frames have been dropped,
+    /// so the space before an incomplete frame is free. One read can then drain the socket, and a
+    /// request causes neither allocations nor accesses to cold memory.
     fn make_room(&mut self) {
         let len = self.small.len();
         let room = self.small.capacity() - len;
@@ -111,7 +114,8 @@ impl Input {
         self.full_bytes = Some(self.small.capacity());
     }
 
-    /// A read that filled the buffer: the client sends faster than it is read.
+    /// Doubles the read size if the last read filled the buffer, which means that the client sends
+    /// faster than the broker reads.
     fn note_read(&mut self) {
         if self.full_bytes.take() != Some(self.small.len()) || self.read_bytes >= READ_BYTES_MAX {
             return;
@@ -122,7 +126,7 @@ impl Input {
         }
     }
 
-    /// The next whole frame without its length prefix, if it has arrived.
+    /// Returns the next complete frame without its length prefix, if it has arrived.
     pub(super) fn next_frame(&mut self) -> Result<Option<BytesMut>, FrameError> {
         if self.large.is_some() {
             return Ok(self.finish_large());
@@ -153,7 +157,7 @@ impl Input {
         Ok(None)
     }
 
-    /// Room for the rest of a frame in the shared buffer, if there is memory.
+    /// Grows the shared buffer to fit the rest of a frame, if memory is available.
     fn grow(&mut self, whole: usize, missing: usize) {
         if whole > FREE_BYTES && self.frame.is_none() {
             self.frame = self.memory.claim(whole);
@@ -176,7 +180,8 @@ impl Input {
         frame.extend_from_slice(&self.small);
         self.small.clear();
         if len > READ_BYTES_MAX {
-            // The next frame will be as large, and what is read of it here has to be copied.
+            // The next frame is likely to be large too, and any part of it read into the shared
+            // buffer has to be copied.
             self.release();
         }
         self.large = Some(Large {
@@ -192,7 +197,8 @@ impl Input {
         let mut frame = large.frame;
         let buffer_bytes = large.buffer_bytes.max(frame.capacity());
         if frame.len() > large.len {
-            // The buffer had grown beyond the frame: what follows are the next requests.
+            // The buffer had grown beyond the frame, so the extra bytes belong to the following
+            // requests.
             let rest = frame.split_off(large.len);
             self.small.extend_from_slice(&rest);
         }
@@ -204,17 +210,19 @@ impl Input {
         Some(frame)
     }
 
-    /// What came and is not a frame, as far as it is there.
+    /// Returns the received bytes that have not been consumed as a frame.
     pub(super) fn head(&self) -> &[u8] {
         &self.small
     }
 
-    /// True while a frame waits for memory: nothing must be read, `next_frame` tries again.
+    /// True while a frame is waiting for memory. The caller must not read; `next_frame` retries the
+    /// claim.
     pub(super) fn is_starved(&self) -> bool {
         self.starved
     }
 
-    /// The length of the frame that has begun, as far as it is known; `None` between frames.
+    /// Returns the length of the partially received frame (0 if not known yet), or `None` between
+    /// frames.
     pub(super) fn partial_len(&self) -> Option<usize> {
         match &self.large {
             Some(large) => Some(large.len),
@@ -226,12 +234,12 @@ impl Input {
         }
     }
 
-    /// False when a frame has begun and not ended, or whole frames wait.
+    /// False if a frame is partially received or complete frames are waiting.
     pub(super) fn is_empty(&self) -> bool {
         self.small.is_empty() && self.large.is_none()
     }
 
-    /// Nothing arrived for a while: give back what holds nothing.
+    /// Releases unused buffer memory. Called when nothing has been received for a while.
     pub(super) fn release(&mut self) {
         self.read_bytes = READ_BYTES_MIN;
         (self.reads, self.spare) = (None, None);
@@ -241,7 +249,7 @@ impl Input {
         }
     }
 
-    /// True while there is something that [`Input::release`] could give back.
+    /// Whether [`Input::release`] would free any memory.
     pub(super) fn is_releasable(&self) -> bool {
         self.spare.is_some()
             || self.read_bytes > READ_BYTES_MIN
@@ -319,7 +327,7 @@ mod tests {
         assert!((180..200).contains(&starved), "{starved}");
         let held: usize = inputs.iter().map(held_bytes).sum();
         assert!(held < 200 * 2 * FREE_BYTES + (1 << 20), "{held}");
-        // Who waits gets through when others are gone, and nothing stays claimed.
+        // A starved connection proceeds once the others are dropped, and no memory stays claimed.
         let mut last = inputs.pop().expect("200");
         assert!(last.is_starved());
         drop(inputs);
@@ -370,7 +378,8 @@ mod tests {
     fn a_busy_connection_reads_into_the_same_memory() {
         let mut input = Input::new(1 << 20, RequestMemory::new(None));
         let frames: Vec<u8> = [&[0, 0, 0x40, 0][..], &[1; 0x4000]].concat().repeat(16);
-        // After the first rounds the buffer has its size; a cut frame in it does not change that.
+        // The buffer reaches its final size after the first rounds, and a partial frame does not
+        // change that size.
         let mut held = Vec::new();
         for round in 0..40 {
             feed(&mut input, &frames[..frames.len() - round]);
@@ -409,7 +418,7 @@ mod tests {
     }
 
     proptest! {
-        /// However the stream is cut into reads, the same frames come out.
+        /// The same frames are produced however the stream is split into reads.
         #[test]
         fn frames_survive_any_segmentation(
             lens in prop::collection::vec(prop_oneof![1usize..300, 60_000usize..200_000], 1..8),

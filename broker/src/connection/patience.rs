@@ -1,8 +1,9 @@
-//! How long a client may keep this broker waiting: to begin a request, to finish one, and to take
-//! its answers. Each has its limit, its reason, and ends the connection.
+//! Connection timeouts: how long a client may take to start a request, to finish sending one, and
+//! to read its responses. Each timeout closes the connection with its own close reason.
 //!
-//! Only the client's own slowness counts. While requests are in flight nobody is idle, unless
-//! nobody can still be waiting for them, and a sender is not blamed while the broker does not read.
+//! Only delays caused by the client count. A connection with requests in flight is not idle, unless
+//! they are so old that the client cannot still be waiting for them. The send timeout does not
+//! apply while the broker is not reading.
 
 use std::time::{Duration, Instant};
 
@@ -10,35 +11,35 @@ use ottla_config::Config;
 
 use crate::reply::CloseReason;
 
-/// Large requests get more time to arrive, at this many bytes a second.
+/// Large requests get extra time to arrive, assuming this minimum rate in bytes per second.
 const FRAME_BYTES_PER_SECOND_MIN: usize = 16 * 1024;
 
-/// Who has as many requests in flight as may be, and sends nothing for so long, has given up:
-/// clients do after two minutes. What they sent last may hide their end from us for as long as a
-/// disk hangs.
+/// A client that is at the in-flight limit and from which nothing is received for this long is
+/// assumed to have given up; clients do so after two minutes. Without this limit, unread data in
+/// the socket could hide the disconnect for as long as a disk is stalled.
 const UNANSWERED_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// What the connection does at the moment.
+/// The connection's current activity.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Doing {
-    /// No request is in flight and nothing waits to be sent.
+    /// No request is in flight and no response is waiting to be sent.
     pub nothing: bool,
-    /// Nothing is read until a request is answered.
+    /// The in-flight limit is reached, so nothing is read until a request completes.
     pub full: bool,
-    /// The length of the request that is arriving, if one is and the broker reads.
+    /// The length of the request being received, if there is one and the broker is reading.
     pub receiving: Option<usize>,
 }
 
 #[derive(Debug)]
 pub(super) struct Patience {
-    /// `connections.max.idle.ms`; `None` waits for ever.
+    /// `connections.max.idle.ms`, or `None` for no limit.
     idle: Option<Duration>,
     sender: Duration,
     reader: Duration,
     received: Instant,
-    /// Since when the socket has taken nothing, while something waits to be sent.
+    /// The time since which the socket has accepted no bytes although output is pending.
     blocked: Option<Instant>,
-    /// When the request that is arriving must be there.
+    /// The deadline for receiving the rest of the current request.
     frame: Option<Instant>,
 }
 
@@ -69,12 +70,12 @@ impl Patience {
         self.frame = None;
     }
 
-    /// When bytes last came.
+    /// Returns the time at which bytes were last received.
     pub(super) fn last_received(&self) -> Instant {
         self.received
     }
 
-    /// Why the connection ends now, if it does.
+    /// Returns the reason to close the connection if a timeout has expired.
     pub(super) fn check(&mut self, now: Instant, doing: Doing) -> Option<CloseReason> {
         self.frame = doing.receiving.map(|len| {
             let more = Duration::from_secs((len / FRAME_BYTES_PER_SECOND_MIN) as u64);
@@ -92,7 +93,7 @@ impl Patience {
         }
     }
 
-    /// When [`Patience::check`] must be called again.
+    /// Returns the time at which [`Timeouts::check`] must be called again.
     pub(super) fn deadline(&self, doing: Doing) -> Option<Instant> {
         let reader = self.blocked.map(|since| since + self.reader);
         [self.frame, reader, self.idle_deadline(doing)]

@@ -1,5 +1,6 @@
-//! The connection machine over a whole core in one thread: no sockets, no threads, time by hand.
-//! Clients' rules about framing, order, acks, long polls and sessions, as seen on the wire.
+//! Tests of the connection state machine against a complete broker core, on one thread, without
+//! sockets and with a manual clock. They check the wire-level rules that clients rely on for
+//! framing, ordering, acks, long polls and fetch sessions.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -31,7 +32,7 @@ mod wire_rules;
 
 const TIMEOUT_MS: i32 = 10_000;
 
-/// One client on one connection of a broker whose time and disk the test drives.
+/// A client connection to a broker whose clock and disk are controlled by the test.
 struct Wire {
     world: Arc<TestBroker>,
     connection: Connection,
@@ -113,13 +114,13 @@ impl Wire {
         self.work();
     }
 
-    /// Lets the flusher do everything there is.
+    /// Runs all queued flush jobs.
     fn flush(&mut self) {
         while self.world.broker.replicas.flush.run_one() {}
         self.work();
     }
 
-    /// The next answer's frame, if one was sent.
+    /// Returns the next response frame, if one was sent.
     fn frame(&mut self) -> Option<Bytes> {
         let len = i32::from_be_bytes(*self.received.first_chunk()?) as usize;
         let whole: Vec<u8> = self.received.drain(..4 + len).collect();
@@ -141,12 +142,12 @@ impl Wire {
         R::Response: Response,
     {
         let id = self.send(version, request);
-        // What was done elsewhere meanwhile has rung.
+        // Process the wake-ups from work that completed elsewhere in the meantime.
         self.work();
         self.answer(id, version)
     }
 
-    /// Produces and lets the disk finish.
+    /// Produces a batch and completes the flush.
     fn produce(&mut self, partition: i32, batch: &BatchBuilder) -> (i16, i64) {
         let id = self.send(9, &produce(-1, partition, batch));
         self.flush();
@@ -711,7 +712,7 @@ fn every_special_timestamp_has_its_answer() {
     asks_for_every_timestamp(wire("memory"));
 }
 
-/// A search by time is made by a thread that may wait for the disk.
+/// An offset lookup by timestamp runs on a thread that is allowed to block on the disk.
 #[test]
 fn a_search_by_time_is_answered_by_whoever_may_wait_for_the_disk() {
     let wire = wire("memory");

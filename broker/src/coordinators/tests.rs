@@ -1,4 +1,5 @@
-//! Groups from the wire to the log and back: what a client was told survives the coordinator.
+//! End-to-end tests of groups, from request to log and back. State that was acknowledged to a
+//! client must survive a coordinator reload.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Barrier;
@@ -62,7 +63,7 @@ fn join(member_id: &StrBytes) -> JoinGroupRequest {
         .with_protocols(vec![protocol])
 }
 
-/// A stable group of one member.
+/// Creates a stable group with one member.
 fn stable(broker: &TestBroker) -> (StrBytes, i32) {
     let told = broker.call(9, join(&text("")));
     assert_eq!(told.error_code, 79, "a new member is told its id first");
@@ -87,9 +88,9 @@ fn stable(broker: &TestBroker) -> (StrBytes, i32) {
     (told.member_id, joined.generation_id)
 }
 
-/// The shards of "f" and "g" lie in different directories.
+/// The shards of groups "f" and "g" are in different log directories.
 #[test]
-#[allow(clippy::disallowed_methods)] // somebody must hang
+#[allow(clippy::disallowed_methods)] // the test needs a real thread to block on the disk
 fn the_timers_of_a_group_do_not_wait_for_the_disk_of_another() {
     let broker = TestBroker::with_disks(2, NOW);
     broker.create_topic("orders", 2);
@@ -160,7 +161,8 @@ fn committed(broker: &TestBroker, commit: OffsetCommitRequest) -> i16 {
     told[0]
 }
 
-/// Everything the group has committed, in every version that can ask for all of it.
+/// Fetches all committed offsets of the group, using every API version that can request all of
+/// them.
 fn fetched(broker: &TestBroker) -> Vec<(String, i32, i64)> {
     let mut told = Vec::new();
     for version in 2..=9 {
@@ -203,7 +205,7 @@ fn fetched(broker: &TestBroker) -> Vec<(String, i32, i64)> {
     told.remove(0)
 }
 
-/// The coordinators are lost and loaded again from the logs.
+/// Drops the coordinators and reloads them from the logs.
 fn reload(broker: &TestBroker) {
     broker
         .broker
@@ -402,7 +404,8 @@ fn what_cannot_be_made_durable_is_not_acknowledged() {
     assert_eq!(committed(&broker, commit(&text(""), -1, "orders", 5)), 16);
 }
 
-/// Whatever class all topics have, and whatever somebody sets on this one.
+/// Holds regardless of the default durability class and of the class configured on the offsets
+/// topic.
 #[test]
 fn a_committed_offset_is_on_the_disk_whatever_class_is_configured() {
     let classes = [&[("ottla.durability", "memory")][..], &[]];

@@ -138,7 +138,7 @@ impl Coordinator for TransactionService {
 
     fn on_deadline(operation: &mut Operation<'_, Self>) {
         for id in operation.execute(|machine, scene| machine.tick(scene)) {
-            tracing::info!(%id, "a transaction was aborted because it was open for too long");
+            tracing::info!(%id, "a transaction was aborted because it timed out");
             operation.add_pending_markers(&id);
         }
     }

@@ -1,4 +1,4 @@
-//! What a partition's and a log's errors mean to a Kafka client.
+//! Maps partition and log errors to Kafka error codes.
 
 use ottla_protocol::batch::BatchError;
 use ottla_protocol::error::ErrorCode;
@@ -75,7 +75,8 @@ impl ToErrorCode for ProducerError {
     fn error_code(&self) -> ErrorCode {
         match self {
             ProducerError::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
-            // Clients abort and take a new epoch; the error above is fatal to librdkafka.
+            // On this code clients abort the transaction and bump their epoch.
+            // OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal in librdkafka.
             ProducerError::SequenceOfEndedTransaction { .. } => ErrorCode::UNKNOWN_PRODUCER_ID,
             ProducerError::InvalidEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
             ProducerError::InvalidTransactionState => ErrorCode::INVALID_TXN_STATE,
@@ -109,13 +110,14 @@ impl ToErrorCode for ReadError {
 impl ToErrorCode for BatchError {
     fn error_code(&self) -> ErrorCode {
         match self {
-            // As Kafka: Produce 3 and later know one format only.
+            // As in Kafka: Produce version 3 and later accept only one record format.
             BatchError::Magic { .. } => ErrorCode::INVALID_RECORD,
             BatchError::Truncated { .. } | BatchError::Length { .. } => ErrorCode::CORRUPT_MESSAGE,
             BatchError::Codec { .. } => ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
             BatchError::Trailing { .. } => ErrorCode::INVALID_RECORD,
             BatchError::TooLarge => ErrorCode::MESSAGE_TOO_LARGE,
-            // Only building a batch can fail so, which this broker never does to clients' data.
+            // Only building a batch can fail this way, and the broker never builds batches from
+            // client data.
             BatchError::Compress { .. } => ErrorCode::UNKNOWN_SERVER_ERROR,
         }
     }

@@ -1,6 +1,6 @@
-//! The table of errors: every variant, what it is told as, and that its text is fit to be told. The
-//! page `docs/reference/errors.md` is made from it; `UPDATE=1 cargo test -p ottla-broker errors`
-//! rewrites it.
+//! The error table: tests the Kafka error code of every variant, and that its message is suitable
+//! for clients. `docs/reference/errors.md` is generated from it;
+//! `UPDATE=1 cargo test -p ottla-broker errors` rewrites that page.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -155,7 +155,7 @@ fn rows() -> Vec<(Box<dyn ToErrorCode>, ErrorCode)> {
     rows
 }
 
-/// Errors of partitions, logs and batches.
+/// Adds the rows for partition, log and batch errors.
 fn record_rows(rows: &mut Vec<(Box<dyn ToErrorCode>, ErrorCode)>) {
     let (asked, current) = (LeaderEpoch(1), LeaderEpoch(2));
     let [offset, log_start_offset, log_end_offset] = [9, 0, 5].map(Offset);

@@ -1,4 +1,4 @@
-//! The rules of incremental fetch sessions, one by one.
+//! Tests of the rules for incremental fetch sessions.
 
 use ottla_protocol::types::{BrokerId, TopicId};
 use uuid::Uuid;
@@ -242,11 +242,11 @@ fn idle_sessions_make_room_and_larger_ones_replace_older_smaller_ones() {
     assert_ne!(third, 0);
     let slots: Vec<i32> = world.sessions.slots.lock().keys().copied().collect();
     assert!(!slots.contains(&large) && slots.contains(&small));
-    // Nobody is idle; `small` is older than two minutes and smaller than what comes.
+    // No session is idle. `small` is older than two minutes and smaller than the new session.
     let fourth = world.create(4);
     assert_ne!(fourth, 0);
     assert!(!world.sessions.slots.lock().contains_key(&small));
-    // Both are young now.
+    // Both remaining sessions are too recent to be evicted.
     assert_eq!(world.create(50), 0);
 }
 

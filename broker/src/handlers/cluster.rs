@@ -1,4 +1,5 @@
-//! The cluster and its brokers: who is there, what it can do, who leads.
+//! Handlers for cluster-level APIs: brokers, supported versions and features, the quorum, and
+//! leader election.
 
 pub mod api_versions;
 pub mod describe_cluster;

@@ -1,4 +1,4 @@
-//! Configuration of topics, brokers, groups and loggers.
+//! Handlers for the configuration of topics, brokers, groups and loggers.
 
 pub mod alter_configs;
 pub mod describe_configs;

@@ -1,5 +1,5 @@
-//! What the handlers of the group APIs share: names of members, topics of commits, and running a
-//! command on the coordinator of a group.
+//! Helpers shared by the group API handlers: converting member and group ids, and running a command
+//! on a group's coordinator.
 
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
@@ -48,7 +48,7 @@ pub(super) fn group_id(group: &str) -> GroupId {
     GroupId(crate::handlers::wire::text(group))
 }
 
-/// Who sent the request, as group tools show it.
+/// Returns the request's client id and host in the form that group tools display.
 pub(super) fn client(ctx: &RequestContext<'_>) -> Client {
     Client {
         id: ctx.client_id.unwrap_or_default().to_owned(),
@@ -64,8 +64,8 @@ pub(super) fn member(id: &StrBytes, instance: Option<&StrBytes>, generation: i32
     }
 }
 
-/// Whether consumer groups (KIP-848) are on: the cluster has agreed on them, and this broker is not
-/// told to refuse them.
+/// Whether KIP-848 consumer groups are enabled: the cluster has finalized the feature and this
+/// broker's configuration does not disable them.
 pub(super) fn serves_consumer_groups(groups: &Groups<'_>) -> bool {
     groups.config.consumer_groups && groups.metadata.image().features.level(GROUP_VERSION) > 0
 }

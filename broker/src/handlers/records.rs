@@ -1,4 +1,5 @@
-//! Records: what is written, read, looked for and deleted, and by which producers.
+//! Handlers that produce, fetch, look up and delete records, and that manage producer ids and
+//! state.
 
 pub mod delete_records;
 pub mod describe_producers;

@@ -1,4 +1,4 @@
-//! Who may do what, and how much: logins, and the administration of ACLs, users, tokens and
+//! Handlers for SASL authentication and for administering ACLs, users, delegation tokens and
 //! quotas.
 
 pub mod acls;

@@ -1,6 +1,7 @@
-//! A broker for handler tests: the real core and the real decider, without raft, sockets, threads
-//! or files. Requests go through the real door, as encoded frames in every version, so each call
-//! also proves that the request is decoded behind the guard and that the answer fits the version.
+//! A broker for handler tests. It uses the real core and the controller's real decision logic,
+//! without Raft, sockets, threads or files. Requests go through the normal dispatch as encoded
+//! frames, so each call also checks that the request is decoded and authorized, and that the
+//! response can be encoded in the requested version.
 #![allow(clippy::unwrap_used)]
 
 use std::net::SocketAddr;
@@ -41,7 +42,7 @@ use crate::services::Services;
 use crate::suspects::Suspects;
 use ottla_replica::lease::Lease;
 
-/// Decides and applies at once, in the caller's thread.
+/// A controller that executes and applies commands immediately on the calling thread.
 struct InlineController {
     broker: OnceLock<Weak<Broker>>,
     rng: Mutex<StdRng>,
@@ -87,7 +88,7 @@ impl ControllerHandle for InlineController {
         })
     }
 
-    /// It keeps no log.
+    /// This controller keeps no metadata log.
     fn history(&self, _: Lent) {}
 
     fn is_stalled(&self, _: std::time::Instant) -> bool {
@@ -103,14 +104,14 @@ impl ControllerHandle for InlineController {
     }
 }
 
-/// See the module documentation.
+/// A broker for handler tests; see the module documentation.
 pub(crate) struct TestBroker {
     pub(crate) broker: Arc<Broker>,
     pub(crate) images: MemoryStore,
     partitions: TestReplicas,
     controller: Arc<InlineController>,
     signal: Arc<ConnectionSignal>,
-    /// The number of the connection on which requests come.
+    /// The id of the connection on which requests arrive.
     pub(crate) connection: AtomicU64,
 }
 
@@ -131,7 +132,8 @@ impl TestBroker {
         TestBroker::with_disks(1, pairs)
     }
 
-    /// Log directories `/data`, `/data1`, ...; the first has the metadata log.
+    /// Creates a broker with the log directories `/data`, `/data1`, and so on. The first holds the
+    /// metadata log.
     pub(crate) fn with_disks(count: usize, pairs: &[(&str, &str)]) -> TestBroker {
         TestBroker::with_services(count, pairs, Services::default())
     }
@@ -195,7 +197,7 @@ impl TestBroker {
         }
     }
 
-    /// A broker that starts on what is on these disks.
+    /// Starts a broker from the contents of these disks and completes recovery.
     pub(crate) fn recovered(disks: &[Arc<MemoryDisk>], image: Arc<MetadataImage>) -> TestBroker {
         let (test, recovery) = TestBroker::starting(disks, image);
         while recovery.open_next() {}
@@ -203,7 +205,7 @@ impl TestBroker {
         test
     }
 
-    /// The same, before any log is open.
+    /// Like `recovered`, but returns before any log is opened.
     pub(crate) fn starting(
         disks: &[Arc<MemoryDisk>],
         image: Arc<MetadataImage>,
@@ -224,7 +226,7 @@ impl TestBroker {
         (test, recovery)
     }
 
-    /// From now on the controller takes commands and never answers.
+    /// Makes the controller accept commands without ever replying.
     pub(crate) fn silence_controller(&self) {
         self.controller.silent.store(true, Ordering::Relaxed);
     }
@@ -243,7 +245,7 @@ impl TestBroker {
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
     }
 
-    /// The answer to a request that came in on the client listener.
+    /// Sends a request on the client listener and returns the response.
     pub(crate) fn call<R: Request>(&self, version: i16, request: R) -> R::Response
     where
         R::Response: Response,
@@ -269,10 +271,10 @@ impl TestBroker {
         decode::<R>(version, answer)
     }
 
-    /// The disk and the coordinators work meanwhile.
+    /// Runs the flush queue and the transaction coordinator until the parked request completes.
     fn wait(&self, mut parked: Box<dyn Parked<Answer>>) -> Answer {
         loop {
-            // The end of a transaction takes a few steps.
+            // Ending a transaction takes several steps.
             for _ in 0..4 {
                 while self.broker.replicas.flush.run_one() {}
                 self.broker.coordinators.transactions.run_timers(self.now);
@@ -284,7 +286,7 @@ impl TestBroker {
         }
     }
 
-    /// The answer to a request that nothing happens for until its time is up.
+    /// Sends a request that never makes progress, and returns its response after the timeout.
     pub(crate) fn call_until_timeout<R: Request>(&self, version: i16, request: R) -> R::Response
     where
         R::Response: Response,
@@ -298,12 +300,12 @@ impl TestBroker {
         decode::<R>(version, parked.resume(deadline).unwrap())
     }
 
-    /// What the broker does with a request before the disk has done anything.
+    /// Dispatches a request without running any disk work, and returns the immediate reply.
     pub(crate) fn begin<R: Request>(&self, version: i16, request: &R) -> Reply<Answer> {
         self.dispatch("PLAINTEXT", version, request)
     }
 
-    /// The answer to a request that was begun and parked; `None`: not yet.
+    /// Resumes a parked request and returns its response, or `None` if it is not complete yet.
     pub(crate) fn resume<R: Request>(
         &self,
         version: i16,
@@ -314,7 +316,7 @@ impl TestBroker {
     {
         let fired = parked.waiter().fired();
         let answer = parked.resume(self.now)?;
-        assert!(fired, "nobody would have looked at it");
+        assert!(fired, "the request completed without its waiter being fired");
         Some(decode::<R>(version, answer))
     }
 
@@ -331,7 +333,7 @@ impl TestBroker {
         };
         let (api, reply) = dispatch(&caller, BytesMut::from(&frame[4..]), None);
         assert_eq!(api.map(|api| api.key), Some(R::KEY));
-        reply.expect("nothing is gathered")
+        reply.expect("Produce coalescing is not in use")
     }
 }
 

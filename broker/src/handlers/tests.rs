@@ -1,4 +1,4 @@
-//! Rules that hold for all handlers.
+//! Tests of rules that apply to all handlers.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -8,8 +8,8 @@ use ottla_protocol::messages;
 use crate::api::APIS;
 use crate::handlers::testing::TestBroker;
 
-/// Asks each API, in every version it is served in, for what an empty request asks for. `call`
-/// panics when the answer does not fit the version.
+/// Sends a default request to each API in every served version. `call` panics if the response
+/// cannot be encoded in that version.
 macro_rules! ask_everything {
     ($broker:expr, $($request:ident)*) => {{
         let mut asked = BTreeSet::new();
@@ -25,7 +25,7 @@ macro_rules! ask_everything {
     }};
 }
 
-/// Served by the handlers of records, which have tests of their own in every version.
+/// API keys that are covered in every version by the tests of the record handlers.
 const RECORDS: &[i16] = &[0, 1, 2, 18, 22, 23];
 
 #[test]
@@ -100,8 +100,8 @@ fn every_answer_fits_every_version_it_is_served_in() {
     }
 }
 
-/// APIs that Kafka 4.4 serves and this broker does not yet: clients change what they do when they
-/// see them.
+/// APIs that Kafka 4.4 serves and this broker does not serve yet. Clients change their behaviour
+/// when they see these advertised.
 const SWITCHES: &[i16] = &[76, 77, 78, 79, 88, 89, 93];
 
 #[test]

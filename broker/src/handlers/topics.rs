@@ -1,4 +1,4 @@
-//! Topics and their partitions, and where replicas lie.
+//! Handlers for topics, their partitions and the log directories of replicas.
 
 pub mod alter_replica_log_dirs;
 pub mod create_partitions;

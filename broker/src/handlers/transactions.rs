@@ -1,4 +1,5 @@
-//! The APIs of transactional producers, and of those who look after transactions.
+//! Handlers for the APIs of transactional producers, for transaction markers, and for inspecting
+//! transactions.
 
 mod add_offsets;
 pub(crate) mod add_partitions;
@@ -17,7 +18,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ProducerId as WireProducerId;
 use ottla_protocol::types::ProducerId;
 
-/// From here the APIs of the coordinator know PRODUCER_FENCED.
+/// The first version of the transaction coordinator APIs that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
 fn producer(id: WireProducerId, epoch: i16) -> Producer {
@@ -25,7 +26,7 @@ fn producer(id: WireProducerId, epoch: i16) -> Producer {
     Producer { id, epoch }
 }
 
-/// The error in the words of a client's version.
+/// Maps an error code to one that the client's version understands.
 fn told(error: ErrorCode, version: i16) -> ErrorCode {
     match error {
         ErrorCode::PRODUCER_FENCED if version < FENCED_FROM => ErrorCode::INVALID_PRODUCER_EPOCH,

@@ -1,7 +1,7 @@
-//! The few words that several handlers translate between our types and the wire's.
+//! Conversions between internal types and wire types that several handlers share.
 //!
-//! Strings are copied into the answer, never out of a request into long-lived state: a string of a
-//! decoded request pins its whole frame.
+//! Strings are always copied. A string borrowed from a decoded request keeps the whole frame
+//! allocated, so it must not be stored in long-lived state.
 
 use std::sync::Arc;
 
@@ -13,23 +13,23 @@ use ottla_protocol::types::BrokerId;
 
 use crate::errors::Failure;
 
-/// Operations on a topic as a bit field: READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE,
-/// DESCRIBE_CONFIGS, ALTER_CONFIGS. Without an authorizer everybody may do everything.
+/// All topic operations as a bit field: READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE,
+/// DESCRIBE_CONFIGS, ALTER_CONFIGS. Without an authorizer, every principal may perform all of them.
 pub(super) const ALL_TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
 /// CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS, IDEMPOTENT_WRITE.
 pub(super) const ALL_CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
-/// What the wire says when nobody asked.
+/// The value of an authorized-operations field that the client did not request.
 pub(crate) const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
 
-/// Topics that brokers keep for themselves; clients hide them by default and never create them by
-/// accident.
+/// The brokers' internal topics. Clients hide them by default, and they are never auto-created by a
+/// client's request.
 const INTERNAL_TOPICS: &[&str] = &[
     "__consumer_offsets",
     "__transaction_state",
     "__share_group_state",
 ];
 
-/// The name under which tools ask for the metadata log; no topic can be called so.
+/// The name by which tools refer to the metadata log. No topic may have this name.
 pub(super) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 
 pub(crate) fn is_internal(topic: &str) -> bool {
@@ -56,7 +56,7 @@ pub(super) fn our_broker_ids(ids: &[WireBrokerId]) -> Vec<BrokerId> {
     ids.iter().map(|id| BrokerId(id.0)).collect()
 }
 
-/// Where clients of one listener reach a broker.
+/// A broker's address for the clients of one listener.
 pub(super) struct Address {
     pub(super) id: WireBrokerId,
     pub(super) host: StrBytes,
@@ -64,7 +64,8 @@ pub(super) struct Address {
     pub(super) rack: Option<StrBytes>,
 }
 
-/// `None` when the broker has no such listener: its clients cannot reach it.
+/// Returns `None` if the broker does not have this listener, in which case the listener's clients
+/// cannot reach it.
 pub(super) fn address(broker: &BrokerImage, listener: &ListenerName) -> Option<Address> {
     let endpoint = broker.endpoint(&listener.0)?;
     Some(Address {
@@ -75,7 +76,7 @@ pub(super) fn address(broker: &BrokerImage, listener: &ListenerName) -> Option<A
     })
 }
 
-/// True when clients of `listener` can reach broker `id` now.
+/// Whether broker `id` is alive and has an endpoint for `listener`.
 pub(super) fn is_reachable(image: &MetadataImage, id: BrokerId, listener: &ListenerName) -> bool {
     image.brokers.is_alive(id)
         && image
@@ -84,14 +85,15 @@ pub(super) fn is_reachable(image: &MetadataImage, id: BrokerId, listener: &Liste
             .is_some_and(|broker| broker.endpoint(&listener.0).is_some())
 }
 
-/// A name of a request as our own, independent of the request's frame.
+/// Copies a name from a request, so that it does not keep the request's frame allocated.
 pub(super) fn owned(name: &str) -> Arc<str> {
     Arc::from(name)
 }
 
-/// A reply that does not belong to the command: a defect of ours, told as one.
+/// Handles a controller reply whose type does not match the command. This is a bug, and is reported
+/// as an internal error.
 pub(super) fn unexpected(reply: &CommandReply) -> Failure {
-    debug_assert!(false, "a reply of another command: {reply:?}");
-    tracing::error!(?reply, "the controller answered another command");
+    debug_assert!(false, "unexpected reply type from the controller: {reply:?}");
+    tracing::error!(?reply, "internal error: unexpected reply type from the controller");
     Failure::unanswered()
 }

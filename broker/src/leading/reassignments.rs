@@ -1,8 +1,10 @@
-//! The leader's part in a reassignment that waits although its new replicas are in sync.
+//! The partition leader's part in completing a reassignment that is still pending although its new
+//! replicas are in the ISR.
 //!
-//! The controller finishes a reassignment when the leader proposes an ISR. After an election, or
-//! when `min.insync.replicas` was lowered, the ISR may need no change, so the leader proposes the
-//! current one. While the reassignment must still wait, that writes no record.
+//! The controller completes a reassignment when the leader proposes an ISR. After a leader
+//! election, or after `min.insync.replicas` is lowered, the ISR may need no change, so the leader
+//! proposes the current ISR. If the reassignment must still wait, the proposal writes no metadata
+//! record.
 
 use ottla_controller::Command;
 use ottla_controller::command::{AlterPartitions, IsrChange};
@@ -11,7 +13,7 @@ use ottla_protocol::types::BrokerId;
 
 use super::{PARTITIONS_MAX, Parts};
 
-/// The proposals for such partitions that this broker leads with a log that it trusts.
+/// Builds the ISR proposals for such partitions that this broker leads with a trusted log.
 pub(super) fn confirm_isr(parts: &Parts) -> Vec<Command> {
     let image = parts.metadata.image();
     let Some(own) = image.brokers.get(parts.node_id) else {

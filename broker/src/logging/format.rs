@@ -1,7 +1,7 @@
-//! The two shapes of a log line. JSON: one object per line with `ts`, `level`, `target`, `msg`,
-//! `node_id`, the ids of the request at hand and the event's own fields. Text: the compact form of
-//! `tracing-subscriber`, at a terminal without date and module. Both say how many lines of the same
-//! place were left out, and both are one line whatever is said.
+//! The two log line formats. JSON has one object per line with `ts`, `level`, `target`, `msg`,
+//! `node_id`, the ids of the current request and the event's own fields. Text is the compact format
+//! of `tracing-subscriber`, without the date and module on a terminal. Both report how many lines
+//! from the same call site were suppressed, and both always write one line per event.
 
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
@@ -61,7 +61,8 @@ where
     }
 }
 
-/// Puts an event's fields into the object; a field that would hide one of ours gets an underscore.
+/// Adds an event's fields to the JSON object. A field whose name collides with a standard field
+/// gets a trailing underscore.
 struct Fields<'a>(&'a mut Map<String, Value>);
 
 impl Fields<'_> {
@@ -117,7 +118,7 @@ impl TextLines {
     }
 }
 
-/// Who watches a terminal knows the day.
+/// Timestamp format: time only on a terminal, date and time otherwise.
 struct Moment {
     is_terminal: bool,
 }

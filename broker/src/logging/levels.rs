@@ -1,8 +1,8 @@
-//! The levels in force: one for everything (`root`), and one for each logger that has its own. A
-//! logger is a module path of ours; what it is set to counts for everything below it.
+//! The current log levels: the default (`root`) and per-logger overrides. A logger is one of
+//! Ottla's module paths, and its level also applies to its submodules.
 //!
-//! There is one set of levels per process, as there is one subscriber. Without a subscriber (tests,
-//! the simulator) levels can be read and set all the same, to no effect.
+//! There is one set of levels per process, because there is one subscriber. Without a subscriber
+//! (in tests and the simulator), levels can still be read and set but have no effect.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -16,7 +16,7 @@ use ottla_config::log_levels::{
     LISTED, LevelError, MOVED, OWN_LEVELS_MAX, ROOT, known_logger, parse_level, parse_levels,
 };
 
-/// The logger of lines that are said at every level, because programs wait for them.
+/// The logger for lines that are written at every log level, because programs wait for them.
 pub const ALWAYS: &str = "ottla::running";
 
 struct Set {
@@ -25,12 +25,12 @@ struct Set {
     handle: Option<reload::Handle<Targets, Registry>>,
 }
 
-/// The levels of this process.
+/// The log levels of this process.
 pub struct LogLevels {
     set: Mutex<Set>,
 }
 
-/// The one set of levels.
+/// Returns the process-wide log levels.
 pub fn levels() -> &'static LogLevels {
     static LEVELS: LazyLock<LogLevels> = LazyLock::new(LogLevels::new);
     &LEVELS
@@ -48,7 +48,7 @@ impl LogLevels {
         }
     }
 
-    /// Every logger and its level, upper case as Kafka prints it; `root` first.
+    /// Returns every logger with its level, in upper case as Kafka prints it, starting with `root`.
     pub fn rows(&self) -> Vec<(String, &'static str)> {
         let set = self.set.lock();
         let names = LISTED
@@ -66,7 +66,7 @@ impl LogLevels {
             .collect()
     }
 
-    /// Sets one logger's level; `level` in any case.
+    /// Sets one logger's level. `level` is case-insensitive.
     pub fn set(&self, logger: &str, level: &str) -> Result<(), LevelError> {
         let filter = parse_level(level)?;
         self.change(logger, |set, logger| {
@@ -82,13 +82,13 @@ impl LogLevels {
         })
     }
 
-    /// Whether `set` would accept this.
+    /// Validates a logger name and level without applying them.
     pub fn check(&self, logger: &str, level: &str) -> Result<(), LevelError> {
         parse_level(level)?;
         known_logger(logger).map(|_| ())
     }
 
-    /// Takes a logger's own level away: it inherits again.
+    /// Removes a logger's override, so that it inherits its level.
     pub fn unset(&self, logger: &str) -> Result<(), LevelError> {
         self.change(logger, |set, logger| {
             if logger == ROOT {
@@ -99,7 +99,7 @@ impl LogLevels {
         })
     }
 
-    /// Replaces all levels by those of a text as in `ottla.log.level`.
+    /// Replaces all levels with those in a string that uses the syntax of `ottla.log.level`.
     pub(super) fn replace(&self, levels: &str) -> Result<(), LevelError> {
         let targets = parse_levels(levels)?;
         let mut set = self.set.lock();
@@ -130,7 +130,8 @@ impl LogLevels {
         change(&mut set, logger)?;
         let targets = targets_of(&set);
         if let Some(handle) = &set.handle {
-            // Fails only when the subscriber is gone, and with it every line.
+            // This fails only if the subscriber has been dropped, in which case nothing is logged
+            // anyway.
             let _ = handle.reload(targets);
         }
         Ok(())
@@ -143,18 +144,19 @@ fn targets_of(set: &Set) -> Targets {
     targets.with_target(ALWAYS, LevelFilter::INFO)
 }
 
-/// The levels of loggers, also where their modules are now.
+/// Returns the per-logger overrides. An override for a module's old path also applies to its
+/// current path.
 fn own_levels(set: &Set) -> BTreeMap<String, LevelFilter> {
     let moved = set.own.iter().filter_map(|(name, level)| {
         let rest = name.strip_prefix(MOVED.0)?;
         let is_same = rest.is_empty() || rest.starts_with("::");
         is_same.then(|| (format!("{}{rest}", MOVED.1), *level))
     });
-    // What is set for the new name itself comes later, and counts.
+    // An override for the current path comes later and takes precedence.
     moved.chain(set.own.clone()).collect()
 }
 
-/// The level of the longest prefix that has one.
+/// Returns the level of the longest prefix of `logger` that has an override, or the root level.
 fn level_of(set: &Set, logger: &str) -> LevelFilter {
     let covers = |name: &str| logger.starts_with(name);
     let own = own_levels(set).into_iter().filter(|(name, _)| covers(name));

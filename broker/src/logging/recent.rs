@@ -1,16 +1,17 @@
-//! The last lines of the log, kept in memory for whoever cannot see the process's output.
+//! Keeps the most recent log lines in memory, for users without access to the process's output.
 
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
 const LINES_MAX: usize = 1000;
-/// Lines are kept whole, so that JSON stays JSON: long ones push more of the others out.
+/// Lines are never truncated, so that JSON stays valid. A long line evicts more of the older ones
+/// instead.
 const BYTES_MAX: usize = 512 * 1024;
 
 static RECENT: Mutex<Lines> = Mutex::new(Lines::new());
 
-/// The last lines of this process's log, the oldest first, without colours and line ends.
+/// Returns the most recent log lines, oldest first, without colour codes and line endings.
 pub fn recent() -> Vec<String> {
     RECENT.lock().lines.iter().cloned().collect()
 }

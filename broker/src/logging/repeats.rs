@@ -1,5 +1,6 @@
-//! The limit on repeated warnings: each place in the code may say a few warnings or errors per
-//! window; what is left out is counted and told with the next line that is said.
+//! The rate limit on repeated warnings. Each call site may log a few warnings or errors per time
+//! window. Suppressed lines are counted, and the count is reported with the next line that is
+//! written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use tracing_subscriber::layer::{Context, Filter};
 const WINDOW: Duration = Duration::from_secs(10);
 const LINES_PER_WINDOW: u32 = 10;
 
-/// A place in the code.
+/// A call site, as file and line.
 type Place = (&'static str, u32);
 
 #[derive(Debug)]
@@ -20,18 +21,18 @@ struct Window {
     since: Instant,
     said: u32,
     left_out: u64,
-    /// Of earlier windows, not told yet.
+    /// Lines suppressed in earlier windows that have not been reported yet.
     untold: u64,
 }
 
-/// How often each place warned lately. Bounded by the number of places in the code.
+/// The recent warning count of each call site. Its size is bounded by the number of call sites.
 #[derive(Debug, Default)]
 pub(super) struct Repeats {
     windows: Mutex<BTreeMap<Place, Window>>,
 }
 
 impl Repeats {
-    /// Whether a line of this place may be said now.
+    /// Whether a line from this call site may be written now.
     fn admit(&self, place: Place, now: Instant) -> bool {
         let mut windows = self.windows.lock();
         let fresh = Window {
@@ -58,7 +59,7 @@ impl Repeats {
         false
     }
 
-    /// How many lines of this place were left out since one was said; told once.
+    /// Returns and resets the number of unreported suppressed lines for this call site.
     pub(super) fn take_untold(&self, metadata: &Metadata<'_>) -> u64 {
         let Some(place) = place_of(metadata) else {
             return 0;
@@ -70,17 +71,18 @@ impl Repeats {
     }
 }
 
-/// Only warnings and errors are limited: other levels are chosen by who wants them.
+/// Returns the call site of a warning or error. Other levels are not rate limited, because the
+/// operator chooses whether to enable them.
 fn place_of(metadata: &Metadata<'_>) -> Option<Place> {
     if *metadata.level() > Level::WARN {
         return None;
     }
-    // The callsite lives as long as the program, and with it the name of its file.
+    // The callsite's metadata is static, so its file name is too.
     let file = metadata.callsite().0.metadata().file()?;
     Some((file, metadata.line()?))
 }
 
-/// The filter of the subscriber.
+/// The subscriber's filter that applies the rate limit.
 pub(super) struct Limit(pub(super) Arc<Repeats>);
 
 impl<S> Filter<S> for Limit {
@@ -90,7 +92,7 @@ impl<S> Filter<S> for Limit {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "an edge: lines are said in real time"
+        reason = "log rate limiting uses real time"
     )]
     fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
         match place_of(event.metadata()) {

@@ -1,4 +1,4 @@
-//! Lines as they come out of a subscriber, and levels that change under it.
+//! Tests of the subscriber's output and of changing levels while it is in use.
 #![allow(clippy::unwrap_used)]
 
 use std::io::Write;
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::*;
 
-/// Collects what is written.
+/// Collects the written output.
 #[derive(Clone, Default)]
 struct Written(Arc<Mutex<Vec<u8>>>);
 

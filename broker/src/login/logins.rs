@@ -11,14 +11,17 @@ use ottla_security::sasl::{BearerRules, KeySet, Offer, TokenCredentials, Why};
 use crate::request_memory::RequestMemory;
 use crate::seldom::Seldom;
 
-/// For the large requests of all who have not logged in. Users have theirs apart from it.
+/// The memory budget for large requests from all unauthenticated clients. Authenticated clients
+/// have a separate budget.
 const STRANGERS_BYTES_MAX: u64 = 32 << 20;
 
-/// The keys of one listener's identity provider. No login waits for them to be fetched.
+/// The signing keys of one listener's identity provider. Logins never wait for the keys to be
+/// fetched.
 pub struct SigningKeys {
     pub rules: BearerRules,
     pub current: ArcSwapOption<KeySet>,
-    /// A token came that none of them has signed: the provider may have new ones.
+    /// Set when a token was signed with an unknown key, which suggests that the provider has new
+    /// keys.
     pub missed: AtomicBool,
 }
 
@@ -62,7 +65,7 @@ impl Logins {
     }
 }
 
-/// Of the listeners for clients.
+/// Returns the SASL configuration of each client listener.
 fn offers(config: &Config) -> impl Iterator<Item = (&ListenerName, &Arc<Offer>)> {
     let names = config.listeners.iter().map(|listener| &listener.name);
     names.filter_map(|name| Some((name, config.sasl.offer(name)?)))

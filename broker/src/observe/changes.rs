@@ -1,8 +1,8 @@
-//! Log lines about changes of the cluster, in the words that operators of Kafka search for: quorum
-//! elections, fenced brokers, leader and ISR changes, offline partitions and reassignments.
+//! Logs cluster changes in the terms that Kafka operators search for: quorum elections, fenced
+//! brokers, leader and ISR changes, offline partitions and reassignments.
 //!
-//! Every node logs what it applies, so any node's log has the whole history. One change of the
-//! metadata gives one line for each kind of event, however many partitions it affects.
+//! Every node logs the changes that it applies, so any node's log has the whole history. A metadata
+//! change produces one line per kind of event, however many partitions it affects.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use ottla_controller::image::PartitionImage;
 use ottla_controller::{MetadataDelta, MetadataImage, QuorumState};
 use ottla_protocol::types::{BrokerId, LeaderEpoch};
 
-/// A line describes this many of its partitions. At level `debug` each has a line of its own.
+/// The maximum number of partitions described in one line. At level `debug`, each partition also
+/// gets its own line.
 const NAMED_MAX: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +25,7 @@ enum Event {
     ReassignmentEnded,
 }
 
-/// The partitions that had one kind of event.
+/// The partitions affected by one kind of event.
 #[derive(Default)]
 struct Affected {
     count: usize,
@@ -51,7 +52,7 @@ pub(crate) fn log_quorum(last: &QuorumState, next: &QuorumState) {
     }
 }
 
-/// Logs what `delta` changed between two images.
+/// Logs the changes that `delta` made between two images.
 pub(crate) fn log_metadata(last: &MetadataImage, next: &MetadataImage, delta: &MetadataDelta) {
     for id in &delta.brokers_changed {
         log_broker(last, next, *id);
@@ -122,7 +123,8 @@ fn partition_events(
     found
 }
 
-/// `unclean`: the epoch of the last unclean election, which `Level::HISTORY` records.
+/// Returns the events between two states of a partition. `unclean` is the leader epoch of its last
+/// unclean election, which is recorded from `Level::HISTORY` on.
 fn events(
     before: &PartitionImage,
     after: &PartitionImage,
@@ -132,10 +134,11 @@ fn events(
     let is_moving = PartitionImage::is_reassigning;
     let is_led = after.leader != BrokerId::NONE;
     let has_changed = before.leader != after.leader;
-    // Across several changes the new leader may have joined the ISR in between.
+    // If the delta spans several changes, the new leader may have joined the ISR in between.
     let is_one_change = after.partition_epoch.0 == before.partition_epoch.0.saturating_add(1);
     let was_eligible = before.isr.contains(&after.leader) || before.elr.contains(&after.leader);
-    // The last replica that a reassignment waits for can join the ISR and lead in one change.
+    // The last replica that a reassignment waits for can join the ISR and become leader in a single
+    // change.
     let has_caught_up = is_moving(before) && !is_moving(after);
     let looks_unclean = is_one_change && !(was_eligible || has_caught_up || before.compares_logs());
     let is_unclean = looks_unclean || unclean.is_some_and(|epoch| epoch > before.leader_epoch);
@@ -179,7 +182,7 @@ fn describe(event: Event, before: &PartitionImage, after: &PartitionImage) -> St
     }
 }
 
-/// Counts how the replicas in sync change, of the partitions that this broker leads in `next`.
+/// Counts the ISR shrinks and expansions of the partitions that this broker leads in `next`.
 pub(crate) fn count_isr_changes(
     metrics: &ottla_metrics::Metrics,
     node_id: ottla_protocol::BrokerId,

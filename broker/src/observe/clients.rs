@@ -1,7 +1,9 @@
-//! Who is connected: what each Kafka connection has said of itself, and how much it has asked.
+//! The registry of connected clients: how each Kafka connection has identified itself, and its
+//! request and byte counts.
 //!
-//! Only its own connection writes to a [`Client`], so counting takes neither a lock nor a locked
-//! instruction. The list is locked when a connection begins or ends, and to be copied.
+//! A [`Client`] is written only by its own connection, so its counters need neither a lock nor an
+//! atomic read-modify-write. The registry is locked only when a connection opens or closes, and
+//! while it is being copied.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,14 +19,16 @@ use serde::Serialize;
 
 use crate::known_clients;
 
-/// So much is kept of a text that a client has chosen.
+/// The maximum stored length of a string chosen by a client.
 const TEXT_BYTES_MAX: usize = 256;
-/// The pushed metrics of all clients together.
+/// The limit on the total size of the metrics pushed by all clients.
 const METRICS_BYTES_MAX: usize = 64 << 20;
-/// So many pairs of software and version become labels; the rarer ones are counted as `other`.
+/// The maximum number of software name and version pairs used as metric labels. Rarer pairs are
+/// counted as `other`.
 const SOFTWARE_MAX: usize = 32;
 
-/// One open connection. Texts are the client's claims, and empty where it has made none.
+/// A report on one open connection. The client id, software and version are as claimed by the
+/// client, and empty if it sent none.
 #[derive(Clone, Debug, Serialize)]
 pub struct ClientReport {
     pub connection: u64,
@@ -33,12 +37,12 @@ pub struct ClientReport {
     pub client_id: String,
     pub software: String,
     pub version: String,
-    /// When it connected, by the wall clock.
+    /// The wall-clock time at which the client connected.
     pub connected_ms: i64,
     pub requests: u64,
     pub received_bytes: u64,
     pub sent_bytes: u64,
-    /// What it has pushed last (KIP-714).
+    /// The metrics that the client last pushed (KIP-714).
     pub metrics: Vec<ClientMetric>,
 }
 
@@ -82,7 +86,8 @@ impl Clients {
         self.keep_metrics(client, Vec::new());
     }
 
-    /// In the place of what it has pushed before; nothing, if others have taken all the room.
+    /// Replaces the client's previously pushed metrics. Stores none if the global size limit would
+    /// be exceeded.
     pub(crate) fn keep_metrics(&self, client: &Client, metrics: Vec<ClientMetric>) {
         let size = |all: &[ClientMetric]| all.iter().map(ClientMetric::size_bytes).sum::<usize>();
         let (mut kept, mut used) = (client.metrics.lock(), self.metrics_bytes.lock());
@@ -93,7 +98,7 @@ impl Clients {
         }
     }
 
-    /// Connections by the name and the version of their software.
+    /// Counts the connections by client software name and version.
     pub(super) fn by_software(&self) -> BTreeMap<(String, String), usize> {
         let open = self.all();
         let mut all: Vec<_> = open.iter().map(|client| client.software()).collect();
@@ -112,7 +117,7 @@ impl Clients {
         counts
     }
 
-    /// The open connections of this broker, the oldest first.
+    /// Returns this broker's open connections, oldest first.
     pub fn reports(&self) -> Vec<ClientReport> {
         self.all().iter().map(|client| client.report()).collect()
     }
@@ -122,23 +127,25 @@ impl Clients {
     }
 }
 
-/// The other end of one connection.
+/// The client of one connection.
 pub struct Client {
-    /// Later connections have larger numbers.
+    /// The connection id. Later connections have larger ids.
     pub connection: u64,
     pub peer: SocketAddr,
     pub listener: ListenerName,
-    /// Anonymous until a certificate or a login says more.
+    /// Anonymous until a TLS certificate or a SASL login sets it.
     identity: ArcSwap<Identity>,
-    /// A user of HTTP. No later login brings back the rights of the broker.
+    /// The HTTP user on whose behalf this connection acts. Once it is set, no later login restores
+    /// the broker's own rights.
     speaks_for: OnceLock<Arc<Identity>>,
     connected_ms: i64,
-    /// The first that it gave.
+    /// The first client id that the client sent.
     client_id: OnceLock<String>,
-    /// Name and version.
+    /// The client's software name and version.
     software: OnceLock<(String, String)>,
     is_known: AtomicBool,
-    /// When a produce last came for a partition that this broker did not serve.
+    /// The last time that a Produce request from this client targeted a partition that this broker
+    /// did not serve.
     turned_away: Mutex<Option<Instant>>,
     requests: AtomicU64,
     received_bytes: AtomicU64,
@@ -156,13 +163,14 @@ impl Client {
         *self.turned_away.lock() = Some(now);
     }
 
-    /// Whether requests may still come that were sent before the client learned of such a refusal.
+    /// Whether such a rejection happened so recently that requests sent before the client saw it
+    /// may still arrive.
     pub(crate) fn was_just_turned_away(&self, now: Instant) -> bool {
         let at = *self.turned_away.lock();
         at.is_some_and(|at| now.saturating_duration_since(at) < Duration::from_secs(1))
     }
 
-    /// False when it speaks for somebody already.
+    /// Makes the connection act on behalf of `user`. Returns false if it already acts for a user.
     pub(crate) fn speak_for(&self, user: Identity) -> bool {
         self.speaks_for.set(Arc::new(user)).is_ok()
     }
@@ -195,7 +203,7 @@ impl Client {
         }
     }
 
-    /// Answers how many requests there have been.
+    /// Counts a request and returns the total number of requests so far.
     pub(crate) fn note_request(&self, bytes: usize) -> u64 {
         add(&self.requests, 1);
         add(&self.received_bytes, bytes);
@@ -219,7 +227,7 @@ impl Client {
         }
     }
 
-    /// Its software is one of [`known_clients`].
+    /// Whether the client's software is listed in [`known_clients`].
     pub(crate) fn is_known(&self) -> bool {
         self.is_known.load(Ordering::Relaxed)
     }
@@ -228,7 +236,7 @@ impl Client {
         self.client_id.get().map_or("", String::as_str)
     }
 
-    /// Name and version.
+    /// Returns the client's software name and version.
     pub(crate) fn software(&self) -> (&str, &str) {
         self.software
             .get()
@@ -253,7 +261,7 @@ impl Client {
     }
 }
 
-/// Right only for a counter with one writer.
+/// Increments a counter non-atomically. Correct only for a counter with a single writer.
 fn add(counter: &AtomicU64, amount: usize) {
     counter.store(
         counter.load(Ordering::Relaxed) + amount as u64,

@@ -1,8 +1,8 @@
-//! Groups as `/metrics` sees them: states, members, offsets and lag.
+//! Samples groups for `/metrics`: states, members, offsets and lag.
 //!
-//! Nothing is kept: a look visits the coordinators of this broker one after another and holds each
-//! for a moment per group. Lag is counted by one rule (`unread.rs`), by the leader of each
-//! partition (`leaders.rs`): a look waits for disks and for other brokers.
+//! Nothing is cached. A sample visits this broker's coordinators in turn and locks each briefly per
+//! group. Lag is computed in one place (`unread.rs`) by each partition's leader (`leaders.rs`), so
+//! sampling may block on disks and on other brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,28 +18,28 @@ use ottla_protocol::error::ErrorCode;
 use super::leaders;
 use crate::broker::Broker;
 
-/// The protocol type whose subscriptions and assignments are understood.
+/// The only protocol type whose subscriptions and assignments can be parsed.
 const CONSUMER: &str = "consumer";
 const STABLE: &str = "Stable";
 const EMPTY: &str = "Empty";
 
-/// One group as its coordinator has it.
+/// A snapshot of one group from its coordinator.
 struct Look {
     state: &'static str,
     protocol_type: String,
     members: Vec<Member>,
-    /// What is committed, ordered by topic and partition.
+    /// The committed offsets, ordered by topic and partition.
     offsets: BTreeMap<(String, i32), i64>,
 }
 
 struct Member {
-    /// Topics by name; those that a regular expression matches are not among them.
+    /// The topics subscribed to by name, excluding those matched by a regex.
     subscribed: Vec<String>,
     assigned: Assignment,
 }
 
 impl Look {
-    /// The partitions that somebody has committed for or reads.
+    /// Returns the partitions that have a committed offset or are assigned to a member.
     fn partitions(&self) -> BTreeSet<(String, i32)> {
         let mut partitions: BTreeSet<(String, i32)> = self.offsets.keys().cloned().collect();
         for member in &self.members {
@@ -50,7 +50,8 @@ impl Look {
         partitions
     }
 
-    /// Partitions of topics that a stable group reads and none of its members has.
+    /// Counts the partitions of a stable group's subscribed topics that are not assigned to any
+    /// member.
     fn unowned(&self, image: &MetadataImage) -> usize {
         if self.state != STABLE || self.protocol_type != CONSUMER {
             return 0;
@@ -71,7 +72,8 @@ enum Described {
     Consumer(DescribedConsumerGroup),
 }
 
-/// `None`: there is no such group. An error: its coordinator is not here.
+/// Takes a snapshot of a group. Returns `None` if the group does not exist, and an error if its
+/// coordinator is not on this broker.
 fn look(broker: &Broker, group: &str) -> Result<Option<Look>, ErrorCode> {
     let shard = broker.coordinators.groups.shard_for(group)?;
     let asked = FetchOffsets {
@@ -136,8 +138,8 @@ fn consumer_member(member: DescribedConsumerMember) -> Member {
     }
 }
 
-/// All groups of this broker: each is counted, `bounds` says how many are shown one by one. Those
-/// that are not empty come first.
+/// Samples this broker's groups. All groups are counted, and `bounds` limits how many are reported
+/// individually. Non-empty groups come first.
 pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
     let mut sample = GroupsSample::default();
     let mut names = Vec::new();
@@ -158,7 +160,7 @@ pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
     names.truncate(bounds.groups);
     let image = broker.metadata.image();
     for (_, name) in names {
-        // A group that went away meanwhile is not shown.
+        // Skip a group that has disappeared in the meantime.
         let Ok(Some(look)) = look(broker, &name) else {
             continue;
         };
@@ -167,7 +169,8 @@ pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
             tracing::warn!(
                 group = name,
                 unowned,
-                "nobody in group {name} reads {unowned} partitions of the topics it subscribes to"
+                "group {name} has {unowned} partitions of its subscribed topics that are assigned \
+                 to no member"
             );
         }
         sample.shown.push(GroupSample {
@@ -194,7 +197,8 @@ fn offsets(look: &Look) -> Vec<OffsetSample> {
     sampled.collect()
 }
 
-/// A position is looked at once, however many groups stand there.
+/// Fills in the lag of each offset. Each distinct position is looked up once, however many groups
+/// have committed it.
 fn tell_lag(broker: &Broker, sample: &mut GroupsSample) {
     let position = |one: &OffsetSample| (one.topic.clone(), one.partition, one.committed);
     let offsets = sample.shown.iter().flat_map(|group| &group.offsets);

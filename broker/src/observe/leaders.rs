@@ -1,8 +1,9 @@
-//! Lag wherever a partition is led. A group's coordinator knows what is committed, and only the
-//! partition's leader what lies behind that: so the one asks the other when somebody looks.
+//! Computes consumer lag for partitions led by any broker. A group's coordinator knows the
+//! committed offset, but only the partition's leader knows the records after it, so the coordinator
+//! queries the leader when lag is sampled.
 //!
-//! Question and answer are JSON in a tagged field of an otherwise empty ListOffsets. Kafka's own
-//! requests would tell the age of a record only by fetching its whole batch.
+//! The query and its response are JSON in a tagged field of an otherwise empty ListOffsets. With
+//! Kafka's standard requests, finding a record's age would require fetching its whole batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
@@ -17,16 +18,16 @@ use super::unread::Unread;
 use crate::broker::Broker;
 use crate::inter_broker::Channel;
 
-/// Of one question.
+/// The maximum number of positions in one query.
 const POSITIONS_MAX: usize = 1000;
-/// Enough for so many positions with the longest names.
+/// Large enough for `POSITIONS_MAX` positions with the longest topic names.
 const QUESTION_BYTES_MAX: usize = POSITIONS_MAX * 320;
 
-/// Topic, partition, and the offset that is committed there.
+/// A topic, a partition and a committed offset.
 pub(crate) type Position = (String, i32, i64);
-/// A position whose leader did not answer is missing.
+/// The lag at each position. Positions whose leader did not respond are missing.
 pub(crate) type Answers = BTreeMap<Position, Unread>;
-/// What is unread at each position. Waits for disks and for other brokers.
+/// Returns the lag at each position. Blocks on disks and on other brokers.
 pub(super) fn unread(broker: &Broker, positions: BTreeSet<Position>) -> Answers {
     let image = broker.metadata.image();
     let mut by_leader = BTreeMap::<BrokerId, Vec<Position>>::new();
@@ -102,7 +103,8 @@ pub(crate) fn is_question(request: &ListOffsetsRequest) -> bool {
     request.unknown_tagged_fields.contains_key(&LAG_TAG)
 }
 
-/// The leader's side; waits for the disk. `None`: the request has no question that can be read.
+/// Answers a lag query on the partition leader, blocking on the disk. Returns `None` if the request
+/// has no valid query.
 pub(crate) fn answer(broker: &Broker, request: &ListOffsetsRequest) -> Option<ListOffsetsResponse> {
     let asked = request.unknown_tagged_fields.get(&LAG_TAG);
     let asked = asked.filter(|json| json.len() <= QUESTION_BYTES_MAX)?;
@@ -113,5 +115,5 @@ pub(crate) fn answer(broker: &Broker, request: &ListOffsetsRequest) -> Option<Li
 }
 
 fn json(value: &impl Serialize) -> Bytes {
-    Bytes::from(serde_json::to_vec(value).expect("texts and integers are JSON"))
+    Bytes::from(serde_json::to_vec(value).expect("strings and integers always serialize to JSON"))
 }

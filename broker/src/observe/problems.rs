@@ -1,7 +1,8 @@
-//! The list of this node's problems, and of the cluster's problems as its metadata shows them.
+//! Lists this node's problems, and the cluster's problems as shown by the local metadata.
 //!
-//! `/health`, `/metrics` and the report in DescribeCluster all come from here. Nothing here asks
-//! another node or waits for a disk, because the list is needed most when those do not answer.
+//! `/health`, `/metrics` and the report in DescribeCluster all use this list. Building it never
+//! contacts another node or blocks on a disk, because it is needed most when those are
+//! unresponsive.
 
 use std::time::Instant;
 
@@ -16,10 +17,10 @@ use ottla_replica::log_dirs::{LogDir, Room};
 
 use crate::broker::Broker;
 
-/// A voter that lacks more committed entries than this does not keep up.
+/// A voter that is missing more committed entries than this is reported as lagging.
 const VOTER_LAG_MAX: i64 = 1_000;
 
-/// Returns all problems, the worst first.
+/// Returns all problems, most severe first.
 pub fn problems(broker: &Broker) -> Vec<Problem> {
     let (now, image) = (broker.clock.now(), broker.metadata.image());
     let quorum = broker.controller.quorum();
@@ -54,7 +55,8 @@ fn of_metadata(broker: &Broker, quorum: &QuorumState, now: Instant) -> Vec<Probl
     found.map(|(kind, _)| kind.problem()).collect()
 }
 
-/// Only the quorum's leader knows how far the voters are; the other nodes repeat what it says.
+/// Reports lagging voters. Only the quorum leader knows the voters' progress; other nodes use the
+/// state that it reports.
 fn voters_behind(broker: &Broker, quorum: &QuorumState) -> Option<Problem> {
     let leader = quorum.voters.iter().find(|v| Some(v.id) == quorum.leader)?;
     leader.silent_ms?;
@@ -111,7 +113,8 @@ fn of_replicas(broker: &Broker, now: Instant) -> Vec<Problem> {
 }
 
 fn of_partitions(broker: &Broker, image: &MetadataImage) -> Vec<Problem> {
-    // Only the first few partitions are shown, and people look for their own topics.
+    // Sort internal topics last, because only the first few partitions are shown and users look for
+    // their own topics.
     let mut topics: Vec<_> = image.topics.iter().collect();
     topics.sort_by_key(|topic| topic.name.starts_with("__"));
     let mut found = Vec::new();
@@ -140,14 +143,15 @@ fn of_partitions(broker: &Broker, image: &MetadataImage) -> Vec<Problem> {
     by_kind(&found)
 }
 
-/// Returns what is wrong with a partition, and the brokers that it waits for.
+/// Returns a partition's problem, if any, and the brokers that the partition is waiting for.
 fn classify(
     image: &MetadataImage,
     p: &PartitionImage,
     min_isr: impl FnOnce() -> usize,
 ) -> Option<(Kind, Vec<BrokerId>)> {
     if p.compares_logs() {
-        // A replica outside the ELR may have the longest log, and running ones report at once.
+        // Wait for the replicas that are down: a replica outside the ELR may have the longest log,
+        // and live replicas report immediately.
         let mut down = p.replicas.clone();
         down.retain(|id| !image.brokers.is_alive(*id));
         let awaited = if down.is_empty() { p.elr.clone() } else { down };
@@ -181,7 +185,7 @@ fn waiting_for(name: String, brokers: &[BrokerId]) -> String {
     }
 }
 
-/// Makes one problem of all names that have the same kind.
+/// Combines all names of the same kind into one problem.
 fn by_kind(found: &[(Kind, String)]) -> Vec<Problem> {
     let problems = health::NODE_KINDS.iter().filter_map(|kind| {
         let of_kind = found.iter().filter(|(other, _)| other.id == kind.id);

@@ -1,4 +1,4 @@
-//! What a look at the groups tells, and how much of it.
+//! Tests of the content and the size limits of group samples.
 #![allow(clippy::unwrap_used)]
 
 use ottla_metrics::GroupBounds;
@@ -17,7 +17,7 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Sets what a group without members has committed for both partitions of "a".
+/// Commits offsets for both partitions of topic "a" in a group without members.
 fn commit(broker: &TestBroker, group: &str, offsets: [i64; 2]) {
     let partitions = (0..).zip(offsets).map(|(index, offset)| {
         OffsetCommitRequestPartition::default()
@@ -35,7 +35,7 @@ fn commit(broker: &TestBroker, group: &str, offsets: [i64; 2]) {
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }
 
-/// Three groups; the records of partition 0 were written in 1970.
+/// Creates a broker with three groups. The records of partition 0 have timestamps in 1970.
 fn broker() -> TestBroker {
     let broker = TestBroker::new();
     broker.create_topic("a", 2);
@@ -74,7 +74,7 @@ fn groups_beyond_the_bound_are_counted_and_left_out() {
     assert_eq!(broker.broker.metrics.snapshot().groups.commits, 6);
 }
 
-/// The lag of partition 0 in records and in seconds.
+/// Returns the lag of partition 0 in records and in seconds.
 fn lags(broker: &TestBroker) -> (Option<i64>, Option<f64>) {
     let bounds = GroupBounds {
         groups: 9,
@@ -93,7 +93,7 @@ fn lag_counts_what_is_left_to_read_and_is_none_where_nothing_is() {
     assert_eq!(lags(&broker).0, Some(2));
     partition.delete_records(None).unwrap();
     assert_eq!(lags(&broker), (Some(0), Some(0.0)));
-    // The end of a transaction is an offset that no consumer is told of.
+    // A transaction marker occupies an offset but is never delivered to consumers.
     let mut marker = BatchBuilder::new()
         .transactional(true)
         .control(true)

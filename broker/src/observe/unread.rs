@@ -1,6 +1,6 @@
-//! What a reader at some offset has not read: how many records, and how old the oldest is. Found as
-//! a fetch finds it: the partition is locked for the look at its index, what is on the disk is read
-//! without.
+//! Computes a consumer's lag at an offset: the number of unread records and the age of the oldest
+//! one. It reads as a fetch does: the partition is locked only for the index lookup, and data on
+//! disk is read without the lock.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,16 +15,17 @@ use ottla_replica::partition::{Isolation, Partition, PartitionRead, ReadFrom, Re
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-/// Batches without records (markers, or compacted away) that are passed over.
+/// The maximum number of batches without records (transaction markers, or batches emptied by
+/// compaction) to skip.
 const EMPTY_BATCHES_MAX: usize = 16;
 
-/// Rounds of waiting for the disk, while the log's files change, before a read is given up.
+/// The maximum number of cold read attempts while the log's files keep changing.
 const ATTEMPTS_MAX: usize = 4;
-/// Compaction may take a batch away, so its time is read anew after so long.
+/// How long batch timestamps are cached. They expire because compaction may remove a batch.
 const TIMES_KEPT: Duration = Duration::from_secs(300);
 const TIMES_MAX: usize = 100_000;
 
-/// What lies behind a committed offset.
+/// The unread records after a committed offset.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Unread {
     pub(super) lag: i64,
@@ -32,7 +33,7 @@ pub(crate) struct Unread {
 }
 
 impl Unread {
-    /// `None`: the partition is offline or not led here.
+    /// Returns `None` if the partition is offline or is not led by this broker.
     pub(super) fn of(
         partition: &Partition,
         committed: i64,
@@ -53,8 +54,8 @@ impl Unread {
         Some(Unread { lag, written_ms })
     }
 
-    /// The age of the oldest unread batch; one from the future is not behind. `None`: it has no
-    /// time.
+    /// Returns the age of the oldest unread batch, or `None` if it has no timestamp. A timestamp in
+    /// the future counts as zero lag.
     pub(super) fn seconds(&self, now_ms: i64) -> Option<f64> {
         match self.lag {
             0 => Some(0.0),
@@ -83,7 +84,7 @@ fn read(partition: &Partition, offset: Offset) -> Option<PartitionRead> {
     None
 }
 
-/// Of the batch at `offset`, or of the next one.
+/// Returns the header of the batch at `offset`, or of the next batch.
 fn header(partition: &Partition, offset: Offset) -> Option<BatchHeader> {
     match read(partition, offset)?.data.first()? {
         RecordData::Bytes(bytes) => BatchHeader::parse(bytes).ok(),
@@ -95,18 +96,19 @@ fn header(partition: &Partition, offset: Offset) -> Option<BatchHeader> {
     }
 }
 
-/// The first record at or after some offset.
+/// The result of looking for the first record at or after an offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum First {
-    /// With its timestamp.
+    /// A record with this timestamp was found.
     At(i64),
     None,
-    /// It could not be read, or is far behind batches without records.
+    /// The log could not be read, or too many batches without records come first.
     Unknown,
 }
 
-/// The times of batches at which groups stood lately. Without them, a group that stands still in
-/// 10,000 partitions would have every scrape open as many files, and close those of producers.
+/// A cache of the batch timestamps at recently sampled group offsets. Without it, a group that is
+/// stalled on 10,000 partitions would make every scrape open that many files and evict the files
+/// that producers use.
 #[derive(Default)]
 pub(crate) struct BatchTimes(Mutex<Known>);
 
@@ -137,7 +139,7 @@ impl BatchTimes {
 }
 
 fn first_batch(partition: &Partition, offset: Offset) -> First {
-    // Nearly always every offset of the batch is a record's, and its header says enough.
+    // In nearly all batches every offset has a record, so the header is sufficient.
     if let Some(header) = header(partition, offset)
         && !header.is_control()
         && header.record_count == header.last_offset_delta.saturating_add(1)
@@ -150,7 +152,7 @@ fn first_batch(partition: &Partition, offset: Offset) -> First {
     search(partition, offset).unwrap_or(First::Unknown)
 }
 
-/// `None`: something could not be read.
+/// Scans for the first record at or after `offset`. Returns `None` if a read fails.
 fn search(partition: &Partition, offset: Offset) -> Option<First> {
     let mut next = offset;
     for _ in 0..EMPTY_BATCHES_MAX {

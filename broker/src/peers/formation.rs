@@ -1,6 +1,7 @@
-//! How a quorum begins. An empty disk founds nothing by itself: a new cluster needs all configured
-//! voters, reachable and without metadata; the first of them gives it its name and the others
-//! follow. Where a quorum is there already, a node joins it.
+//! Quorum formation. A node with an empty disk never forms a cluster on its own: a new cluster
+//! requires all configured voters to be reachable and to have no metadata. The voter with the
+//! lowest id chooses the cluster id, and the others adopt it. If a quorum already exists, the node
+//! joins it.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +9,16 @@ use ottla_protocol::types::BrokerId;
 
 use super::{Greeting, Standing};
 
-/// What a node without metadata does.
+/// How a node without metadata starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Beginning {
-    /// It is one of the founders of the cluster with that id; `None`: it gives it one.
+    /// The node helps to form the cluster with this id. With `None`, it generates the id.
     Found(Option<String>),
     Join(String),
 }
 
-/// `None`: it has to wait for others. `greetings` are of the nodes that are connected now.
+/// Decides how a node without metadata starts, or returns `None` if it must wait for other nodes.
+/// `greetings` holds the state of the currently connected nodes.
 pub fn begin(
     node: BrokerId,
     voters: &[BrokerId],
@@ -87,7 +89,7 @@ mod tests {
         let founded = [(1, Founded, Some("c")), (3, Empty, None)];
         let found = Some(Beginning::Found(Some("c".to_owned())));
         assert_eq!(begins(2, &founded), found);
-        // The first has lost its disk before anything happened.
+        // The first voter lost its disk before anything was committed.
         let again = [(2, Founded, Some("c")), (3, Empty, None)];
         assert_eq!(begins(1, &again), found);
     }
@@ -97,7 +99,7 @@ mod tests {
         let member = [(3, Standing::Member, Some("c"))];
         let joins = Some(Beginning::Join("c".to_owned()));
         assert_eq!(begin(BrokerId(1), &VOTERS, &greetings(&member)), joins);
-        // A broker without a vote founds nothing.
+        // A broker that is not a voter never forms a cluster.
         assert_eq!(begin(BrokerId(9), &VOTERS, &greetings(&member)), joins);
         let empty: Vec<_> = (1..=3).map(|id| (id, Standing::Empty, None)).collect();
         assert_eq!(begin(BrokerId(9), &VOTERS, &greetings(&empty)), None);

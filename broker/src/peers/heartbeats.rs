@@ -1,12 +1,13 @@
-//! Who is there: the heartbeats that travel in greetings, the lease that they earn, and when the
-//! leader of the quorum may fence a silent broker. No disk is waited for here, so a slow sync of
-//! the metadata log delays none of it.
+//! Broker liveness: the heartbeats carried in `Greeting` messages, the leases that they renew, and
+//! the rule for when the quorum leader may fence an unresponsive broker. Nothing here blocks on a
+//! disk, so a slow fsync of the metadata log does not delay it.
 //!
-//! A lease counts from when a heartbeat was *sent*. The quorum's leader must have heard that one
-//! and granted it, and a majority of the voters must have heard it before they knew a later term:
-//! a read of "not fenced" that the quorum confirms. The leader fences a session after it last
-//! heard a broker, which is later. A new leader does not know what the old one granted: it waits
-//! for a session, or until a majority misses the broker.
+//! A lease is measured from the time a heartbeat was *sent*. The quorum leader must have received
+//! and granted that heartbeat, and a majority of the voters must have received it before learning
+//! of a later term. This amounts to a quorum-confirmed read of "not fenced". The leader fences a
+//! broker one session timeout after it last *received* a heartbeat, which is after the lease has
+//! expired. A new leader does not know which leases its predecessor granted, so it waits for one
+//! session timeout or until a majority reports the broker as missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
@@ -20,39 +21,43 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A controller that has waited so long for its disk is stalled.
+/// A controller that has been waiting for its disk this long is considered stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An answer may wait for the next greeting, so a lease is renewed two intervals late at most.
+/// Returns the heartbeat interval for a session timeout. An acknowledgement may wait for the peer's
+/// next heartbeat, so a lease renewal takes at most two intervals.
 pub fn interval(session: Duration) -> Duration {
     (session / 6).clamp(Duration::from_millis(10), Duration::from_millis(250))
 }
 
-/// What one node tells another.
+/// A heartbeat from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// Since the sender's process began.
+    /// The send time, in milliseconds since the sender's process started.
     sent_ms: u64,
     pub term: u64,
     pub leader: Option<BrokerId>,
-    /// The receiver's newest heartbeat that the sender has: its process, and its `sent_ms`.
+    /// Acknowledges the latest heartbeat that the sender has received from the receiver, by its
+    /// incarnation id and `sent_ms`.
     echo: Option<(Uuid, u64)>,
-    /// The sender leads the quorum, and has not fenced the receiver.
+    /// True if the sender is the quorum leader and has not fenced the receiver.
     grants: bool,
-    /// Nodes that the sender has heard, but not for a session.
+    /// Nodes known to the sender from which it has received no heartbeat within the session
+    /// timeout.
     misses: Vec<BrokerId>,
-    /// What the sender cannot write to its disks. Nodes of level 0 ignore it.
+    /// The sender's disk write problems. Nodes at level 0 ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<DiskTrouble>,
 }
 
-/// The quorum as this node's controller has it on its disk.
+/// The quorum state as persisted by this node's controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Office {
     pub(crate) term: u64,
     pub(crate) leader: Option<BrokerId>,
     pub(crate) voters: Vec<BrokerId>,
-    /// The fenced brokers, if this node leads and has applied all that earlier leaders decided.
+    /// The fenced brokers. Set only if this node is the leader and has applied all records of
+    /// earlier leaders.
     pub(crate) fenced: Option<BTreeSet<BrokerId>>,
 }
 
@@ -64,17 +69,17 @@ struct Peer {
 
 struct State {
     office: Office,
-    /// When term or leader changed.
+    /// The time at which the term or the leader last changed.
     office_since: Instant,
-    /// Their fencing is proposed, and not decided yet.
+    /// Brokers whose fencing has been proposed but not decided yet.
     condemned: BTreeSet<BrokerId>,
     peers: BTreeMap<BrokerId, Peer>,
     lease_end: Instant,
-    /// When the controller last had nothing waiting for its disk.
+    /// The last time at which the controller had no pending disk writes.
     progress_at: Instant,
 }
 
-/// See the module documentation.
+/// This node's heartbeat and lease state; see the module documentation.
 pub struct Heartbeats {
     me: BrokerId,
     incarnation: Uuid,
@@ -109,17 +114,17 @@ impl Heartbeats {
         &self.lease
     }
 
-    /// From now on heartbeats tell of the disks of these replicas.
+    /// Makes heartbeats report the disk problems of this replica manager.
     pub(crate) fn watch_disks(&self, replicas: &Arc<ReplicaManager>) {
         let _ = self.replicas.set(Arc::downgrade(replicas));
     }
 
-    /// The controller has written all that it had to.
+    /// Records that the controller has completed all its disk writes.
     pub(crate) fn note_progress(&self, now: Instant) {
         self.state.lock().progress_at = now;
     }
 
-    /// Whether this node cannot write its metadata log.
+    /// Whether this node is unable to write its metadata log.
     pub(crate) fn is_stalled(&self, now: Instant) -> bool {
         let hangs = |replicas: Arc<ReplicaManager>| {
             let mut dirs = replicas.log_dirs.iter();
@@ -134,7 +139,8 @@ impl Heartbeats {
                 .is_some_and(hangs)
     }
 
-    /// A stalled node gives up all its leaderships, and its lease before that.
+    /// Returns this node's disk problems. A stalled node first suspends its lease and then reports
+    /// all disks as affected, which gives up all its leaderships.
     fn own_trouble(&self, now: Instant) -> Option<DiskTrouble> {
         let is_stalled = self.is_stalled(now);
         self.lease.set_stalled(is_stalled);
@@ -149,7 +155,7 @@ impl Heartbeats {
         Some(trouble).filter(|trouble| *trouble != DiskTrouble::default())
     }
 
-    /// Of this node, and of all that were heard within a session.
+    /// Returns the disk problems of this node and of all nodes whose session has not expired.
     pub(crate) fn disk_troubles(&self, now: Instant) -> DiskTroubles {
         let own = self.own_trouble(now).map(|trouble| (self.me, trouble));
         let state = self.state.lock();
@@ -159,12 +165,13 @@ impl Heartbeats {
         DiskTroubles(others.chain(own).collect())
     }
 
-    /// Whether the node was heard within a session.
+    /// Whether a heartbeat from `node` was received within the session timeout.
     pub(crate) fn hears(&self, node: BrokerId, now: Instant) -> bool {
         self.heard_at(node).is_some_and(|at| !self.is_over(at, now))
     }
 
-    /// What to send to `to` now; `None`: a node that has not said yet who it is.
+    /// Builds the heartbeat for `to`, which is `None` for a peer that has not identified itself
+    /// yet.
     pub fn heartbeat(&self, to: Option<BrokerId>, now: Instant) -> Heartbeat {
         let trouble = self.own_trouble(now);
         let state = self.state.lock();
@@ -178,12 +185,13 @@ impl Heartbeats {
             echo: peer.map(|peer| (peer.incarnation, peer.said.sent_ms)),
             grants: to.is_some_and(|to| state.grants(to)),
             misses: missed.map(|(node, _)| *node).collect(),
-            // The first greeting on a connection must be small.
+            // The first message on a connection must be small.
             trouble: trouble.filter(|_| to.is_some()),
         }
     }
 
-    /// True for the first heartbeat of a process, which waits for an answer.
+    /// Records a peer's heartbeat. Returns true if it is the first from that process, which is then
+    /// waiting for a reply.
     pub(crate) fn heard(
         &self,
         (node, incarnation): (BrokerId, Uuid),
@@ -194,7 +202,8 @@ impl Heartbeats {
         let before = state.peers.get(&node);
         let before = before.filter(|before| before.incarnation == incarnation);
         let is_first = before.is_none();
-        // Two voters have two connections, and one may be the slower.
+        // Ignore reordered heartbeats: two voters have two connections between them, and one may be
+        // slower.
         if before.is_none_or(|before| before.said.sent_ms <= said.sent_ms) {
             let peer = Peer {
                 incarnation,
@@ -211,7 +220,8 @@ impl Heartbeats {
         Some(self.state.lock().peers.get(&node)?.heard_at)
     }
 
-    /// Call it before others hear of a vote. True if it is news, which their leases may wait for.
+    /// Updates the quorum state. Must be called before a vote is sent to other nodes. Returns true
+    /// if the state changed, which their lease renewals may be waiting for.
     pub(crate) fn holds_office(&self, office: Office, now: Instant) -> bool {
         let mut state = self.state.lock();
         if state.office == office {
@@ -225,8 +235,9 @@ impl Heartbeats {
         true
     }
 
-    /// For the leader: whether to propose now that the broker is fenced. If so, it gets no lease
-    /// until [`Heartbeats::judged`]. What came before `awake_since` may not have been read yet.
+    /// On the quorum leader, decides whether to propose fencing `broker` now. If so, the broker
+    /// gets no lease until [`Heartbeats::judged`] is called. Silence before `awake_since` does not
+    /// count, because heartbeats from that time may not have been read yet.
     pub(crate) fn condemns(
         &self,
         broker: BrokerId,
@@ -251,12 +262,13 @@ impl Heartbeats {
             && state.condemned.insert(broker)
     }
 
-    /// The proposal is answered, and the office tells what came of it.
+    /// Clears a pending fence once the proposal is decided. The quorum state then shows whether the
+    /// broker is fenced.
     pub(crate) fn judged(&self, broker: BrokerId) {
         self.state.lock().condemned.remove(&broker);
     }
 
-    /// Whether a session that began then is over.
+    /// Whether the session timeout has elapsed since `began`.
     fn is_over(&self, began: Instant, now: Instant) -> bool {
         now.saturating_duration_since(began) > self.session
     }
@@ -267,15 +279,17 @@ impl Heartbeats {
             return;
         }
         if let Some(sent) = self.confirmed(state, now) {
-            // The rest of the session is for clocks that run at different speeds.
+            // The last eighth of the session timeout is a margin for clock drift.
             state.lease_end = state.lease_end.max(sent + self.session - self.session / 8);
         }
         self.lease.lasts_until(Some(state.lease_end));
     }
 
-    /// When the newest heartbeat left that a leader has granted and a majority has confirmed.
+    /// Returns the send time of the latest heartbeat that a leader has granted and a majority has
+    /// acknowledged.
     fn confirmed(&self, state: &State, now: Instant) -> Option<Instant> {
-        // Of each voter: its term, whether it grants, and when what it has heard was sent.
+        // For each voter: its term, whether it grants the lease, and the send time of the heartbeat
+        // that it acknowledged.
         let answer = |voter: &BrokerId| {
             if *voter == self.me {
                 return Some((state.office.term, state.grants(self.me), now));

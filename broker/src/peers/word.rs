@@ -1,6 +1,6 @@
-//! What nodes say to each other, and its frames. A field that is added needs a default, so that
-//! nodes of different releases understand each other during an upgrade; `word/golden.txt` holds
-//! what released nodes send.
+//! The messages between nodes and their framing. A new field needs a default value, so that nodes
+//! of different releases can communicate during an upgrade. `word/golden.txt` holds the messages
+//! that released versions send.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use ottla_controller::version::{Level, OTTLA_VERSION, Version};
@@ -13,42 +13,44 @@ use super::heartbeats::Heartbeat;
 
 const RAFT: u8 = 1;
 const WORD: u8 = 2;
-/// A snapshot of the metadata is the largest.
+/// The maximum frame size. Metadata snapshots are the largest frames.
 const FRAME_BYTES_MAX: usize = 1 << 30;
-/// Before a peer has greeted.
+/// The maximum frame size until a peer has sent its first `Greeting`.
 const GREETING_BYTES_MAX: usize = 64 << 10;
 
-/// How far a node has come.
+/// A node's membership state in the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
-    /// It cannot say yet.
+    /// The node has not determined its state yet.
     Starting,
-    /// It has no metadata and waits for a quorum, to found or to join.
+    /// The node has no metadata and is waiting to form or join a quorum.
     Empty,
-    /// It has founded a quorum in which nothing has happened yet.
+    /// The node has formed a quorum in which nothing has happened yet.
     Founded,
     Member,
 }
 
-/// A node of itself.
+/// A node's handshake and heartbeat message, which describes its own state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Greeting {
     pub node: BrokerId,
     pub incarnation: Uuid,
     pub cluster_id: Option<String>,
     pub standing: Standing,
-    /// Its configuration names it as a voter.
+    /// Whether the node is configured as a voter.
     pub votes: bool,
-    /// If it leads the quorum: only the leader knows how far everybody is.
+    /// The quorum state, if the node is the leader. Only the leader knows the progress of all
+    /// nodes.
     #[serde(default)]
     pub quorum: Option<QuorumState>,
-    /// Where its clients connect: if that is refused, its process has ended.
+    /// The node's client address. A refused connection there means that its process has exited.
     #[serde(default)]
     pub answers_at: Option<(String, u16)>,
-    /// Once its controller runs.
+    /// Present once the node's controller is running.
     #[serde(default)]
     pub heartbeat: Option<Heartbeat>,
-    /// Of its metadata log, once its controller runs. Nodes of release 46b5426 ignore it.
+    /// The end of the node's metadata log, present once its controller is running. Nodes of release
+    /// 46b5426 ignore it.
     #[serde(default)]
     pub log_end: Option<LogEnd>,
     #[serde(default = "Version::unannounced")]
@@ -56,7 +58,8 @@ pub struct Greeting {
 }
 
 impl Greeting {
-    /// A node that lacks the finalised level must neither vote nor lead. The error is sent to it.
+    /// Rejects a node that does not support the finalised level, because it must neither vote nor
+    /// lead. The error is sent to that node.
     pub fn check_level(&self, finalized: Level) -> Result<(), String> {
         let Version { release, min, max } = &self.version;
         if self.version.supports(finalized) {
@@ -73,24 +76,24 @@ impl Greeting {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Word {
     Greeting(Box<Greeting>),
-    /// The last word to a node that is not wanted.
+    /// The last message on the connection to a rejected node.
     Refused {
         why: String,
     },
-    /// For the leader of the quorum.
+    /// A command forwarded to the quorum leader.
     Command {
         ticket: u64,
         command: Command,
     },
     Answer {
         ticket: u64,
-        /// The metadata that the answer speaks of.
+        /// The metadata log offset that the reply refers to.
         position: Offset,
         reply: CommandReply,
     },
 }
 
-/// What can still be read of a frame that this release does not know.
+/// The part of an unknown message that this release can still parse.
 #[derive(Debug, Deserialize)]
 pub enum Unknown {
     Command { ticket: u64 },
@@ -108,13 +111,13 @@ pub enum Frame {
 pub enum FrameError {
     #[error("it does not speak the protocol of controllers")]
     Stranger,
-    #[error("it says something that this release does not know: {0}")]
+    #[error("it sent a message that this release cannot parse: {0}")]
     Unknown(#[from] serde_json::Error),
 }
 
 impl Word {
     pub fn frame(&self) -> Bytes {
-        // Maps have texts as keys, so there is a JSON for everything here.
+        // Serialization cannot fail, because all map keys are strings.
         frame(WORD, &serde_json::to_vec(self).unwrap_or_default())
     }
 }
@@ -131,7 +134,7 @@ fn frame(kind: u8, body: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Takes the next whole frame out of what has come.
+/// Removes and returns the next complete frame from `input`.
 pub fn next_frame(input: &mut BytesMut, has_greeted: bool) -> Result<Option<Frame>, FrameError> {
     let Some(length) = input.first_chunk::<4>() else {
         return Ok(None);

@@ -1,5 +1,5 @@
-//! `controller_mutation_rate`: partitions that a client creates and deletes. They are counted when
-//! the controller has answered, so that what it refuses costs nothing.
+//! The `controller_mutation_rate` quota on the partitions that a client creates and deletes.
+//! Mutations are charged after the controller replies, so rejected ones cost nothing.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use crate::context::RequestContext;
 use crate::errors::TimedOut;
 use crate::reply::Reply;
 
-/// Of the APIs that mutate, the first version whose clients know THROTTLING_QUOTA_EXCEEDED. Older
-/// ones get their way and pause afterwards.
+/// For a mutating API, returns the first version whose clients understand
+/// THROTTLING_QUOTA_EXCEEDED. Requests of older versions are executed and throttled afterwards.
 pub(super) fn refused_from(key: i16) -> Option<i16> {
     match key {
         CreateTopicsRequest::KEY => Some(6),
@@ -26,7 +26,7 @@ pub(super) fn refused_from(key: i16) -> Option<i16> {
 }
 
 impl RequestContext<'_> {
-    /// [`RequestContext::submit`] within the client's quota.
+    /// Like [`RequestContext::submit`], but enforces the client's mutation quota.
     pub(crate) fn mutate<T: Send + 'static>(
         &self,
         command: Command,

@@ -1,13 +1,13 @@
-//! Writes `throttle_time_ms` into an answer that is encoded already, so that no handler has to know
-//! of quotas. A test holds the places against the codec, for every API and version.
+//! Writes `throttle_time_ms` into an already encoded response, so that handlers need not know about
+//! quotas. A test checks the field's position against the codec for every API and version.
 
 use bytes::{Bytes, BytesMut};
 use ottla_protocol::api::response_header_is_flexible;
 use ottla_protocol::frame::FRAME_LEN_BYTES;
 use ottla_protocol::messages::{ApiKey, ProduceResponse, decode_response, encode_response};
 
-/// `frame` begins with its length; of a Fetch its first piece is enough. `None`: this answer has no
-/// such field.
+/// Returns a copy of `frame` with the throttle time set, or `None` if the response has no such
+/// field. `frame` starts with the length prefix. For a Fetch response, the first piece is enough.
 pub fn stamp(key: i16, version: i16, frame: &Bytes, pause_ms: i32) -> Option<Bytes> {
     let no_tags = usize::from(response_header_is_flexible(key, version));
     let body = FRAME_LEN_BYTES + size_of::<i32>() + no_tags;
@@ -40,7 +40,8 @@ pub fn stamp(key: i16, version: i16, frame: &Bytes, pause_ms: i32) -> Option<Byt
     Some(stamped.freeze())
 }
 
-/// Here the field lies between two parts of any length.
+/// A Produce response is decoded and re-encoded, because the field lies between two variable-length
+/// parts.
 fn produce(version: i16, frame: &Bytes, pause_ms: i32) -> Option<Bytes> {
     let decoded = decode_response::<ProduceResponse>(frame.slice(FRAME_LEN_BYTES..), version);
     let (correlation_id, response) = decoded.ok()?;

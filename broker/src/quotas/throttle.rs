@@ -1,4 +1,5 @@
-//! One connection under quotas: counts its requests, answers and time, and mutes it.
+//! Per-connection quota enforcement: charges the connection's requests, responses and processing
+//! time, and mutes it while it is throttled.
 
 use std::time::Instant;
 
@@ -19,17 +20,18 @@ use crate::api::{self, Caller};
 use crate::broker::Broker;
 use crate::reply::Answer;
 
-/// From here only brokers send AddPartitionsToTxn.
+/// The first AddPartitionsToTxn version that only brokers send.
 const BETWEEN_BROKERS_FROM: i16 = 4;
 
 #[derive(Default)]
 pub(crate) struct Throttle {
     muted_until: Option<Instant>,
-    /// Who pays for the time spent on this connection: the sender of its last request.
+    /// The request time quota that is charged for work on this connection: that of the sender of
+    /// its last request.
     time: Option<Box<Limit>>,
 }
 
-/// What is left to do when a request is answered.
+/// The quota accounting that remains to be done when a request is answered.
 pub(crate) struct Meter {
     key: i16,
     version: i16,
@@ -37,7 +39,7 @@ pub(crate) struct Meter {
 }
 
 impl Throttle {
-    /// No request is read or begun before.
+    /// Returns the time until which no request may be read or started.
     pub(crate) fn muted_until(&self) -> Option<Instant> {
         self.muted_until
     }
@@ -85,7 +87,7 @@ impl Throttle {
         }))
     }
 
-    /// Counts the answer, and has it say how long the connection stays muted.
+    /// Charges the response to its quota and writes the remaining throttle time into it.
     pub(crate) fn answer(
         &mut self,
         broker: &Broker,
@@ -118,8 +120,8 @@ impl Throttle {
         }
     }
 
-    /// A network thread has worked for this connection. The pause comes with the next request,
-    /// whose answer can tell of it.
+    /// Charges the network thread's time since `began` to the request time quota. Throttling starts
+    /// with the next request, whose response can report it.
     #[inline]
     pub(crate) fn worked_since(&self, broker: &Broker, began: Instant) {
         if let Some(limit) = &self.time {
@@ -139,8 +141,8 @@ impl Throttle {
     }
 }
 
-/// What brokers ask of each other, and what comes before a login. Who only claims to be a broker
-/// gets a refusal for free and nothing else.
+/// Whether a request is exempt from quotas: inter-broker requests and those that precede a login. A
+/// client that falsely claims to be a broker gains only an unthrottled error response.
 fn is_exempt(key: i16, version: i16, body: &[u8]) -> bool {
     match key {
         FETCH_KEY => FetchRequest::parse(body, version).is_ok_and(|fetch| fetch.replica_id.0 >= 0),

@@ -1,4 +1,4 @@
-//! Logs of new topics, also where disks hang.
+//! Tests of log creation for new topics, including on stalled disks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -7,9 +7,9 @@ use ottla_storage::disk::Disk as _;
 
 use crate::handlers::testing::TestBroker;
 
-/// Both disks take nothing until everybody has given up, and then all at once.
+/// Both disks stall until all waiting callers have timed out, and then complete everything at once.
 #[test]
-#[allow(clippy::disallowed_methods)] // disks that are slow
+#[allow(clippy::disallowed_methods)] // the test simulates slow disks with real threads
 fn logs_that_were_made_at_last_are_not_taken_for_some_that_came_too_late() {
     let test = TestBroker::with_disks(2, &[]);
     let dirs: Vec<_> = test.replicas.log_dirs.iter().cloned().collect();
@@ -20,7 +20,8 @@ fn logs_that_were_made_at_last_are_not_taken_for_some_that_came_too_late() {
             while !dirs.iter().all(|dir| dir.hang.hangs()) {
                 std::thread::sleep(Duration::from_millis(10));
             }
-            // Time for whoever would make logs without an errand.
+            // Leave time for any code that would create logs without going through the disk task
+            // queue.
             std::thread::sleep(Duration::from_millis(300));
             while !over.load(Ordering::SeqCst) {
                 dirs.iter().for_each(|dir| while dir.errands.run_one() {});

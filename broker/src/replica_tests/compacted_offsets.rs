@@ -1,4 +1,4 @@
-//! Coordinators come to the same state from a compacted `__consumer_offsets`.
+//! Tests that coordinators load the same state from a compacted `__consumer_offsets`.
 
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -62,13 +62,13 @@ fn many_commits_shrink_and_a_coordinator_loads_the_same_offsets_from_what_is_lef
     let after = offsets.size_bytes();
     assert!(after * 50 < before, "{before} bytes became {after}");
     assert_eq!(test.values("__consumer_offsets", 0).len(), GROUPS.len());
-    // A new leadership loads the coordinator from the log.
+    // A new leader epoch reloads the coordinator from the log.
     test.bump_leader_epochs();
     test.settle();
     for group in GROUPS {
         assert_eq!(committed(&test, group), 199);
     }
-    // And goes on from there.
+    // The reloaded coordinator accepts further commits.
     commit(&test, "a", 7);
     assert_eq!(committed(&test, "a"), 7);
     let names = test.disk.list("__consumer_offsets-0").unwrap();

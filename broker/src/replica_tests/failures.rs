@@ -1,4 +1,4 @@
-//! Disks that fail, run full or become read-only under a broker of several directories.
+//! Tests of disks that fail, fill up or become read-only on a broker with several log directories.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -28,7 +28,7 @@ fn settle(test: &TestBroker) {
     while test.replicas.flush.run_one() {}
 }
 
-/// Another second passes.
+/// Runs one round of log maintenance, as happens every second.
 fn keep_house(test: &TestBroker) {
     test.run_housekeeper();
     settle(test);
@@ -75,7 +75,7 @@ fn create(test: &TestBroker, name: &'static str) -> (i16, String) {
     )
 }
 
-/// Four partitions over two directories, with something in each.
+/// Creates four non-empty partitions across two directories.
 fn two_disks() -> TestBroker {
     let test = TestBroker::with_disks(2, &[]);
     test.create_topic("t", 4);
@@ -102,7 +102,7 @@ fn a_failed_sync_takes_the_directory_offline_and_no_other() {
     let told = test.call(4, request);
     let codes: Vec<_> = told.results.iter().map(|dir| dir.error_code).collect();
     assert_eq!(codes, [0, KAFKA_STORAGE_ERROR]);
-    // New partitions go to what is left, and old ones can be deleted.
+    // New partitions go to the remaining directory, and existing topics can still be deleted.
     test.create_topic("new", 2);
     test.append("new", 1, &[b"x"]);
     let request = DeleteTopicsRequest::default()
@@ -187,7 +187,7 @@ fn on_a_full_disk_only_new_records_and_topics_are_refused_until_there_is_room() 
     ]);
     test.create_topic("t", 1);
     test.create_topic("u", 1);
-    // The records of these tests are very old.
+    // Disable retention, because the test records have very old timestamps.
     test.set_config(TOPIC, "t", "retention.ms", "-1");
     test.disk.set_capacity_bytes(Some(100_000));
     keep_house(&test);
@@ -195,7 +195,7 @@ fn on_a_full_disk_only_new_records_and_topics_are_refused_until_there_is_room() 
     assert_eq!(dir.space.room(), Room::Ample);
     let value = [7u8; 5_000];
     let mut accepted = 0;
-    // Without another look: what was appended counts.
+    // Appended bytes count against the free space even before the next disk check.
     while test.try_append("t", 0, &[&value]).is_ok() {
         accepted += 1;
         assert!(accepted < 100);
@@ -213,7 +213,7 @@ fn on_a_full_disk_only_new_records_and_topics_are_refused_until_there_is_room() 
     let (code, message) = create(&test, "new");
     assert_eq!(code, KAFKA_STORAGE_ERROR);
     assert!(message.contains("/data is full"), "{message}");
-    // The broker's own records, reads and deletions go on.
+    // The broker's own appends, as well as reads and deletions, still work.
     assert!(readable(&test, "t", 0).unwrap() > 0);
     let partition = test.replicas.partitions.get("u", 0).unwrap();
     let mut own = ottla_protocol::batch::BatchBuilder::new();
@@ -311,7 +311,8 @@ fn errors_of_limits_refuse_a_batch_and_nothing_more() {
         test.append("t", 1, &[b"goes on"]);
         test.sync("t", 1);
     }
-    // Space is reserved ahead; where that is too much, what is needed will do.
+    // If preallocation fails for lack of space, the append proceeds with only the space that it
+    // needs.
     let ahead = Injection::once(Operation::Preallocate, InjectedError::NoSpace);
     test.disks[1].inject(ahead);
     test.append("t", 1, &[&vec![1u8; 100_000]]);

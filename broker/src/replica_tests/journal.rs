@@ -1,4 +1,4 @@
-//! A broker's partitions with their journal: restarts, deletions, moves and failures.
+//! Tests of partitions with the write-ahead journal: restarts, deletions, moves and failures.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::{DeleteTopicsRequest, StrBytes, TopicName};

@@ -1,4 +1,4 @@
-//! Moves between memory disks: while records come, and with a crash at every step.
+//! Tests of moving replicas between in-memory disks, during appends and with a crash at every step.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -33,7 +33,7 @@ fn partition(test: &TestBroker) -> Arc<Partition> {
     test.replicas.partitions.get("t", 0).unwrap()
 }
 
-/// Asks for the move and answers the error code.
+/// Requests the move and returns the error code.
 fn ask(test: &TestBroker, path: &str) -> i16 {
     let topic = AlterReplicaLogDirTopic::default()
         .with_name(TopicName(StrBytes::from_static_str("t")))
@@ -45,7 +45,7 @@ fn ask(test: &TestBroker, path: &str) -> i16 {
     test.call(2, request).results[0].partitions[0].error_code
 }
 
-/// What each directory is told to have.
+/// Returns the partitions that DescribeLogDirs reports for each directory.
 fn told(test: &TestBroker) -> Vec<Vec<DescribeLogDirsPartition>> {
     let response = test.call(4, DescribeLogDirsRequest::default().with_topics(None));
     let dirs = response.results.into_iter();
@@ -63,7 +63,7 @@ fn value(n: u32) -> Vec<u8> {
     value
 }
 
-/// A partition in the first of two directories, with so many records in small segments.
+/// Creates a partition in the first of two directories, with `count` records in small segments.
 fn with_records(count: u32) -> TestBroker {
     with_journal_bytes(count, "1000000")
 }
@@ -86,7 +86,7 @@ fn with_journal_bytes(count: u32, journal_bytes: &str) -> TestBroker {
     test
 }
 
-/// How long the file of the log is in each directory.
+/// Returns the length of the log's segment file in each directory.
 fn file_lens(test: &TestBroker) -> Vec<Option<u64>> {
     let len = |disk: &Arc<MemoryDisk>| {
         let file = disk.open("t-0/00000000000000000000.log");
@@ -147,7 +147,7 @@ fn a_moved_partition_has_everything_and_its_old_folder_is_gone() {
         left.iter().all(|entry| !entry.name.starts_with("t-0")),
         "{left:?}"
     );
-    // It goes on there, and back.
+    // The partition accepts appends in its new directory and can be moved back.
     test.append("t", 0, &[&value(300)]);
     test.sync("t", 0);
     assert_eq!(ask(&test, "/data"), 0);
@@ -195,7 +195,7 @@ fn who_asks_for_a_directory_gets_kafkas_answer() {
 fn records_that_come_meanwhile_move_along_and_a_held_log_refuses_with_a_retry() {
     let test = with_records(100);
     assert_eq!(ask(&test, "/data1"), 0);
-    // A flush that runs makes the mover wait, and it lets records in while it waits.
+    // A flush in progress makes the move wait, and appends are accepted while it waits.
     test.append("t", 0, &[&value(100)]);
     let partition = partition(&test);
     let flush = partition.begin_flush();
@@ -288,7 +288,8 @@ fn a_directory_that_does_not_take_the_copy_leaves_the_partition_where_it_is() {
     }
 }
 
-/// Runs a move whose disks stop after `counts` operations, crashes, starts again, and looks.
+/// Runs a move in which one disk halts after `count` operations, then crashes and restarts the
+/// broker and checks the result.
 fn crash_after(which: usize, count: u64, crash: Crash) -> bool {
     let test = with_records(40);
     assert_eq!(ask(&test, "/data1"), 0);
@@ -307,7 +308,7 @@ fn crash_after(which: usize, count: u64, crash: Crash) -> bool {
     let left: Vec<_> = disks.iter().map(|disk| disk.list("").unwrap()).collect();
     assert!(!partition(&test).is_offline(), "{context}: {left:?}");
     assert!(values(&test) == expected, "{context}");
-    // What is left of the move goes on, to its end.
+    // The interrupted move resumes and completes.
     run(&test);
     assert!(!partition(&test).is_offline(), "{context}, later");
     assert!(values(&test) == expected, "{context}, later");
@@ -344,7 +345,7 @@ fn a_copy_without_its_original_is_no_log_unless_it_is_complete() {
     let image = test.image();
     let disks = test.disks.clone();
     assert_eq!(ask(&test, "/data1"), 0);
-    // Stops in the middle, with the folder of the copy left as it is.
+    // Halt in the middle of the move, leaving the partial copy's folder behind.
     test.disks[1].halt_after(6);
     run(&test);
     drop(test);

@@ -1,4 +1,4 @@
-//! What clients get while a start is under way.
+//! Tests of the responses that clients get while the broker is starting.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::atomic::Ordering;
@@ -30,7 +30,7 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Error code and end of a partition.
+/// Returns a partition's error code and end offset.
 fn end(test: &TestBroker, topic: &str, index: i32) -> (i16, i64) {
     let partition = ListOffsetsPartition::default()
         .with_partition_index(index)
@@ -57,7 +57,7 @@ fn delete_before(test: &TestBroker, index: i32, offset: i64) {
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }
 
-/// Log starts of the partitions of `t` on the disk.
+/// Returns the log start offsets of topic `t` as stored on disk.
 fn starts(test: &TestBroker) -> Vec<i64> {
     let written = read_offsets(&*test.disk, LOG_START_OFFSETS)
         .unwrap()
@@ -68,7 +68,7 @@ fn starts(test: &TestBroker) -> Vec<i64> {
         .collect()
 }
 
-/// Three partitions of five records, and then a crash and a start.
+/// Creates three partitions with five records each, then crashes the broker and begins a restart.
 fn starting() -> (TestBroker, Recovery) {
     let test = TestBroker::new();
     test.create_topic("t", 3);
@@ -140,7 +140,7 @@ fn who_read_an_end_that_a_power_cut_took_is_told_where_the_log_ended() {
         (0, 5),
         "class memory shows them at once"
     );
-    // What a registration does to the metadata.
+    // Simulate the effect of a broker registration on the metadata.
     test.bump_leader_epochs();
     let (disks, image) = (test.disks.clone(), test.image());
     drop(test);

@@ -1,4 +1,4 @@
-//! Which folders a start removes after the metadata changed while the broker was down.
+//! Tests of which folders startup removes when the metadata changed while the broker was down.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use ottla_storage::disk::memory::Crash;
 
 use crate::handlers::testing::TestBroker;
 
-/// A broker with one record of leader epoch 1 in `topic`.
+/// Creates a broker with one record of leader epoch 1 in `topic`.
 fn with_record(topic: &str) -> (TestBroker, TopicId) {
     let test = TestBroker::new();
     test.create_topic(topic, 1);
@@ -54,7 +54,8 @@ fn keep_house(test: &TestBroker) {
     test.settle();
 }
 
-/// Why each stray is kept. The list must name exactly the folders that are on the disk.
+/// Returns the reason why each stray folder is kept. Asserts that the list names exactly the
+/// folders on disk.
 fn reasons(test: &TestBroker) -> Vec<String> {
     let strays = test.replicas.strays.list();
     let folders = test.disk.list("").unwrap().into_iter();

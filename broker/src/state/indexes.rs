@@ -1,5 +1,5 @@
-//! The indexes of keys of this broker's replicas. Their store is apart from that of the groups,
-//! exists only while a topic wants it, and is removed when it fails.
+//! The key indexes of this broker's replicas. Their store is separate from the group state store,
+//! exists only while some topic enables an index, and is deleted if it fails.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -16,19 +16,21 @@ use parking_lot::{Mutex, RwLock};
 use super::{States, at_desk};
 
 pub(super) const AFTER_FAILURE: Duration = Duration::from_secs(60);
-/// The image whose keys are the names of the others: a topic may go while the broker is down.
+/// The name of the image whose keys list the other images. It is needed because a topic may be
+/// deleted while the broker is down.
 const CATALOGUE: &str = "catalogue";
 
 pub(super) struct Indexes {
     home: Option<Arc<dyn ImageHome>>,
-    /// Taken before `open`.
+    /// Lock order: this lock before `open`.
     store: Mutex<Option<Arc<dyn ImageStore>>>,
     open: RwLock<BTreeMap<String, Index>>,
-    /// Until when: each attempt would read the log up to its damage again.
+    /// The time until which each failed index is paused, because every attempt would reread the log
+    /// up to the corrupt data.
     resting: Mutex<BTreeMap<String, Instant>>,
 }
 
-/// With the number of partitions of its topic.
+/// A partition with the partition count of its topic.
 pub(super) type Wanted = (Arc<Partition>, i32);
 
 impl Indexes {
@@ -62,7 +64,7 @@ impl Indexes {
         }
     }
 
-    /// One turn of each of these; all others go.
+    /// Advances the index of each partition in `wanted` by one step, and deletes all other indexes.
     pub(super) fn follow(
         &self,
         states: &States,
@@ -90,7 +92,7 @@ impl Indexes {
             };
             match self.with(partition, turn) {
                 Some(Err(Refusal::NoShortcut)) => {
-                    tracing::info!(?partition, "the index of keys is made anew from its log");
+                    tracing::info!(?partition, "rebuilding the key index from its log");
                     self.open.write().remove(&name);
                     store.remove(&name).map_err(bad)?;
                 }

@@ -1,8 +1,8 @@
-//! The queue of questions. A request is answered when its job is done, or after a moment with a
-//! ticket to ask again; a job that nobody asks after is ended.
+//! The queue of state queries. A request is answered when its job is done or, after a short wait,
+//! with a ticket for polling again. A job that is no longer polled is cancelled.
 //!
-//! Lanes keep short questions from waiting behind long ones. Within a lane jobs take turns, a
-//! question each. Deliberately absent: threads.
+//! Separate lanes keep short queries from waiting behind long ones. Within a lane, jobs are served
+//! round-robin, one query at a time. This module creates no threads.
 
 use ottla_replica::task::{Executor, Notifier};
 use std::collections::{BTreeMap, VecDeque};
@@ -19,20 +19,21 @@ use super::{States, by_index, by_log, not_now};
 
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 const JOBS_MAX: usize = 256;
-/// Of all answers that are not fetched yet; a client takes no more in one.
+/// The limit on the total size of results not yet fetched. A client accepts no more than this in
+/// one response.
 const HELD_BYTES_MAX: usize = 250 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Every question begins here.
+    /// The lane in which every query starts.
     Quick,
-    /// Reads a log, and holds little.
+    /// Queries that scan a log and need little memory.
     Search,
-    /// Reads a log into a table of keys.
+    /// Queries that read a log into a table of keys.
     Pass,
-    /// Waits for the other lanes, of all brokers. Used only with an authorizer.
+    /// Queries that wait for the other lanes of all brokers. Used only with an authorizer.
     Cluster,
-    /// Waits for the store of the archive, if there is one.
+    /// Queries that wait for the archive's store, if there is an archive.
     Archive,
 }
 
@@ -45,7 +46,7 @@ impl Lane {
         Lane::Archive,
     ];
 
-    /// Where no index has the answer.
+    /// Returns the lane for a query that no index can answer.
     fn of(ask: &Ask) -> Lane {
         match ask {
             ask if ask.is_for_archive() => Lane::Archive,
@@ -74,14 +75,14 @@ pub(crate) struct Jobs {
 #[derive(Default)]
 struct Inner {
     by_ticket: BTreeMap<u64, Job>,
-    /// By lane: the jobs that have a question waiting there.
+    /// For each lane, the tickets of the jobs that have a query waiting in it.
     turns: [VecDeque<u64>; Lane::ALL.len()],
 }
 
 struct Job {
-    /// By lane, with their places.
+    /// For each lane, the waiting queries with their indexes in the job.
     waiting: [VecDeque<(usize, Question)>; Lane::ALL.len()],
-    /// Thousandths of each question.
+    /// The progress of each query, in thousandths.
     progress: Vec<u64>,
     answers: BTreeMap<usize, Result<Answer, Refusal>>,
     held_bytes: usize,
@@ -154,7 +155,7 @@ impl Jobs {
         }
     }
 
-    /// Those that wait or run.
+    /// Returns the number of queued and running jobs.
     pub(crate) fn count(&self) -> usize {
         self.inner.lock().by_ticket.len()
     }
@@ -166,7 +167,8 @@ impl Jobs {
             .retain(|_, job| job.is_wanted(now));
     }
 
-    /// The ticket of the job; `waiter` fires when it is done.
+    /// Submits a job or polls an existing one, and returns its ticket. `waiter` fires when the job
+    /// is done.
     pub(crate) fn enter(
         &self,
         states: &States,
@@ -211,7 +213,7 @@ impl Jobs {
         Ok(ticket)
     }
 
-    /// Answers are given once.
+    /// Returns a job's progress or its results. The results can be fetched only once.
     pub(crate) fn look(&self, ticket: u64) -> question::Reply {
         let mut inner = self.inner.lock();
         if let Some(job) = inner.by_ticket.get(&ticket).filter(|job| !job.is_done()) {
@@ -226,7 +228,7 @@ impl Jobs {
         }
     }
 
-    /// False when the lane is empty.
+    /// Runs one query from `lane`. Returns false if the lane is empty.
     pub(crate) fn run_one(&self, states: &States, lane: Lane, executor: &dyn Executor) -> bool {
         let Some((ticket, (at, question))) = self.inner.lock().pop(lane) else {
             return false;
@@ -246,7 +248,7 @@ impl Jobs {
         };
         let defect = || {
             Some(Err(Refusal::Failed(
-                "a defect of the broker; its log has more".to_owned(),
+                "internal error: the query panicked; see the broker's log".to_owned(),
             )))
         };
         match crate::panics::catch(work).unwrap_or_else(defect) {

@@ -1,5 +1,5 @@
-//! What topics are configured to have: indexes of keys that follow their logs, and snapshots by
-//! schedule. On followers too, so that a new leader has both.
+//! Maintains the key indexes and scheduled snapshots that topics are configured to have. This also
+//! runs on followers, so that a new leader already has both.
 
 use ottla_replica::task::{Executor, Notifier, Task};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,14 +14,14 @@ use ottla_state_engine::partition::Desk;
 use super::indexes::{AFTER_FAILURE, Wanted};
 use super::{States, at_desk};
 
-/// How often it is looked for snapshots that are due, and for jobs that nobody waits for.
+/// How often to check for due snapshots and abandoned jobs.
 const LOOK: Duration = Duration::from_secs(1);
 const INDEX_TURN: Duration = Duration::from_millis(100);
-/// How often every partition's directory is looked into. A keeper that has nothing to do sleeps so
-/// long: new metadata and new jobs wake it.
+/// How often every partition's directory is checked for expired snapshots. An idle task also sleeps
+/// this long, and is woken by new metadata or new jobs.
 const EXPIRY_TURN: Duration = Duration::from_secs(300);
 
-/// The partitions with some configuration, found again when the metadata has changed.
+/// The partitions that have a particular configuration, recomputed when the metadata changes.
 #[derive(Default)]
 struct Chosen {
     seen: Option<u64>,
@@ -29,7 +29,7 @@ struct Chosen {
 }
 
 impl Chosen {
-    /// True when they were found again.
+    /// Recomputes the partitions if the metadata has changed, and returns whether it did.
     fn refresh(&mut self, states: &States, wants: fn(&TopicConfig) -> bool) -> bool {
         let applied = states.metadata.applied();
         if self.seen.replace(applied) == Some(applied) {
@@ -53,7 +53,7 @@ pub(crate) struct IndexKeeper {
     states: Arc<States>,
     notifier: Arc<Notifier>,
     chosen: Chosen,
-    /// After a failure; new metadata does not end the rest.
+    /// The end of the backoff after a failure. New metadata does not shorten it.
     rests_until: Option<Instant>,
 }
 
@@ -80,7 +80,7 @@ impl IndexKeeper {
         }
     }
 
-    /// Answers how long to wait for the next turn.
+    /// Runs one round and returns how long to wait before the next.
     pub(super) fn update(&mut self, executor: &dyn Executor) -> Duration {
         let states = &*self.states;
         let watch = |_| !executor.is_stopping();
@@ -108,7 +108,7 @@ impl IndexKeeper {
 pub(crate) struct SnapshotKeeper {
     states: Arc<States>,
     chosen: Chosen,
-    /// When each partition last had its turn.
+    /// The time of each partition's last snapshot or attempt.
     turns_ms: BTreeMap<(TopicId, i32), i64>,
     expired_at: Option<Instant>,
 }
@@ -135,7 +135,7 @@ impl SnapshotKeeper {
         }
     }
 
-    /// Answers how long to wait for the next turn.
+    /// Runs one round and returns how long to wait before the next.
     pub(super) fn update(&mut self, executor: &dyn Executor) -> Duration {
         let states = &*self.states;
         let watch = |_| !executor.is_stopping();
@@ -181,7 +181,8 @@ impl SnapshotKeeper {
     }
 }
 
-/// The time of the newest snapshot, if that makes another needless.
+/// Takes a snapshot unless a recent enough one exists, in which case it returns that snapshot's
+/// time.
 fn take_if_due(desk: &Desk<'_>, due_ms: i64, partition_count: i32) -> Result<Option<i64>, Refusal> {
     match desk.snapshots.expire(desk.replica, desk.expiry)?.pop() {
         Some(newest) if newest.taken_ms > due_ms => Ok(Some(newest.taken_ms)),

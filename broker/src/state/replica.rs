@@ -1,4 +1,5 @@
-//! A partition as [`ottla_state`] sees it. The disk is never waited for with the partition's lock.
+//! Adapts a partition to the interfaces of [`ottla_state`]. It never blocks on the disk while
+//! holding the partition's lock.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -19,16 +20,16 @@ use ottla_storage::log::ReadError;
 
 use super::{States, not_now};
 
-/// Hears which offset the work has reached; false ends it.
+/// A progress callback that receives the offset reached so far. Returning false cancels the work.
 pub(crate) type Watch<'a> = &'a dyn Fn(i64) -> bool;
 
 pub(super) struct Hosted<'a> {
     pub(super) states: &'a States,
     pub(super) partition: &'a Partition,
     pub(super) watch: Watch<'a>,
-    /// Keeps its map for the next read.
+    /// Keeps the last memory mapping alive for the next read.
     pub(super) last_view: Cell<Bytes>,
-    /// The log start that the question reads from, and when it was last pinned.
+    /// The log start offset from which the query reads, and the time at which it was last pinned.
     pub(super) pinned: Cell<Option<(Offset, i64)>>,
     pub(super) courtesy: Courtesy,
 }
@@ -97,7 +98,8 @@ impl Replica for Hosted<'_> {
     }
 
     fn bounds(&self) -> Result<Bounds, Refusal> {
-        // The window moves before the log start does, and so is looked at after it.
+        // Read the window after the log start offset, because the window advances before the log
+        // start offset does.
         let marks = self.partition.marks().map_err(refusal)?;
         let history = self
             .partition
@@ -123,7 +125,7 @@ impl Replica for Hosted<'_> {
                 .and_then(|links| links.copied_ms(&self.partition.topic, self.partition.index)),
             counted_ms: links
                 .and_then(|links| links.counted_ms(&self.partition.topic, self.partition.index)),
-            // After `counted_ms`, which may count a partition that was just added.
+            // Read after `counted_ms`, which may already include a partition that was just added.
             partition_count: (self.states.metadata.image().topics)
                 .by_id(self.partition.topic_id)
                 .map_or(0, |topic| topic.partitions.len()),
@@ -171,7 +173,7 @@ impl Replica for Hosted<'_> {
     fn pin(&self, start: i64) {
         let now_ms = self.states.clock.wall_ms();
         self.pinned.set(Some((Offset(start), now_ms)));
-        // A partition that is gone refuses the next read.
+        // The error can be ignored: if the partition is gone, the next read fails.
         let _ = self.partition.pin(Offset(start), now_ms);
     }
 
@@ -188,7 +190,8 @@ impl Replica for Hosted<'_> {
         )
     }
 
-    /// The last room of a disk is for records.
+    /// Refuses a snapshot when the disk is low on space, because the remaining space is reserved
+    /// for records.
     fn admit(&self, size_bytes: u64) -> Result<(), Refusal> {
         let dir = self.partition.log_dir();
         if dir.space.room() != Room::Ample || dir.admit(size_bytes).is_err() {

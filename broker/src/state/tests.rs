@@ -1,4 +1,5 @@
-//! The queue and the keepers, with the test in the place of their threads.
+//! Tests of the query queue, index maintenance and snapshot scheduling. The tests take the place of
+//! their threads.
 
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ fn begin(test: &TestBroker, questions: Vec<Question>) -> u64 {
     }
 }
 
-/// How many questions there were, up to `most`.
+/// Runs up to `most` queries from `lane` and returns how many were run.
 fn run(test: &TestBroker, lane: Lane, most: usize) -> usize {
     (0..most)
         .take_while(|_| {

@@ -1,8 +1,9 @@
-//! Clears tombstones for the cleaner and for retention, in compacted topics where a key may lie in
-//! several partitions.
+//! Determines which tombstones compaction and retention may remove, in compacted topics where a key
+//! may occur in several partitions.
 //!
-//! A check reads the whole topic. It is made when one of the two has met what is not cleared; for
-//! the cleaner at most twice in `delete.retention.ms`, so that no tombstone expires late.
+//! A check reads the whole topic. It runs when the cleaner or retention meets a tombstone that has
+//! not been cleared for removal. For the cleaner it runs at most twice per `delete.retention.ms`,
+//! which is often enough that no tombstone expires late.
 
 use ottla_replica::task::{Executor, Notifier, Task};
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use parking_lot::Mutex;
 use super::States;
 use super::client::ClusterClient;
 
-/// The checks of one topic take no more than this part of the time.
+/// The checks of one topic take at most about one part in this many of the elapsed time.
 const SHARE: u32 = 20;
 const AFTER_FAILURE: Duration = Duration::from_secs(10);
 
@@ -27,11 +28,11 @@ const AFTER_FAILURE: Duration = Duration::from_secs(10);
 struct Turn {
     is_wanted: bool,
     not_before: Option<Instant>,
-    /// When retention may have the next check.
+    /// The earliest time of the next check if retention requests it.
     soonest: Option<Instant>,
 }
 
-/// The topics that the cleaner has asked for, or that were checked lately.
+/// The topics for which a check was requested or that were checked recently.
 #[derive(Default)]
 pub struct TombstoneChecks(Mutex<BTreeMap<TopicId, Turn>>);
 
@@ -47,7 +48,8 @@ impl TombstoneChecks {
         }
     }
 
-    /// Checks one topic that is due. Answers how long to wait for the next one, if any is wanted.
+    /// Checks one topic that is due. Returns how long to wait for the next check, if any is
+    /// requested.
     pub fn run(&self, states: &States, brokers: &mut dyn Brokers) -> Option<Duration> {
         self.take_requests(states);
         let began = states.clock.now();
@@ -75,7 +77,7 @@ impl TombstoneChecks {
     }
 }
 
-/// Answers how long the next check can wait.
+/// Checks one topic and returns how long its next check may be delayed.
 fn check(states: &States, brokers: &mut dyn Brokers, id: TopicId) -> Result<Duration, StateError> {
     const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
     let Some(topic) = states.partitions.topic_by_id(id) else {

@@ -1,18 +1,18 @@
-//! The gauges and sums of a push, which is OTLP's `MetricsData`.
+//! Parses the gauges and sums of a telemetry push, which is an OTLP `MetricsData` message.
 //!
-//! The protobuf is walked in place. Decoded into structs, two bytes of a client's could become a
-//! hundred of ours.
+//! The protobuf is parsed in place, because decoding it into structs could turn two bytes from a
+//! client into a hundred bytes of memory.
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::observe::clients::ClientMetric;
 
-/// What is kept of one push; the metrics behind are left out.
+/// The size limit for the metrics kept from one push. Further metrics are dropped.
 const KEPT_BYTES_MAX: usize = 64 << 10;
-/// A metric with a longer name, labels included, is left out.
+/// A metric whose name, including its labels, is longer than this is dropped.
 const NAME_BYTES_MAX: usize = 512;
 
-// The numbers of OTLP's fields, from the outside in.
+// OTLP field numbers, from the outermost message to the innermost.
 const RESOURCE_METRICS: u32 = 1;
 const SCOPE_METRICS: u32 = 2;
 const METRICS: u32 = 2;
@@ -28,7 +28,8 @@ const VALUE: u32 = 2;
 const STRING_VALUE: u32 = 1;
 const INT_VALUE: u32 = 3;
 
-/// Sorted by name, which has the labels behind it: `name{key=value}`. `None`: it is no protobuf.
+/// Returns the metrics sorted by name, with the labels appended as `name{key=value}`. Returns
+/// `None` if the push is not valid protobuf.
 pub(crate) fn read(push: &[u8]) -> Option<Vec<ClientMetric>> {
     let (mut metrics, mut bytes) = (Vec::new(), 0);
     each(
@@ -56,7 +57,8 @@ pub(crate) fn read(push: &[u8]) -> Option<Vec<ClientMetric>> {
     Some(metrics)
 }
 
-/// `None`: it has no number, as an average of nothing.
+/// Converts one data point. Returns `None` if it has no finite value, such as an average of no
+/// samples.
 fn of_point(name: &[u8], point: &[u8]) -> Option<ClientMetric> {
     let eight = |field| <[u8; 8]>::try_from(last(point, &[field])?).ok();
     let integer = || Some(i64::from_le_bytes(eight(AS_INT)?) as f64);
@@ -82,7 +84,7 @@ fn of_point(name: &[u8], point: &[u8]) -> Option<ClientMetric> {
     Some(ClientMetric { name, value })
 }
 
-/// Of a field that is there once; empty if it is absent.
+/// Returns the bytes of a singular field, or an empty slice if it is absent.
 fn last<'a>(message: &'a [u8], path: &[u32]) -> Option<&'a [u8]> {
     let mut found: &[u8] = &[];
     each(message, path, &mut |field| {
@@ -92,7 +94,7 @@ fn last<'a>(message: &'a [u8], path: &[u32]) -> Option<&'a [u8]> {
     Some(found)
 }
 
-/// Visits the bytes of every field at the end of a path of field numbers.
+/// Visits the bytes of every field found by following a path of field numbers.
 fn each<'a>(
     mut message: &'a [u8],
     path: &[u32],

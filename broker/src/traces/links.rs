@@ -1,14 +1,14 @@
-//! The spans that producers name in the `traceparent` header of their records (W3C Trace Context).
-//! This runs on a thread of the network, so only the beginning of a batch is looked at.
+//! Extracts the spans that producers reference in the `traceparent` header of their records (W3C
+//! Trace Context). This runs on a network thread, so only the start of a batch is inspected.
 
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{RecordLimits, Records};
 
 use super::SpanIds;
 
-/// Of one request.
+/// The maximum number of batches inspected per request.
 pub(super) const BATCHES_MAX: usize = 4;
-/// Of one batch.
+/// The maximum number of records inspected per batch.
 const RECORDS_MAX: usize = 8;
 const LIMITS: RecordLimits = RecordLimits {
     plain_bytes: 256 << 10,
@@ -31,7 +31,8 @@ pub(super) fn of_batch(batch: RecordBatchView<'_>) -> Vec<SpanIds> {
     links
 }
 
-/// Version, trace, span and flags, in hexadecimal digits with dashes between them.
+/// Parses a `traceparent` value: version, trace id, span id and flags, in hexadecimal and separated
+/// by dashes.
 fn parse(header: &[u8]) -> Option<SpanIds> {
     let mut parts = std::str::from_utf8(header).ok()?.split('-');
     let mut next = |digits: usize| {

@@ -1,5 +1,6 @@
-//! Spans as the body of an OTLP export: the few protobuf messages of it that this broker fills in.
-//! `compat-tests/tests/monitoring.rs` reads them back with OpenTelemetry's own definitions.
+//! Encodes spans as the body of an OTLP export request, defining only the protobuf messages that
+//! this broker uses. `compat-tests/tests/monitoring.rs` decodes the result with OpenTelemetry's own
+//! definitions.
 
 use std::time::Instant;
 
@@ -33,7 +34,8 @@ pub(super) fn number(key: &str, value: i64) -> Attribute {
     }
 }
 
-/// `attributes` say whose spans these are; `unix_nanos` tells the wall time of a moment.
+/// Encodes the spans. `attributes` identify the process that produced them, and `unix_nanos`
+/// converts an instant to wall-clock time.
 pub fn encode(
     attributes: Vec<Attribute>,
     spans: Vec<Span>,

@@ -14,23 +14,23 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::request_id::SpanIds;
 
-/// A sampled request. It ends when this is dropped; one that neither moved records nor failed, as
-/// the fetch of an idle consumer, leaves nothing.
+/// The trace of a sampled request, which ends when this value is dropped. A request that neither
+/// transferred records nor failed, such as an idle consumer's fetch, produces no spans.
 pub(crate) struct Trace {
     broker: Arc<Broker>,
     progress: Mutex<Progress>,
 }
 
 struct Progress {
-    /// The whole request, then its steps.
+    /// The span of the whole request, followed by those of its steps.
     spans: Vec<Span>,
-    /// The name of the step between the last one and the answer.
+    /// The name of the final step, which lasts until the response.
     wait: Option<&'static str>,
     batches_opened: usize,
 }
 
 impl Progress {
-    /// A step from the end of the one before until now.
+    /// Adds a step that lasts from the end of the previous step until `now`.
     fn step(&mut self, name: &'static str, now: Instant, attributes: Vec<Attribute>) {
         let whole = self.spans[0].ids;
         self.spans.push(Span {
@@ -50,7 +50,7 @@ impl Progress {
 }
 
 impl Trace {
-    /// `None`: this request is not sampled.
+    /// Starts a trace. Returns `None` if this request is not sampled.
     #[inline]
     pub(crate) fn begin(ctx: &RequestContext<'_>, name: &'static str) -> Option<Box<Trace>> {
         let ids = ctx.broker.traces.sample_current()?;
@@ -78,7 +78,7 @@ impl Trace {
         }))
     }
 
-    /// The records from one offset up to another were appended or read.
+    /// Adds a step for appending or reading the records in the offset range `from..to`.
     pub(crate) fn records(&self, step: &'static str, partition: &Partition, from: i64, to: i64) {
         let mut progress = self.progress.lock();
         if progress.spans.len() <= PARTITIONS_MAX {
@@ -92,7 +92,7 @@ impl Trace {
         }
     }
 
-    /// Links the request to the spans in which its producer has sent these records.
+    /// Links the request to the producer's spans in which these records were sent.
     pub(crate) fn link(&self, batch: RecordBatchView<'_>) {
         let mut progress = self.progress.lock();
         if progress.batches_opened < links::BATCHES_MAX {
@@ -101,12 +101,12 @@ impl Trace {
         }
     }
 
-    /// What is left until the answer is this step.
+    /// Names the step that covers the remaining time until the response.
     pub(crate) fn waits(&self, step: &'static str) {
         self.progress.lock().wait = Some(step);
     }
 
-    /// What a partition was answered.
+    /// Records a partition's error code.
     pub(crate) fn outcome(&self, error: ErrorCode) {
         if !error.is_ok() {
             self.progress.lock().spans[0].error = error;

@@ -14,10 +14,11 @@ use crate::inter_broker::Channel;
 use crate::state::States;
 use crate::state::client::ClusterClient;
 
-/// A state that nobody asks for is given up after so long while it is built, or while readers of
-/// other views wait for its place.
+/// A view's state is dropped after this long without a request, if it is still being built or
+/// readers of other views are waiting for its slot.
 const UNASKED: Duration = Duration::from_secs(5);
-/// Otherwise it waits so long for a reader who is busy with what he has.
+/// In all other cases the state is kept this long, for a reader that is still processing its last
+/// response.
 const UNREAD: Duration = Duration::from_secs(60);
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -41,9 +42,10 @@ fn check(states: &States, view: &View, executor: &dyn Executor) {
     view.end_check(moment.map(|moment| moment.cut()), executor.now());
 }
 
-/// A client takes the id that it gets here to leaders and coordinators, who must have heard the
-/// name: they are asked for the offsets of none of its partitions. One that misses this answers
-/// UNKNOWN_TOPIC_ID, the client asks for metadata by name, and it is told again.
+/// Announces the view's name to the other brokers. A client uses the view's id with leaders and
+/// coordinators, which can resolve it only if they have seen the name, so each gets a ListOffsets
+/// request for the view without partitions. A broker that misses it returns UNKNOWN_TOPIC_ID. The
+/// client then requests metadata by name, which announces the name again.
 fn announce(states: &States, view: &View, executor: &dyn Executor) {
     let name = TopicName(StrBytes::from_string(view.name.to_string()));
     let topic = ListOffsetsTopic::default().with_name(name);

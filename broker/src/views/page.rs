@@ -1,9 +1,10 @@
-//! The records of a view for one partition of one Fetch.
+//! Reads a view's records for one partition of a Fetch request.
 //!
-//! An empty batch behind the last record takes a reader to the cut. kafkajs and kafka-go do not
-//! follow it and ask again behind that record, and after an empty batch alone kafka-go starts over
-//! at offset 1. So whoever asks there gets the last record once more, which clients skip as they
-//! skip all before their offset, and gets it only when his fetch has waited its time.
+//! An empty batch after the last record advances a consumer to the cut. kafkajs and kafka-go ignore
+//! it and fetch again from just after that record, and kafka-go restarts at offset 1 if it receives
+//! only an empty batch. A fetch from that range therefore gets the last record again, which clients
+//! skip because it is below their offset. That response is sent only after the fetch's maximum
+//! wait.
 
 use std::fmt;
 use std::sync::Arc;
@@ -25,9 +26,9 @@ pub(crate) struct Page {
     pub(crate) view: Arc<View>,
     pub(crate) state: Arc<State>,
     pub(crate) partition: i32,
-    /// The high watermark is the cut.
+    /// The view's offsets, with the cut as the high watermark.
     pub(crate) marks: Marks,
-    /// What the whole answer may still take.
+    /// The space left in the whole response.
     pub(crate) room_bytes: u32,
 }
 
@@ -52,7 +53,7 @@ impl Page {
         }
     }
 
-    /// Waits for the disk.
+    /// Reads the page. Blocks on the disk.
     pub(crate) fn read(
         &self,
         states: &States,
@@ -67,8 +68,9 @@ impl Page {
             return Ok(Page::nothing(self.marks, from.offset));
         }
         let found = self.batches(states, from);
-        // The cut has left the window, and the archive has the same state of that time. Offsets
-        // alone name another state once retention has been at them.
+        // The cut has left the window, but the archive has the same state for that time, so rebuild
+        // it from there. This works only for a cut by time: after retention, the same offsets
+        // describe a different state.
         if matches!((&found, &turn), (Err(Refusal::Removed), None))
             && self.state.moment.time_ms.is_some()
             && states.archive.is_some()
@@ -91,18 +93,18 @@ impl Page {
         Ok(PartitionRead {
             data: batches.into_iter().map(RecordData::Bytes).collect(),
             size_bytes,
-            // A view does not grow: who has a new record need not wait for more.
+            // A view never grows, so a fetch that got a new record need not wait for more.
             is_partial: from.offset.0 <= self.last_offset(),
             ..Page::nothing(self.marks, next_offset)
         })
     }
 
-    /// -1 without records.
+    /// Returns the offset of the partition's last record, or -1 if it has none.
     fn last_offset(&self) -> i64 {
         self.state.offsets(self.partition).last().unwrap_or(-1)
     }
 
-    /// With the offset at which their reader goes on.
+    /// Returns the batches and the offset from which the consumer continues.
     fn batches(&self, states: &States, from: &ReadFrom) -> Result<(Vec<Bytes>, Offset), Refusal> {
         let last = self.last_offset();
         let mut batches = Vec::new();

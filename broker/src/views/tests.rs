@@ -1,5 +1,5 @@
-//! Views through the handlers, with the test in the place of their threads: what is answered while
-//! work is not done yet, and how much of it there can be.
+//! Tests of views through the handlers, with the test taking the place of the view threads. They
+//! check the responses while work is pending, and the limits on pending work.
 
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::offset_for_leader_epoch_request::{
@@ -12,7 +12,7 @@ use super::*;
 use crate::handlers::testing::TestBroker;
 use crate::handlers::wire::wire_name;
 
-/// With three records in `t`, and the work that nobody has done.
+/// Returns a broker with three records in `t`, and the list of view work that has not been run.
 fn broker() -> (TestBroker, Arc<Views>) {
     let test = TestBroker::new();
     test.create_topic("t", 1);
@@ -127,7 +127,7 @@ fn names_checks_and_states_are_bounded_and_a_view_in_use_stays() {
         work.pending.lock().drain(..).count(),
         CHECKERS_MAX + STATES_MAX
     );
-    // Their places are free again, and two readers share one state.
+    // The slots are free again, and two readers share one state.
     views.state(&used, test.now);
     views.state(&used, test.now);
     assert_eq!(work.pending.lock().len(), 1);

@@ -1,5 +1,5 @@
-//! What this broker knows of one view: its cut or that it is refused, its state while somebody
-//! reads it, and the requests that wait for either.
+//! This broker's knowledge of one view: its cut or its rejection, its state while it is being read,
+//! and the requests waiting for either.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -12,12 +12,13 @@ use ottla_state::topic::State;
 use ottla_state::{At, Cut, Refusal, StateError};
 use parking_lot::Mutex;
 
-/// Clients hand this error to their application. After OFFSET_OUT_OF_RANGE they would go on
-/// somewhere else, and a part of the state would look like all of it.
+/// The error for a rejected view, which clients pass on to the application. On OFFSET_OUT_OF_RANGE
+/// they would reset their offset instead, and a partial state would look complete.
 pub const REFUSED: ErrorCode = ErrorCode::INVALID_TOPIC_EXCEPTION;
-/// While the cut is not known: the one error after which every client asks again.
+/// The error while the cut is unknown. It is the only error that every client retries.
 pub const NOT_YET: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-/// A cut in the future becomes a good one, and a good one leaves the window.
+/// How long a check stays valid. Checks are repeated because a future cut becomes valid, and a
+/// valid cut eventually leaves the window.
 const CHECK_AGAIN: Duration = Duration::from_secs(1);
 
 pub struct View {
@@ -26,7 +27,7 @@ pub struct View {
     pub topic: Arc<str>,
     pub topic_id: TopicId,
     pub at: At,
-    /// About what it takes without its state.
+    /// The approximate memory size of the view, excluding its state.
     pub(super) size_bytes: usize,
     standing: Mutex<Standing>,
 }
@@ -64,7 +65,8 @@ impl View {
         })
     }
 
-    /// Where a partition ends, or [`NOT_YET`] or [`REFUSED`]. One that came later is empty.
+    /// Returns a partition's end offset, or [`NOT_YET`] or [`REFUSED`]. A partition that was
+    /// created after the cut is empty.
     pub fn end(&self, partition: i32) -> Result<Offset, ErrorCode> {
         match &self.standing.lock().verdict {
             Verdict::Unknown => Err(NOT_YET),
@@ -85,12 +87,12 @@ impl View {
         standing.is_checking && standing.verdict == Verdict::Unknown
     }
 
-    /// Counts what a waiting request could care about.
+    /// Returns the counter of changes that matter to waiting requests.
     pub fn changes(&self) -> u64 {
         self.standing.lock().changes
     }
 
-    /// `waiter` is fired at every change as long as it lives.
+    /// Fires `waiter` on every change until it is dropped.
     pub fn watch(&self, waiter: &Arc<Waiter>) {
         let waiter = Arc::downgrade(waiter);
         let waiters = &mut self.standing.lock().waiters;
@@ -109,7 +111,7 @@ impl View {
         }
     }
 
-    /// False when no check is due.
+    /// Marks a check as started. Returns false if none is due.
     pub(super) fn begin_check(&self, now: Instant) -> bool {
         let mut standing = self.standing.lock();
         if standing.is_checking || standing.checked_at.is_some_and(|at| now < at + CHECK_AGAIN) {
@@ -132,7 +134,8 @@ impl View {
         });
     }
 
-    /// Kafka's answers have no room for the cause, so the log tells it. Gives what clients hear.
+    /// Handles a failure and returns the error code for clients. The cause is logged, because
+    /// Kafka's responses have no field for it.
     pub fn fail(&self, error: &StateError, now: Instant) -> ErrorCode {
         if let StateError::GivenUp
         | StateError::Unreachable(_)
@@ -158,7 +161,7 @@ impl View {
         standing.state.clone()
     }
 
-    /// Whether a request waits, or one has asked for the state within that time.
+    /// Whether a request is waiting, or the state was requested within the last `within`.
     pub fn is_wanted(&self, within: Duration, now: Instant) -> bool {
         let standing = self.standing.lock();
         let mut waiters = standing.waiters.iter();
@@ -166,7 +169,8 @@ impl View {
             || waiters.any(|waiter| waiter.strong_count() > 0)
     }
 
-    /// False when somebody keeps it already.
+    /// Claims the job of building and keeping the state. Returns false if another thread already
+    /// has it.
     pub(super) fn begin_keeping(&self) -> bool {
         !std::mem::replace(&mut self.standing.lock().is_kept, true)
     }
@@ -175,7 +179,7 @@ impl View {
         self.change(|standing| standing.state = Some(Arc::new(state)));
     }
 
-    /// A later request has it built anew.
+    /// Drops the state. A later request rebuilds it.
     pub(super) fn forget_state(&self) {
         self.standing.lock().state = None;
     }
@@ -184,7 +188,8 @@ impl View {
         self.standing.lock().state.is_some()
     }
 
-    /// Nobody is woken: a build that failed is tried again with the next request, not at once.
+    /// Drops the state without waking any waiter, so that a failed build is retried on the next
+    /// request rather than immediately.
     pub(super) fn end_keeping(&self) {
         let mut standing = self.standing.lock();
         (standing.is_kept, standing.state) = (false, None);

@@ -1,9 +1,10 @@
-//! Who may name whom: crates by their manifests, things inside a crate by their words.
+//! Layering rules: the allowed dependencies between crates, checked in their manifests, and the
+//! names that each module may use, checked in its text.
 
 use std::fs;
 use std::path::Path;
 
-/// Crate folder -> the crates of ours that it may depend on.
+/// For each crate folder, the workspace crates that it may depend on.
 const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("libs/security", &[]),
@@ -170,7 +171,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("storage/rocksdb-sys", &[]),
 ];
 
-/// Crates of others that a pure crate must not even depend on.
+/// Third-party crates that each pure crate must not depend on.
 const PURE: &[(&str, &[&str])] = &[
     ("protocol", &["tokio", "rustix", "socket2", "parking_lot"]),
     ("client", &["tokio", "rustix", "socket2", "parking_lot"]),
@@ -215,7 +216,7 @@ pub(crate) fn wrong_dependencies(root: &Path) -> Vec<String> {
     wrong
 }
 
-/// The names in `[dependencies]`; tests may use more.
+/// Returns the names in `[dependencies]`. Tests may use additional crates.
 fn dependencies(manifest: &str) -> Vec<&str> {
     let mut inside = false;
     let mut names = Vec::new();
@@ -230,12 +231,12 @@ fn dependencies(manifest: &str) -> Vec<&str> {
     names
 }
 
-/// A word that only some files may say.
+/// A name that only certain files may use.
 pub(crate) struct NameRule {
     pub(crate) word: &'static str,
-    /// The rule holds below these paths ...
+    /// The paths under which the rule applies.
     below: &'static [&'static str],
-    /// ... except below these, where the thing lives.
+    /// The paths that are exempt, because the named item belongs there.
     home: &'static [&'static str],
     pub(crate) reason: &'static str,
 }
@@ -247,7 +248,8 @@ impl NameRule {
     }
 }
 
-/// Where logic lives: nothing here may see a clock, a disk, a socket or chance.
+/// The folders of deterministic logic, which must not use clocks, disks, sockets or randomness
+/// directly.
 const LOGIC: &[&str] = &[
     "protocol/src",
     "client/src/connection",
@@ -265,9 +267,10 @@ const LOGIC: &[&str] = &[
     "broker/src",
     "testing/sim/src",
 ];
-/// The edges inside those folders.
+/// The I/O modules inside those folders, which are exempt.
 const EDGES: &[&str] = &[
-    // An `Instant` has no other source; the simulator adds virtual time to one.
+    // An `Instant` can only come from the real clock, so the simulator takes one and adds virtual
+    // time to it.
     "testing/sim/src/clock.rs",
     "storage/src/disk",
     "storage/src/image/rocks.rs",
@@ -356,7 +359,7 @@ pub(crate) const NAMES: &[NameRule] = &[
     },
 ];
 
-/// Whether `line` says `word` as a word of its own, not as the end of a longer path.
+/// Whether `line` contains `word` on its own, rather than as the end of a longer path.
 pub(crate) fn names(line: &str, word: &str) -> bool {
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(at, _)| {
@@ -369,10 +372,10 @@ pub(crate) fn names(line: &str, word: &str) -> bool {
     })
 }
 
-/// Endings that make a token in prose a path of this repository.
+/// File extensions that mark a token in prose as a path in this repository.
 const PATH_ENDINGS: &[&str] = &[".rs", ".md", ".toml", ".sh", ".tsv", ".py", ".mjs", ".yml"];
 
-/// The tokens of a line of prose that name a file in a folder.
+/// Returns the tokens in a line of prose that name a file in a folder.
 pub(crate) fn named_paths(line: &str) -> Vec<&str> {
     let is_path_char = |c: char| c.is_ascii_alphanumeric() || "_-./*{}<>~$".contains(c);
     let tokens = line.split(|c: char| !is_path_char(c));
@@ -386,7 +389,8 @@ fn is_named_path(token: &str) -> bool {
     token.contains('/') && named && !pattern && !token.starts_with('/') && !token.contains("//")
 }
 
-/// Whether `path`, as named in `from`, is a file seen from the root, from that file, or its crate.
+/// Whether `path`, mentioned in the file `from`, exists relative to the repository root, that file
+/// or its crate.
 pub(crate) fn path_exists(root: &Path, from: &str, path: &str) -> bool {
     let here = root.join(from);
     let crate_folder = here.ancestors().find(|it| it.join("Cargo.toml").exists());

@@ -1,11 +1,11 @@
-//! Links of pages: to files that exist, and to headings that they have.
+//! Checks that links in Markdown pages point to existing files and headings.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::source::{SourceFile, root};
 
-/// The text of a page without its code, where brackets mean something else.
+/// Returns a page's text without its code, in which brackets are not links.
 fn prose(page: &str) -> String {
     let mut text = String::new();
     for (at, part) in page.split("```").enumerate() {
@@ -17,7 +17,7 @@ fn prose(page: &str) -> String {
     text
 }
 
-/// Where the links of a page go; those to other sites are left out.
+/// Returns the link targets of a page, excluding external sites.
 fn targets(page: &str) -> Vec<String> {
     let text = prose(page);
     let links = text.split("](").skip(1);
@@ -26,7 +26,8 @@ fn targets(page: &str) -> Vec<String> {
     ours.map(str::to_owned).collect()
 }
 
-/// The names that headings have as targets: lower case, hyphens for spaces, no punctuation.
+/// Returns the anchors of a page's headings: lower case, with hyphens for spaces and no
+/// punctuation.
 fn headings(page: &str) -> BTreeSet<String> {
     let mut in_code = false;
     let mut names = BTreeSet::new();
@@ -48,7 +49,7 @@ fn headings(page: &str) -> BTreeSet<String> {
     names
 }
 
-/// `page: target` for every link of `pages` that leads nowhere.
+/// Returns `page: target` for every broken link in `pages`.
 pub(crate) fn broken(pages: &[SourceFile]) -> Vec<String> {
     let mut broken = Vec::new();
     for page in pages {

@@ -1,13 +1,14 @@
-//! The repository as text: which files there are, and what in a Rust file is code or comment.
+//! Reads the repository as text: lists its files, and separates code from comments in Rust files.
 //!
-//! Reads the work tree, never git, so that a new file is checked before it is committed. Knows just
-//! enough of Rust's lexical rules to blank out strings and comments; it does not parse.
+//! It reads the work tree rather than git, so that a new file is checked before it is committed. It
+//! does not parse Rust, and implements only enough of the lexical rules to blank out strings and
+//! comments.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders that hold nothing written here.
+/// Folders that contain no source files of this project.
 const SKIPPED: &[&str] = &[
     "target",
     ".git",
@@ -16,7 +17,8 @@ const SKIPPED: &[&str] = &[
     "__pycache__",
 ];
 
-/// The root of the clone that cargo runs this test for (a binary may be shared between clones).
+/// Returns the root of the clone for which cargo runs this test. The binary may be shared between
+/// clones.
 pub(crate) fn root() -> PathBuf {
     let broker = std::env::var("CARGO_MANIFEST_DIR");
     let broker = broker.unwrap_or_else(|_| env!("CARGO_MANIFEST_DIR").to_owned());
@@ -26,24 +28,25 @@ pub(crate) fn root() -> PathBuf {
         .to_path_buf()
 }
 
-/// One file of the work tree: its path from the root with '/', and its text.
+/// One file of the work tree: its '/'-separated path from the root, and its text.
 pub(crate) struct SourceFile {
     pub(crate) path: String,
     pub(crate) text: String,
 }
 
 impl SourceFile {
-    /// The text with comments and the inside of strings replaced by spaces, line by line.
+    /// Returns the text with comments and string contents replaced by spaces, preserving the lines.
     pub(crate) fn code(&self) -> String {
         split(&self.text).0
     }
 
-    /// The comments alone (without their slashes), line by line.
+    /// Returns only the comments, without their slashes, preserving the lines.
     pub(crate) fn comments(&self) -> String {
         split(&self.text).1
     }
 
-    /// The code without its `#[cfg(test)]` modules, which may open doors that logic may not.
+    /// Returns the code without its `#[cfg(test)]` modules, which may use APIs that production
+    /// logic may not.
     pub(crate) fn code_outside_tests(&self) -> String {
         let code = self.code();
         let mut kept = String::with_capacity(code.len());
@@ -60,7 +63,8 @@ impl SourceFile {
     }
 }
 
-/// The files that exist for tests only: below `tests/`, named so, or declared under `#[cfg(test)]`.
+/// Returns the test-only files: those under `tests/`, those named `tests.rs`, and those declared
+/// under `#[cfg(test)]`.
 pub(crate) fn test_files(sources: &[SourceFile]) -> BTreeSet<String> {
     let mut tests = BTreeSet::new();
     for file in sources {
@@ -84,7 +88,7 @@ pub(crate) fn test_files(sources: &[SourceFile]) -> BTreeSet<String> {
     tests
 }
 
-/// Drops the item after a `#[cfg(test)]`: up to the line that closes it at the same indentation.
+/// Skips the item after a `#[cfg(test)]`, up to the line that closes it at the same indentation.
 fn skip_item<'a>(attribute: &str, lines: &mut impl Iterator<Item = &'a str>, kept: &mut String) {
     let indent = &attribute[..attribute.len() - attribute.trim_start().len()];
     let closing = format!("{indent}}}");
@@ -97,7 +101,7 @@ fn skip_item<'a>(attribute: &str, lines: &mut impl Iterator<Item = &'a str>, kep
     }
 }
 
-/// Every file of the work tree whose name ends in one of `endings`, sorted by path.
+/// Returns every file of the work tree whose name ends in one of `endings`, sorted by path.
 pub(crate) fn files(endings: &[&str]) -> Vec<SourceFile> {
     let root = root();
     let mut found = Vec::new();
@@ -147,7 +151,7 @@ enum Inside {
     RawText(usize),
 }
 
-/// Splits Rust text into (code, comments), both of the same length in lines.
+/// Splits Rust source into (code, comments), both with the same number of lines.
 fn split(text: &str) -> (String, String) {
     let chars: Vec<char> = text.chars().collect();
     let (mut code, mut comments) = (String::new(), String::new());
@@ -167,7 +171,8 @@ fn split(text: &str) -> (String, String) {
     (code, comments)
 }
 
-/// What follows `rest` inside `inside`: the next state, and how many characters were consumed.
+/// Advances the lexer at `rest` in state `inside`. Returns the next state and the number of
+/// characters consumed.
 fn step(rest: &[char], inside: Inside, after_word: bool) -> (Inside, usize) {
     match inside {
         Inside::Code => step_code(rest, after_word),
@@ -221,7 +226,7 @@ fn step_code(rest: &[char], after_word: bool) -> (Inside, usize) {
     (Inside::Code, 1)
 }
 
-/// The length of a character literal, or 1 for the quote of a lifetime.
+/// Returns the length of a character literal, or 1 for the quote of a lifetime.
 fn char_literal_len(rest: &[char]) -> usize {
     if rest.get(1) == Some(&'\\') {
         let close = rest.iter().skip(3).position(|c| *c == '\'');

@@ -1,5 +1,5 @@
-//! Changes of ACLs, users, tokens and quotas. Their form is checked by the broker that asks; what
-//! depends on the cluster's state is decided by the controller.
+//! Changes to ACLs, SCRAM users, delegation tokens and quotas. The requesting broker validates
+//! their syntax; the controller makes the checks that depend on cluster state.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub enum SecurityChange {
     CreateAcl(Acl),
     DeleteAcls(AclFilter),
-    /// `None` deletes.
+    /// Sets a SCRAM credential, or deletes it if `credential` is `None`.
     Scram {
         user: Arc<str>,
         mechanism: ScramMechanism,
@@ -24,20 +24,20 @@ pub enum SecurityChange {
         id: Arc<str>,
         token: DelegationToken,
     },
-    /// The token ends after `period_ms`, or at once if that is negative.
+    /// Expires the token after `period_ms`, or immediately if that is negative.
     ExpireToken {
         id: Arc<str>,
         by: Principal,
         period_ms: i64,
     },
-    /// `None` deletes.
+    /// Sets quotas. A rate of `None` deletes that quota.
     Quotas {
         entity: Entity,
         rates: Vec<(Kind, Option<Rate>)>,
     },
 }
 
-/// What there is to tell of a change that was made.
+/// The result of a successful security change.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SecurityChanged {
     pub deleted_acls: Vec<Acl>,

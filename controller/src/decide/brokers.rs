@@ -1,12 +1,12 @@
-//! Registration of brokers, and what happens to partitions when one comes or goes. A new process of
-//! a known broker takes over from the old one at once, without waiting for a session to end: it
-//! holds the lock of the data directory, so the old one is gone.
+//! Broker registration, fencing and unfencing, and their effect on partitions. A new process of a
+//! known broker replaces the old one immediately, without waiting for a session timeout: it holds
+//! the lock on the data directory, so the old process has exited.
 //!
-//! Who is gone, or was, leaves every ISR in which others are left, in the same decision: the others
-//! go on without it, and it comes back by fetching. Where none of the others is there either, the
-//! ISR stays as it is: each of its members has what was acknowledged, and the first to come back
-//! leads. A broker that comes back with other directories has nothing any more and leads nothing
-//! that it shared with others; `succession.rs` has the rules.
+//! A broker that is fenced or has restarted is removed, in the same decision, from every ISR that
+//! has other live members. It rejoins by fetching. If no other member is alive, the ISR is left
+//! unchanged: every member has all acknowledged records, and the first to return becomes leader. A
+//! broker that returns with different log directories has lost its data and leads no partition that
+//! has other replicas. The rules are in `leader_election.rs`.
 
 use std::collections::BTreeSet;
 
@@ -20,9 +20,9 @@ use crate::decide::{Decision, Limits};
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{BrokerEpoch, BrokerRegistrationRecord, MetadataRecord};
 
-/// A new incarnation gets a new broker epoch, and the partitions it leads new leader epochs: what
-/// an earlier process acknowledged but lost can then be told from what this one writes at the same
-/// offsets.
+/// Registers a broker. A new incarnation gets a new broker epoch, and the partitions it leads get
+/// new leader epochs. This distinguishes records that an earlier process acknowledged but lost from
+/// records that the new process writes at the same offsets.
 pub(super) fn register(
     image: &MetadataImage,
     limits: &Limits,
@@ -38,7 +38,7 @@ pub(super) fn register(
     let broker_id = request.broker_id;
     let known = image.brokers.get(broker_id);
     let repeated = known.filter(|known| known.incarnation_id == request.incarnation_id);
-    // The position of this very record, so it is larger than any epoch before it.
+    // The epoch is the position of this registration record, so it exceeds every earlier epoch.
     let broker_epoch = repeated.map_or(BrokerEpoch(image.applied.0 + 1), |known| known.epoch);
     let registration = BrokerRegistrationRecord {
         broker_id,
@@ -60,7 +60,7 @@ pub(super) fn register(
             let mut others = p.isr.iter().filter(|id| **id != broker_id);
             others.any(|id| image.brokers.is_alive(*id))
         };
-        // Where it is the last one it still leads, unless its disk is a new one.
+        // A broker that is the last live ISR member stays leader, unless its disk was replaced.
         let concerned = |p: &PartitionImage| others(p) || (has_lost && p.replicas.len() > 1);
         withdraw(
             image,
@@ -121,7 +121,7 @@ fn check_registration(
     Ok(())
 }
 
-/// Partitions without a leader that wait for this broker get it.
+/// Elects this broker as leader of the leaderless partitions that it is eligible to lead.
 fn lead_orphans(
     image: &MetadataImage,
     limits: &Limits,
@@ -148,7 +148,7 @@ fn lead_orphans(
     }
 }
 
-/// The broker is gone for good.
+/// Removes the broker from the cluster permanently.
 pub(super) fn unregister(image: &MetadataImage, limits: &Limits, broker_id: BrokerId) -> Decision {
     if image.brokers.get(broker_id).is_none() {
         let reply = CommandReply::BrokerUnregistered(Err(BrokerNotRegistered(broker_id)));
@@ -165,7 +165,7 @@ pub(super) fn unregister(image: &MetadataImage, limits: &Limits, broker_id: Brok
     }
 }
 
-/// The broker is silent, or stops.
+/// Fences a broker that has missed its heartbeats or is shutting down.
 pub(super) fn fence(
     image: &MetadataImage,
     limits: &Limits,
@@ -183,7 +183,7 @@ pub(super) fn fence(
     Decision { records, reply }
 }
 
-/// The broker is there again, and leads what nobody else can.
+/// Unfences the broker, and elects it for the leaderless partitions that it may lead.
 pub(super) fn unfence(
     image: &MetadataImage,
     limits: &Limits,
@@ -213,8 +213,8 @@ fn check_epoch(
     }
 }
 
-/// Takes the broker out of what it shares with others, and elects who leads in its place, for the
-/// partitions that `concerned` accepts.
+/// Removes the broker from the ISR and elects a replacement leader, for each partition that
+/// `concerned` accepts.
 fn withdraw(
     image: &MetadataImage,
     limits: &Limits,

@@ -1,5 +1,5 @@
-//! Changing dynamic configuration. Lists are appended to and subtracted from here, over the
-//! committed value, so that two clients that append at the same time both succeed.
+//! Changes to dynamic configuration. The controller itself appends to and subtracts from lists,
+//! based on the committed value, so that concurrent appends by two clients both succeed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(super) fn alter(
     let mut answered = BTreeSet::new();
     for alteration in resources {
         let resource = &alteration.resource;
-        // A resource that is there twice is answered once.
+        // A duplicated resource gets a single result.
         if !answered.insert(resource) {
             continue;
         }
@@ -53,7 +53,7 @@ pub(super) fn alter(
     }
 }
 
-/// What the resource's configuration is to be.
+/// Returns the resource's configuration after the alteration.
 fn target(
     image: &MetadataImage,
     limits: &Limits,
@@ -108,7 +108,7 @@ fn check_keys<'a>(names: impl Iterator<Item = &'a Arc<str>>) -> Result<(), Alter
     Ok(())
 }
 
-/// Keys and values of one resource stay within the limits.
+/// Checks that the keys and values of one resource are within the limits.
 pub(super) fn check_values<'a>(
     limits: &Limits,
     configs: impl Iterator<Item = (&'a str, &'a str)>,

@@ -1,7 +1,7 @@
-//! Leadership on brokers whose disk hangs or is full.
+//! Moves leadership away from brokers whose disk is stalled or full.
 //!
-//! Brokers report such disks in their heartbeats, which wait for no disk. The reports are not
-//! replicated: every voter hears them, and the active controller puts them into its commands.
+//! Brokers report such disks in their heartbeats, which never block on a disk. The reports are not
+//! replicated: every voter receives them, and the active controller adds them to its commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,23 +14,23 @@ use crate::decide::succession::Next;
 use crate::decide::{Decision, Limits};
 use crate::image::MetadataImage;
 
-/// What one node cannot write to its disks now.
+/// The data that one node currently cannot write to its disks.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DiskTrouble {
-    /// The metadata log is on such a disk.
+    /// The metadata log is on a stalled or full disk.
     pub metadata: bool,
-    /// The node can lead no partition; `partitions` is empty then.
+    /// The node cannot lead any partition. In this case `partitions` is empty.
     pub all: bool,
     pub partitions: BTreeSet<(TopicId, i32)>,
 }
 
-/// The current reports of all nodes that have a disk in trouble.
+/// The current reports of all nodes that have a stalled or full disk.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct DiskTroubles(pub BTreeMap<BrokerId, DiskTrouble>);
 
 impl DiskTroubles {
-    /// Whether that broker's replica of the partition takes no records.
+    /// Whether that broker's replica of the partition cannot accept writes.
     pub fn affect(&self, broker: BrokerId, partition: (TopicId, i32)) -> bool {
         let trouble = self.0.get(&broker);
         trouble.is_some_and(|trouble| trouble.all || trouble.partitions.contains(&partition))
@@ -41,8 +41,8 @@ impl DiskTroubles {
     }
 }
 
-/// Moves each leadership on such a disk to an in-sync replica with a sound disk. A partition that
-/// has no such replica keeps its leader, which still serves reads and deletions.
+/// Moves each leadership on a stalled or full disk to an in-sync replica with a healthy disk. A
+/// partition without such a replica keeps its leader, which still serves reads and deletions.
 pub(super) fn hand_over(
     image: &MetadataImage,
     limits: &Limits,

@@ -1,6 +1,6 @@
-//! Features: which levels this release runs, and which one the cluster has agreed on. A format or a
-//! protocol that an older release could not read is used only once its level is finalised, so a
-//! binary can be rolled back until then.
+//! Feature levels: those that this release supports, and those that the cluster has finalised. A
+//! format or protocol that an older release cannot read is used only once its level is finalised,
+//! so the binary can be rolled back until then.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use crate::image::MetadataImage;
 use crate::record::{FeatureRange, MetadataRecord};
 use crate::version::{Level, OTTLA_VERSION};
 
-/// One feature of this release: name, levels it runs, level that a new cluster starts with (0:
-/// none).
+/// A feature of this release: its name, its supported levels, and the level at which a new cluster
+/// starts (0 for none).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Feature {
     pub name: &'static str,
@@ -21,8 +21,9 @@ pub struct Feature {
     pub bootstrap: i16,
 }
 
-/// Only what is complete is listed: a client switches on what it finds here. `metadata.version`
-/// tells tools which Kafka this cluster speaks like; it is always finalised.
+/// Only fully implemented features are listed, because clients enable the features they find here.
+/// `metadata.version` indicates to tools which Kafka release this cluster is compatible with; it is
+/// always finalised.
 pub const FEATURES: &[Feature] = &[
     // Consumer groups (KIP-848).
     Feature {
@@ -31,7 +32,7 @@ pub const FEATURES: &[Feature] = &[
         max: 1,
         bootstrap: 1,
     },
-    // Kafka's quorum protocol: its tools ask for it, and nothing here depends on it.
+    // Kafka's quorum protocol. Kafka's tools query this feature; Ottla does not depend on it.
     Feature {
         name: "kraft.version",
         min: 0,
@@ -50,7 +51,7 @@ pub const FEATURES: &[Feature] = &[
         max: Level::NEWEST.0,
         bootstrap: Level::NEWEST.0,
     },
-    // An epoch for each transaction (KIP-890); clients speak the older protocol below level 2.
+    // One producer epoch per transaction (KIP-890). Below level 2, clients use the older protocol.
     Feature {
         name: "transaction.version",
         min: 0,
@@ -61,15 +62,15 @@ pub const FEATURES: &[Feature] = &[
 
 const METADATA_VERSION: &str = "metadata.version";
 
-/// Features of Kafka 4.4 that are not served. An update to a whole release names them beside
-/// `metadata.version`, and then has nothing to do for them.
+/// Features of Kafka 4.4 that Ottla does not support. An upgrade to a whole release lists them
+/// together with `metadata.version`, and they are ignored in that case.
 const UNSERVED: &[&str] = &[
     "eligible.leader.replicas.version",
     "share.version",
     "streams.version",
 ];
 
-/// What a broker of this release registers.
+/// Returns the feature ranges that a broker of this release registers.
 pub fn supported_features() -> Vec<FeatureRange> {
     FEATURES
         .iter()
@@ -102,7 +103,7 @@ pub fn bootstrap_at(cluster_id: &Arc<str>, ottla_level: Level) -> Vec<MetadataRe
     records
 }
 
-/// All updates or none.
+/// Applies all feature updates, or none if one is invalid.
 pub(super) fn update(
     image: &MetadataImage,
     updates: &[FeatureUpdate],

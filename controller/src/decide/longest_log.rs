@@ -1,12 +1,14 @@
-//! Elections by comparing logs, when the metadata alone cannot say which replica is complete.
+//! Leader election by log comparison, for when the metadata alone does not show which replica is
+//! complete.
 //!
-//! A broker that cannot prove a log current says so before it leads. When no other replica can
-//! lead, the ISR becomes empty and the ELR names the replicas to wait for. Every replica then
-//! reports where its log ends, and the one with the highest leader epoch and end offset leads.
+//! A broker that cannot prove that a log is current reports this before it leads. If no other
+//! replica can lead, the ISR becomes empty and the ELR lists the replicas to wait for. Every
+//! replica then reports its log end, and the replica with the highest leader epoch and end offset
+//! is elected.
 //!
-//! Brokers that fail together are fenced one after another, so the first has left the ISR although
-//! it missed nothing. That is why the other replicas are waited for as well, for a limited time.
-//! An unclean election is the same comparison among the replicas that run.
+//! Brokers that fail together are fenced one at a time, so the first one leaves the ISR although it
+//! has missed no records. The election therefore also waits for the other replicas, for a limited
+//! time. An unclean leader election makes the same comparison among the live replicas.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,21 +23,22 @@ use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{MetadataRecord, UnsafeElection};
 use crate::version::Level;
 
-/// How long a replica outside the ELR is waited for while its broker or its log is offline.
+/// How long the election waits for a replica outside the ELR whose broker or log is offline.
 const OFFLINE_WAIT: Duration = Duration::from_secs(60);
-/// How long offline replicas are waited for when only one member of the ELR found its log intact.
-/// Only a disk that was restored from a snapshot of the broker's last run makes that wrong.
+/// How long the election waits for offline replicas when only one ELR member has reported an intact
+/// log. That report can be wrong only if the disk was restored from a snapshot of the broker's last
+/// run.
 const INTACT_WAIT: Duration = Duration::from_secs(10);
 
-/// The reports that the quorum's leader has heard. They are not replicated: brokers repeat them
-/// until their partition has a leader.
+/// The log end reports that the quorum leader has received. They are not replicated: brokers resend
+/// them until the partition has a leader.
 #[derive(Default)]
 pub struct ReportedEnds {
     heard: BTreeMap<(TopicId, i32, LeaderEpoch), (Instant, Vec<ReplicaEnd>)>,
 }
 
 impl ReportedEnds {
-    /// Adds to one broker's reports what the others have reported.
+    /// Stores one broker's reports and extends them with the reports of the other brokers.
     pub fn complete(&mut self, image: &MetadataImage, reports: &mut [LogEnds], now: Instant) {
         self.heard.retain(|(topic, index, epoch), _| {
             let p = image.topics.by_id(*topic).and_then(|t| t.partition(*index));
@@ -54,8 +57,8 @@ impl ReportedEnds {
         }
     }
 
-    /// The reports for each of these partitions, and whether all running replicas of those without
-    /// a leader have reported.
+    /// Returns the reports for each of these partitions, and whether all live replicas of the
+    /// leaderless partitions have reported.
     pub fn of(
         &self,
         image: &MetadataImage,
@@ -97,7 +100,7 @@ pub(super) fn elect(image: &MetadataImage, limits: &Limits, reports: &[LogEnds])
     let mut elections = Vec::new();
     let asked = reports.iter().map(|r| ((r.topic_id, r.partition), r));
     let decision = decide_each(image, limits, asked, |p, rules, report| {
-        // Within a leader epoch without a leader no log changes.
+        // No log changes during a leader epoch that has no leader.
         let may_elect = p.compares_logs() || (rules.unclean && p.leader == BrokerId::NONE);
         if !may_elect || p.leader_epoch != report.leader_epoch {
             return Err(ElectLeaderError::NotNeeded);
@@ -114,7 +117,8 @@ pub(super) fn elect(image: &MetadataImage, limits: &Limits, reports: &[LogEnds])
     with_unsafe_elections(image, decision, elections)
 }
 
-/// Only for partitions without a leader. `ends` has the reports for each partition, in order.
+/// Unclean leader election, for leaderless partitions only. `ends` holds the reports for each
+/// partition, in order.
 pub(super) fn elect_unclean(
     image: &MetadataImage,
     limits: &Limits,
@@ -145,8 +149,9 @@ pub(super) fn elect_unclean(
     with_unsafe_elections(image, decision, elections)
 }
 
-/// The election that is about to happen, if a replica that has not reported may have committed
-/// records that the others lack. Two intact logs rule that out: one disk is restored at a time.
+/// Describes the upcoming election if it is unsafe: a replica that has not reported may have
+/// committed records that the others lack. Two intact logs rule this out, assuming that only one
+/// disk is restored at a time.
 fn unsafe_election(
     image: &MetadataImage,
     p: &PartitionImage,
@@ -162,7 +167,8 @@ fn unsafe_election(
     })
 }
 
-/// Followers treat all that they would cut off after such an election as committed.
+/// Adds the records that mark elections as unsafe. After such an election, followers treat every
+/// record that they would truncate as committed.
 fn with_unsafe_elections(
     image: &MetadataImage,
     mut decision: Decision,
@@ -180,7 +186,8 @@ fn with_unsafe_elections(
     decision
 }
 
-/// What the running process of that broker has reported; an earlier one may have had more.
+/// Returns the report of that broker's current process. An earlier process may have had more
+/// records.
 fn report_of<'a>(
     image: &MetadataImage,
     reports: &'a [ReplicaEnd],
@@ -191,7 +198,7 @@ fn report_of<'a>(
     reports.iter().find(is_its)
 }
 
-/// In the order of the replicas.
+/// Returns the reported log ends of the live replicas, in replica order.
 fn running_ends(
     image: &MetadataImage,
     p: &PartitionImage,
@@ -201,7 +208,7 @@ fn running_ends(
     p.replicas.iter().filter_map(end).collect()
 }
 
-/// How many replicas that had all committed records have reported an intact log.
+/// Counts the ISR and ELR members that have reported an intact log.
 fn intact_logs(image: &MetadataImage, p: &PartitionImage, reports: &[ReplicaEnd]) -> usize {
     let complete = p.isr.iter().chain(&p.elr);
     let reported = complete.filter_map(|id| report_of(image, reports, *id));
@@ -210,13 +217,13 @@ fn intact_logs(image: &MetadataImage, p: &PartitionImage, reports: &[ReplicaEnd]
         .count()
 }
 
-/// Whether a replica that has not reported a log must still be waited for.
+/// Whether the election must still wait for a replica that has not reported a log.
 fn waits(image: &MetadataImage, p: &PartitionImage, rules: Rules, ends: &LogEnds) -> bool {
     let intact = intact_logs(image, p, &ends.replicas);
     p.replicas.iter().any(|id| {
         match (report_of(image, &ends.replicas, *id), intact) {
             (Some(ReplicaEnd { log: Some(_), .. }), _) | (_, 2..) => false,
-            // The broker runs, and is still opening its logs.
+            // The broker is alive and is still loading its logs.
             (None, _) if image.brokers.is_alive(*id) => !ends.is_overdue || intact == 0,
             _ if rules.unclean => false,
             (_, 1) => ends.waited < INTACT_WAIT,
@@ -226,7 +233,8 @@ fn waits(image: &MetadataImage, p: &PartitionImage, rules: Rules, ends: &LogEnds
 }
 
 fn longest(p: &PartitionImage, rules: Rules, ends: &[(BrokerId, LogEnd)]) -> Option<Next> {
-    // A log that retention has emptied has no last epoch, and is ahead of all that end before it.
+    // A log emptied by retention has no last epoch, but ranks above every log that ends before its
+    // start offset.
     let start = ends.iter().map(|(_, log)| log.start_offset).max()?;
     let rank = |log: &LogEnd| (log.end_offset >= start, log.last_epoch, log.end_offset);
     let best = ends.iter().map(|(_, log)| rank(log)).max()?;

@@ -1,5 +1,6 @@
-//! Keeps the kind of a partition's leader epoch in step with its topic's `ottla.mirror.of`. Brokers
-//! go by the epoch alone, so all replicas see the change at the same batch.
+//! Keeps the kind of a partition's leader epoch (mirror or ordinary) consistent with the topic's
+//! `ottla.mirror.of`. Brokers look only at the epoch, so all replicas see the change at the same
+//! batch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,14 +12,14 @@ use crate::command::AlterConfigsError;
 use crate::image::MetadataImage;
 use crate::record::{ConfigResource, MetadataRecord, PartitionChangeRecord, PartitionEpoch};
 
-/// Their coordinators must be able to write.
+/// Topics that cannot be mirrors, because their coordinators must be able to write to them.
 const NEVER_MIRRORS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 fn makes_mirror(name: &str, value: &str) -> bool {
     name == MIRROR_OF && !value.trim().is_empty()
 }
 
-/// Of new partitions of a topic with this configuration.
+/// Returns the initial leader epoch for new partitions of a topic with this configuration.
 pub(super) fn first_epoch<'a>(
     topic: &str,
     configs: impl IntoIterator<Item = (&'a Arc<str>, &'a Arc<str>)>,
@@ -32,7 +33,7 @@ pub(super) fn first_epoch<'a>(
     }
 }
 
-/// What has to change with a new configuration.
+/// Returns the leader epoch changes that a new topic configuration requires.
 pub(super) fn epochs(
     image: &MetadataImage,
     resource: &ConfigResource,
@@ -55,7 +56,8 @@ pub(super) fn epochs(
         if p.leader_epoch.is_of_mirror() == is_mirror {
             continue;
         }
-        // The last block is not entered: a mirror there could not be released.
+        // Never enter the last block of epochs: a mirror in that block could not become an ordinary
+        // topic again.
         let epoch = p.leader_epoch.of_other_kind();
         let epoch = epoch.filter(|epoch| epoch.of_other_kind().is_some());
         records.push(MetadataRecord::PartitionChange(PartitionChangeRecord {

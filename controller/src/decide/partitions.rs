@@ -1,4 +1,4 @@
-//! Adding partitions to topics, and the checks of replicas that a client placed itself.
+//! Adds partitions to topics, and validates replica assignments supplied by a client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(super) fn create(
     let mut results = Vec::new();
     let mut answered = BTreeSet::new();
     for request in topics {
-        // A name that is there twice is answered once.
+        // A duplicated name gets a single result.
         if !answered.insert(&request.name) {
             continue;
         }
@@ -62,7 +62,7 @@ pub(super) fn create(
     }
 }
 
-/// As many replicas as the topic's first partition has.
+/// Returns the number of replicas of the topic's first partition.
 fn replication_factor(topic: &TopicImage) -> usize {
     topic
         .partitions
@@ -70,7 +70,7 @@ fn replication_factor(topic: &TopicImage) -> usize {
         .map_or(1, |partition| partition.replicas.len())
 }
 
-/// The topic, and how many partitions it gets.
+/// Validates the request. Returns the topic and the number of partitions to add.
 fn check<'a>(
     image: &'a MetadataImage,
     limits: &Limits,
@@ -114,7 +114,7 @@ fn check<'a>(
     Ok((topic, added as usize))
 }
 
-/// Checks replicas that a client placed on partitions `first`, `first + 1`, …
+/// Validates a client's replica assignment for the partitions `first`, `first + 1`, …
 pub(super) fn check_replicas(
     brokers: &BrokersImage,
     first: i32,

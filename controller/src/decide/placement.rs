@@ -1,11 +1,12 @@
-//! Where new replicas go. Leaders go round all brokers from a random start, so that leadership is
-//! even; the further replicas of a partition follow in the same circle, at a distance that grows
-//! with every turn, so that the load of a failed broker spreads over all others. Racks that a
-//! partition does not use yet come first. Fenced brokers get only the replicas for which there are
-//! too few live ones, so that topics can be created while a broker restarts.
+//! Replica placement. Leaders are assigned round-robin from a random start, which balances
+//! leadership. A partition's other replicas follow on the same ring of brokers, at a distance that
+//! grows with every round, so that the load of a failed broker spreads over all the others. Racks
+//! that the partition does not use yet are preferred. Fenced brokers get replicas only if there are
+//! too few live brokers, so that topics can be created while a broker restarts.
 //!
-//! [`FactorChange`] adds replicas to partitions that exist, or removes some. It takes plain values
-//! instead of an image, so that the command line can use it with the Metadata of any Kafka cluster.
+//! [`FactorChange`] adds replicas to existing partitions or removes some. It takes plain values
+//! instead of an image, so that the command line can use it with the Metadata response of any Kafka
+//! cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,11 +15,12 @@ use rand::Rng;
 
 use crate::image::BrokersImage;
 
-/// One broker of the circle, with its rack as a small number; brokers without rack have one of
-/// their own.
+/// A broker on the ring, with the index of its rack. A broker without a rack gets an index of its
+/// own.
 type Slot = (BrokerId, usize);
 
-/// Brokers that may get replicas, neighbours in different racks as far as that goes.
+/// The brokers that may receive replicas, ordered so that adjacent brokers are in different racks
+/// where possible.
 pub(super) struct Circle {
     slots: Vec<Slot>,
     racks: usize,
@@ -51,7 +53,8 @@ impl Circle {
         }
     }
 
-    /// The most replicas that a partition can get: none without a live broker to lead it.
+    /// Returns the maximum replication factor, which is 0 if there is no live broker to be the
+    /// leader.
     pub(super) fn len(&self) -> usize {
         match self.slots.len() {
             0 => 0,
@@ -59,8 +62,8 @@ impl Circle {
         }
     }
 
-    /// Replicas of `partitions` partitions, the first of which is partition `first`.
-    /// There must be at least `replication_factor` brokers, and one.
+    /// Places the replicas of `partitions` partitions, starting at partition `first`. Panics unless
+    /// `replication_factor` is between 1 and the number of brokers.
     pub(super) fn place(
         &self,
         first: usize,
@@ -106,7 +109,7 @@ impl Circle {
     }
 }
 
-/// Chooses the replicas of one topic's partitions for another replication factor.
+/// Chooses the replicas of one topic's partitions when its replication factor changes.
 #[derive(Debug)]
 pub struct FactorChange<'a> {
     /// The live brokers, with their racks.
@@ -114,7 +117,8 @@ pub struct FactorChange<'a> {
     loads: BTreeMap<BrokerId, Load>,
 }
 
-/// The replicas on one broker. An even topic matters more than an even cluster.
+/// The number of replicas on one broker. Balancing the topic takes priority over balancing the
+/// cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Load {
     of_topic: usize,
@@ -122,8 +126,8 @@ struct Load {
 }
 
 impl<'a> FactorChange<'a> {
-    /// The last two arguments name a broker once for each replica that it has: of the topic, and of
-    /// all topics, this one included.
+    /// `of_topic` and `of_cluster` yield a broker once per replica that it hosts: of this topic,
+    /// and of all topics including this one.
     pub fn new(
         live_brokers: impl Iterator<Item = (BrokerId, Option<&'a str>)>,
         of_topic: impl Iterator<Item = BrokerId>,
@@ -164,7 +168,7 @@ impl<'a> FactorChange<'a> {
         replicas
     }
 
-    /// The criteria are in the order of their weight.
+    /// Chooses the replica to remove. The criteria are listed in order of priority.
     fn next_to_remove(
         &self,
         replicas: &[BrokerId],
@@ -183,8 +187,8 @@ impl<'a> FactorChange<'a> {
         })
     }
 
-    /// Of equal brokers the next one after the last replica is taken, so that the partitions of
-    /// different leaders get different followers.
+    /// Chooses the broker to add. Ties go to the next broker after the last replica, so that
+    /// partitions with different leaders get different followers.
     fn next_to_add(&self, replicas: &[BrokerId]) -> Option<BrokerId> {
         let free = self.racks.keys().filter(|id| !replicas.contains(id));
         free.copied().min_by_key(|id| {
@@ -197,7 +201,7 @@ impl<'a> FactorChange<'a> {
         })
     }
 
-    /// A broker without a rack shares it with no other.
+    /// Counts the other replicas in the broker's rack. A broker without a rack counts as alone.
     fn others_in_rack(&self, broker: BrokerId, replicas: &[BrokerId]) -> usize {
         let rack = |id: BrokerId| self.racks.get(&id).copied().flatten();
         let shares = |id: BrokerId| id != broker && rack(id).is_some() && rack(id) == rack(broker);

@@ -1,6 +1,6 @@
-//! Blocks of producer ids. A block is handed out by the record that moves the border behind it, so
-//! it is never handed out twice; what a broker does not use of its block is lost, which costs
-//! nothing.
+//! Allocation of producer id blocks. A block is allocated by the record that advances the next
+//! producer id past it, so no block is allocated twice. Ids that a broker leaves unused are lost,
+//! which is harmless.
 
 use ottla_protocol::types::{BrokerId, ProducerId};
 

@@ -1,14 +1,14 @@
-//! Other replicas for a partition (KIP-455). The new replicas are added first. The old ones are
-//! removed when all new ones, and at least `min.insync.replicas` of the target, are in sync. Until
-//! then the partition has both, and the reassignment can be cancelled or replaced.
+//! Partition reassignment (KIP-455). The new replicas are added first. The old ones are removed
+//! once all new replicas, and at least `min.insync.replicas` of the target replicas, are in the
+//! ISR. Until then the partition has both sets, and the reassignment can be cancelled or replaced.
 //!
 //! Only `finished` removes a replica that is in the ISR or the ELR. When a reassignment is
-//! cancelled or replaced, such a replica that it had added stays in `adding` and is also put in
-//! `removing`: it belongs neither to the original replicas nor to the target.
+//! cancelled or replaced, an ISR or ELR member that it had added stays in `adding` and is also put
+//! in `removing`: it belongs neither to the original replicas nor to the target.
 //!
-//! A reassignment that waits finishes when the leader proposes an ISR, which may be the current one
-//! (`broker/src/reassignments.rs`). An election does not finish it: the new leader may yet report
-//! that it has lost records, and the old replicas are needed then.
+//! A pending reassignment completes when the leader proposes an ISR, which may equal the current
+//! one (`broker/src/reassignments.rs`). A leader election does not complete it: the new leader may
+//! still report data loss, and then the old replicas are needed.
 
 use std::collections::BTreeSet;
 
@@ -52,7 +52,7 @@ fn without(ids: &[BrokerId], others: &[BrokerId]) -> Vec<BrokerId> {
     ids.iter().copied().filter(stays).collect()
 }
 
-/// The replicas as they were before the reassignment that is under way.
+/// Returns the replicas that the partition had before the ongoing reassignment.
 fn original(p: &PartitionImage) -> Vec<BrokerId> {
     without(&p.replicas, &p.adding)
 }
@@ -84,12 +84,13 @@ fn begin(
     Ok(with_target(p, target))
 }
 
-/// A cancellation is a reassignment to the original replicas, and waits like any other.
+/// Cancels a reassignment by reassigning to the original replicas, which waits like any other
+/// reassignment.
 fn cancel(p: &PartitionImage, rules: Rules) -> Result<PartitionImage, ReassignError> {
     if !p.is_reassigning() {
         return Err(ReassignError::NotUnderWay);
     }
-    // Kafka refuses this unless unclean elections are allowed, and then loses records.
+    // Kafka rejects this case unless unclean elections are allowed, and loses records if they are.
     let only_new_in_sync = !p.isr.is_empty() && without(&p.isr, &p.adding).is_empty();
     if only_new_in_sync && !rules.unclean {
         return Err(ReassignError::NobodyLeft);
@@ -97,7 +98,8 @@ fn cancel(p: &PartitionImage, rules: Rules) -> Result<PartitionImage, ReassignEr
     Ok(with_target(p, &original(p)))
 }
 
-/// The partition on its way to `target`. Its leader, ISR and ELR do not change.
+/// Returns the partition with a reassignment to `target` in progress. Its leader, ISR and ELR are
+/// unchanged.
 fn with_target(p: &PartitionImage, target: &[BrokerId]) -> PartitionImage {
     let original = original(p);
     let mut abandoned = without(&p.adding, target);
@@ -112,7 +114,8 @@ fn with_target(p: &PartitionImage, target: &[BrokerId]) -> PartitionImage {
     }
 }
 
-/// The partition after its reassignment; `None` if there is none, or if it has to wait.
+/// Returns the partition with its reassignment completed, or `None` if there is no reassignment or
+/// it cannot complete yet.
 pub(super) fn finished(
     image: &MetadataImage,
     p: &PartitionImage,
@@ -128,7 +131,7 @@ pub(super) fn finished(
         return None;
     }
     let leader = elect(&replicas, &isr, p.leader, |id| image.brokers.is_alive(id));
-    // With enough replicas in sync the leader commits again, so no other replica stays eligible.
+    // With enough in-sync replicas the high watermark advances again, so the ELR is cleared.
     (leader != BrokerId::NONE).then(|| PartitionImage {
         replicas,
         isr,
@@ -140,8 +143,8 @@ pub(super) fn finished(
     })
 }
 
-/// The record that puts `next` in the place of `p`. Who is no replica any more must not be heard as
-/// one, so the leader epoch grows.
+/// Returns the record that replaces `p` with `next`. If a replica is removed, the leader epoch is
+/// bumped to fence that replica.
 pub(super) fn replace(
     topic_id: TopicId,
     partition: i32,

@@ -1,4 +1,5 @@
-//! Which replicas of a partition are in sync, and who of them leads when nobody has to.
+//! ISR shrinking and expansion at the leader's request (AlterPartition), and preferred leader
+//! election.
 
 use ottla_protocol::types::{BrokerId, TopicId};
 
@@ -9,8 +10,8 @@ use crate::decide::succession::{self, Next, Rules, change};
 use crate::decide::{Decision, DiskTroubles, Limits, reassignment};
 use crate::image::{MetadataImage, PartitionImage};
 
-/// Each partition is decided by itself. What the leader knows must be what is: it proposes an ISR,
-/// and only one that was made from the last one may replace it.
+/// Decides each ISR change independently. The leader's epochs must be current: a proposed ISR is
+/// accepted only if it was derived from the latest one.
 pub(super) fn alter(image: &MetadataImage, limits: &Limits, request: &AlterPartitions) -> Decision {
     let leader = request.broker_id;
     let registered = image.brokers.get(leader);
@@ -96,7 +97,7 @@ pub(super) fn elect_preferred(
     })
 }
 
-/// An election in each partition that is asked for, each by itself.
+/// Runs an independent leader election for each requested partition.
 pub(super) fn decide_each<T>(
     image: &MetadataImage,
     limits: &Limits,

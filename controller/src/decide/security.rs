@@ -1,5 +1,6 @@
-//! ACLs, users, tokens and quotas. Each change of a command is decided on its own over the same
-//! image, so two filters that match one ACL both report it, as in Kafka.
+//! Changes to ACLs, SCRAM users, delegation tokens and quotas. Each change of a command is decided
+//! independently against the same image, so two filters that match the same ACL both report it, as
+//! in Kafka.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use crate::record::{MetadataRecord, SecurityRecord};
 
 const CHANGES_MAX: usize = 10_000;
 const TOO_MANY: SecurityError = SecurityError::TooManyChanges { max: CHANGES_MAX };
-/// Any user may ask for tokens, and every node keeps them all.
+/// The number of tokens is limited because any user may create tokens and every node stores all of
+/// them.
 const TOKENS_MAX: usize = 10_000;
 const TOKENS_PER_REQUESTER_MAX: usize = 1_000;
 
@@ -88,7 +90,8 @@ fn one(
     Ok(changed)
 }
 
-/// Expired tokens go when a new one comes, which needs no timer.
+/// Returns the records that remove expired tokens, and checks the token limits. Expired tokens are
+/// removed when a new one is created, so no timer is needed.
 fn make_room(
     image: &MetadataImage,
     new: &DelegationToken,

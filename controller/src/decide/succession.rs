@@ -1,12 +1,14 @@
-//! What becomes of a partition when a replica comes, goes or falls behind: who is in sync, who else
-//! may lead, and who does.
+//! Leader election: computes a partition's ISR, ELR and leader when a replica goes offline, returns
+//! or falls behind.
 //!
-//! Members of the ISR have everything that is committed. While fewer than `min.insync.replicas` are
-//! in sync nothing more is committed, so whoever leaves the ISR then has all of it, too: it is an
-//! *eligible leader replica* (ELR, KIP-966) and leads when nobody in sync is there. The leader
-//! commits nothing while there is one, whatever its own configuration says. Without any of them a
-//! partition has no leader, unless `unclean.leader.election.enable` allows one that misses records.
-//! Beside an empty ISR the ELR promises less: `longest_log.rs` elects then, also uncleanly.
+//! ISR members have all committed records. While the ISR is smaller than `min.insync.replicas`, the
+//! high watermark does not advance, so a replica that leaves the ISR at that point also has all
+//! committed records. It becomes an *eligible leader replica* (ELR, KIP-966) and is elected if no
+//! ISR member is alive. While the ELR is not empty, the leader does not advance the high watermark,
+//! regardless of its own configuration. If no ISR or ELR member is alive, the partition has no
+//! leader, unless `unclean.leader.election.enable` allows a leader that lacks records. With an
+//! empty ISR, the ELR guarantees less: in that case `longest_log.rs` holds the election, including
+//! an unclean one.
 
 use ottla_protocol::types::{BrokerId, TopicId};
 
@@ -18,7 +20,7 @@ use crate::record::{ConfigResource, MetadataRecord, PartitionChangeRecord, Parti
 const MIN_ISR: &str = "min.insync.replicas";
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
-/// What the configuration says of a topic's elections.
+/// The configuration values that govern a topic's leader elections.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
     pub(super) min_isr: usize,
@@ -44,7 +46,8 @@ impl Rules {
         }
     }
 
-    /// Of those that have everything committed, who may lead beside this ISR.
+    /// Returns the ELR for `isr`, chosen from `others`, the replicas that have all committed
+    /// records.
     pub(super) fn eligible(
         self,
         p: &PartitionImage,
@@ -63,7 +66,7 @@ impl Rules {
     }
 }
 
-/// Who is in sync, who else may lead, and who leads.
+/// A partition's next ISR, ELR and leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Next {
     pub(super) isr: Vec<BrokerId>,
@@ -75,8 +78,8 @@ fn with_all_committed(p: &PartitionImage) -> Vec<BrokerId> {
     p.isr.iter().chain(&p.elr).copied().collect()
 }
 
-/// The partition without `gone`, which is silent, stops or starts anew. `has_lost`: also what it
-/// had is gone.
+/// Returns the partition's state without the broker `gone`, which was fenced, is stopping or has
+/// restarted. `has_lost` means that the broker has also lost its data.
 pub(super) fn without(
     p: &PartitionImage,
     gone: BrokerId,
@@ -107,12 +110,12 @@ pub(super) fn without(
     if rules.unclean && p.replicas.iter().any(|id| is_there(*id)) {
         return compare(p);
     }
-    // A partition with one replica has nobody else to ask: a new disk begins anew.
+    // A partition with a single replica has no other copy, so it restarts empty on a new disk.
     let stays = !has_lost || p.replicas.len() == 1;
     let isr = if stays { p.isr.clone() } else { others };
     let mut elr = p.elr.clone();
     elr.retain(|id| complete.contains(id));
-    // Replicas of level 0 report their logs only while the ELR names one.
+    // Replicas at level 0 report their logs only while the ELR is not empty.
     if isr.is_empty() && elr.is_empty() {
         elr.push(gone);
     }
@@ -120,7 +123,7 @@ pub(super) fn without(
     Next { isr, elr, leader }
 }
 
-/// The partition without a leader until its replicas have compared their logs.
+/// Returns the leaderless state in which the partition stays until its replicas have compared logs.
 pub(super) fn compare(p: &PartitionImage) -> Next {
     Next {
         isr: Vec::new(),
@@ -129,7 +132,8 @@ pub(super) fn compare(p: &PartitionImage) -> Next {
     }
 }
 
-/// The partition when `doubted` may have lost committed records; `None`: nobody relied on it.
+/// Returns the partition's state after `suspect` has reported possible loss of committed records,
+/// or `None` if nothing has to change.
 pub(super) fn with_doubt(
     p: &PartitionImage,
     doubted: BrokerId,
@@ -147,7 +151,8 @@ pub(super) fn with_doubt(
     })
 }
 
-/// A partition without a leader when `back` is there; `None`: it has to go on waiting.
+/// Returns the state of a leaderless partition after the broker `back` has come online, or `None`
+/// if the partition must keep waiting.
 pub(super) fn with_back(
     p: &PartitionImage,
     back: BrokerId,
@@ -174,7 +179,7 @@ pub(super) fn with_back(
     })
 }
 
-/// The leader says who is in sync.
+/// Returns the partition's state with the ISR that its leader has proposed.
 pub(super) fn with_isr(p: &PartitionImage, isr: Vec<BrokerId>, rules: Rules) -> Next {
     Next {
         elr: rules.eligible(p, &isr, with_all_committed(p)),
@@ -183,7 +188,8 @@ pub(super) fn with_isr(p: &PartitionImage, isr: Vec<BrokerId>, rules: Rules) -> 
     }
 }
 
-/// The record that makes it so; `None` if it is. A new leader means a new leader epoch.
+/// Returns the record that changes `p` to `next`, or `None` if nothing differs. A leader change
+/// bumps the leader epoch.
 pub(super) fn change(
     topic_id: TopicId,
     partition: i32,

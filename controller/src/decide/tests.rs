@@ -1,5 +1,5 @@
-//! Decisions as stories (command in, records and reply out), and the laws that hold for any
-//! sequence of commands.
+//! Scenario tests of decisions (a command in, records and a reply out), and properties that hold
+//! for any sequence of commands.
 
 pub(crate) mod laws;
 mod longest_log;
@@ -22,7 +22,7 @@ use crate::record::{
     BrokerEndpoint, BrokerEpoch, ConfigResource, PartitionChangeRecord, PartitionEpoch,
 };
 
-/// A cluster in miniature: decides, applies at once, keeps every record.
+/// A minimal cluster that decides commands, applies the records immediately and keeps them all.
 pub(crate) struct Cluster {
     pub(crate) image: MetadataImage,
     pub(crate) limits: Limits,
@@ -492,7 +492,7 @@ fn every_start_of_a_broker_raises_the_leader_epochs_of_what_it_leads() {
         |cluster: &Cluster| cluster.image.topics.by_name("t").unwrap().partitions[1].leader_epoch;
     let first = cluster.image.brokers.get(BrokerId(1)).unwrap().epoch;
 
-    // The same process again: nothing new.
+    // A repeated registration by the same process changes nothing.
     let (_, reply) = cluster.run(&Command::RegisterBroker(registration(1, 1)));
     assert_eq!(reply, CommandReply::BrokerRegistered(Ok(first)));
     assert_eq!(epoch(&cluster), LeaderEpoch(0));
@@ -596,7 +596,7 @@ fn an_unregistered_broker_leads_nothing_and_leaves_the_isr_unless_it_is_the_last
         )
     );
 
-    // Back again, it leads what waited for it.
+    // When the broker returns, it is elected for the partition that was waiting for it.
     cluster.run(&Command::RegisterBroker(registration(1, 9)));
     let only = &cluster.image.topics.by_name("only").unwrap().partitions[0];
     assert_eq!(
@@ -829,7 +829,7 @@ fn an_update_to_a_release_of_kafka_finalises_what_is_served_of_it() {
         level,
         mode: FeatureUpdateMode::Upgrade,
     };
-    // What `kafka-features upgrade --release-version 4.4` sends.
+    // The updates that `kafka-features upgrade --release-version 4.4` sends.
     let updates = vec![
         level("eligible.leader.replicas.version", 1),
         level("group.version", 1),

@@ -1,5 +1,5 @@
-//! Creating and deleting topics. Everything is counted and checked before anything is placed, so
-//! that a hostile request costs nothing.
+//! Topic creation and deletion. A topic is fully counted and validated before its replicas are
+//! placed, so a hostile request is cheap to reject.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::elect::elect;
 use crate::image::MetadataImage;
 use crate::record::{ConfigResource, MetadataRecord, PartitionEpoch, PartitionRecord};
 
-/// What a request has used up and named so far.
+/// The partitions and topic names that a request has used so far.
 #[derive(Default)]
 struct Progress {
     partitions: usize,
@@ -44,7 +44,7 @@ pub(super) fn create(
     let mut results = Vec::new();
     let mut answered = BTreeSet::new();
     for topic in &request.topics {
-        // A name that is there twice is answered once.
+        // A duplicated name gets a single result.
         if !answered.insert(&topic.name) {
             continue;
         }
@@ -77,11 +77,11 @@ pub(super) fn create(
     }
 }
 
-/// What a checked topic will look like.
+/// The partition layout of a validated topic.
 struct Shape {
     partitions: usize,
     replication_factor: usize,
-    /// In the order of the partitions; `None`: to be placed.
+    /// The replicas in partition order. If `None`, the controller places them.
     assignments: Option<Vec<Vec<BrokerId>>>,
 }
 
@@ -207,7 +207,7 @@ fn assigned_shape(image: &MetadataImage, topic: &NewTopic) -> Result<Shape, Crea
 fn created(topic: &NewTopic, topic_id: TopicId, shape: &Shape) -> CreatedTopic {
     CreatedTopic {
         topic_id,
-        // Both were made from an i32 and an i16, or are bounded by the limits and the number of
+        // Both values came from an i32 and an i16, or are bounded by the limits and the number of
         // brokers.
         partitions: i32::try_from(shape.partitions).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(shape.replication_factor).unwrap_or(i16::MAX),
@@ -243,8 +243,8 @@ fn append_topic(
     }
 }
 
-/// New partitions from `first` on. All replicas are in sync, for there is nothing yet; those that
-/// are not alive join the ISR when they have fetched.
+/// Appends the records for new partitions, starting at `first`. The logs are empty, so all live
+/// replicas start in the ISR. The others join it once they have fetched.
 pub(super) fn append_partitions(
     image: &MetadataImage,
     topic_id: TopicId,
@@ -275,8 +275,8 @@ pub(super) fn append_partitions(
     }
 }
 
-/// An id that no topic has and that tells when it was made (version 7). Kafka reserves none of
-/// these, and their text begins with a letter.
+/// Generates an unused, time-based topic id (UUID version 7). Kafka reserves no such ids, and their
+/// text form begins with a letter.
 fn new_topic_id(image: &MetadataImage, now_ms: i64, rng: &mut impl Rng) -> TopicId {
     loop {
         let uuid = uuid::Builder::from_unix_timestamp_millis(now_ms.unsigned_abs(), &rng.random());

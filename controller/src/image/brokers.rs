@@ -23,7 +23,7 @@ pub struct BrokerImage {
 }
 
 impl BrokerImage {
-    /// Where this broker is reached through the listener of that name.
+    /// Returns this broker's endpoint for the named listener.
     pub fn endpoint(&self, listener: &str) -> Option<&BrokerEndpoint> {
         self.endpoints
             .iter()
@@ -46,7 +46,7 @@ impl BrokersImage {
         self.by_id.values()
     }
 
-    /// Brokers that may lead, in the order of their ids.
+    /// Returns the unfenced brokers, ordered by id.
     pub fn alive(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
         self.by_id.values().filter(|broker| !broker.fenced)
     }

@@ -1,5 +1,5 @@
-//! Dynamic configuration of an image: what was set for topics, brokers and groups, as the texts it
-//! was set to. Which keys exist and what a text means is the broker's business.
+//! The dynamic configuration of topics, brokers and groups in an image, stored as the original
+//! strings. Only the broker knows the keys and interprets the values.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::record::{ConfigResource, MetadataRecord};
 /// The keys set for one resource.
 type ConfigMap = BTreeMap<Arc<str>, Arc<str>>;
 
-/// A resource without a key is not listed.
+/// Dynamic configuration by resource. Resources without any key are omitted.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConfigsImage {
     by_resource: BTreeMap<ConfigResource, Arc<ConfigMap>>,
@@ -18,14 +18,14 @@ pub struct ConfigsImage {
 static NOTHING_SET: ConfigMap = BTreeMap::new();
 
 impl ConfigsImage {
-    /// What is set for the resource, in the order of the keys.
+    /// Returns the entries that are set for the resource, ordered by key.
     pub fn of(&self, resource: &ConfigResource) -> &BTreeMap<Arc<str>, Arc<str>> {
         self.by_resource
             .get(resource)
             .map_or(&NOTHING_SET, |configs| configs)
     }
 
-    /// The resources for which something is set.
+    /// Returns the resources that have at least one key set.
     pub fn resources(&self) -> impl Iterator<Item = &ConfigResource> {
         self.by_resource.keys()
     }

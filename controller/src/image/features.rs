@@ -1,5 +1,5 @@
-//! Finalised features of an image. `epoch` grows with every finalisation, which is what clients
-//! compare; a feature at level 0 is not listed.
+//! The finalised features of an image. `epoch` increases with every finalisation, and clients
+//! compare it to detect changes. Features at level 0 are omitted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl FeaturesImage {
         self.levels.iter().map(|(name, level)| (name, *level))
     }
 
-    /// -1 while nothing was ever finalised.
+    /// Returns the finalised features epoch, or -1 if no feature has been finalised.
     pub fn epoch(&self) -> i64 {
         self.epoch
     }
@@ -46,8 +46,8 @@ impl FeaturesImage {
         self.epoch = self.epoch.max(epoch);
     }
 
-    /// The epoch survives in the records of the levels; `metadata.version` is never taken back, so
-    /// there is one.
+    /// The epoch is stored in the feature records. There is always at least one, because
+    /// `metadata.version` is never removed.
     pub(super) fn snapshot(&self, records: &mut Vec<MetadataRecord>) {
         for (name, level) in &self.levels {
             let (name, level, epoch) = (name.clone(), *level, self.epoch);

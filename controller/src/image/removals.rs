@@ -1,8 +1,8 @@
-//! The latest deletions of topics and removals of replicas. A broker that was down at the time
-//! needs them as proof that it may delete its logs: that a topic is absent proves nothing.
+//! Recent topic deletions and replica removals. A broker that was down at the time needs them as
+//! proof that it may delete its logs; the mere absence of a topic is not proof.
 //!
-//! They are kept from `Level::HISTORY` on. Both lists are bounded and drop their oldest entries; a
-//! log whose entry was dropped stays on its disk until an operator removes it.
+//! They are recorded from `Level::HISTORY` on. Both lists are bounded and drop their oldest
+//! entries. A log whose entry was dropped stays on disk until an operator removes it.
 
 use std::collections::VecDeque;
 
@@ -25,7 +25,8 @@ impl RemovalsImage {
         self.topics.contains(&topic_id)
     }
 
-    /// The leader epoch that began when the broker last lost its replica of this partition.
+    /// Returns the leader epoch that began when the broker's replica of this partition was last
+    /// removed.
     pub fn removed_at(
         &self,
         topic_id: TopicId,

@@ -1,4 +1,5 @@
-//! What the records about ACLs, users, tokens and quotas mean, and the way back to them.
+//! Applies ACL, SCRAM user, token and quota records to an image, and converts that state back to
+//! records.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Topics and partitions of an image. Owns the lookups by name and by id, the total number of
-//! partitions and the index that finds names that would collide in metric names (`a.b` and `a_b`).
+//! The topics and partitions of an image: lookup by name and by id, the total partition count, and
+//! an index of names that would collide in metric names (`a.b` and `a_b`).
 //!
-//! Partition ids of a topic are dense: partition `n` is element `n`. Epochs never decrease.
+//! A topic's partition ids are dense: partition `n` is element `n`. Epochs never decrease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,13 +17,14 @@ pub struct PartitionImage {
     /// In order of preference: the first is the preferred leader.
     pub replicas: Vec<BrokerId>,
     pub isr: Vec<BrokerId>,
-    /// Replicas that are not in sync and have everything that is committed; see
-    /// `decide/succession.rs`.
+    /// The eligible leader replicas: outside the ISR, but holding all committed records. See
+    /// `decide/leader_election.rs`.
     pub elr: Vec<BrokerId>,
-    /// While a reassignment is under way: replicas that it brings, and those that go then.
+    /// During a reassignment, the replicas being added. `removing` lists those to remove on
+    /// completion.
     pub adding: Vec<BrokerId>,
     pub removing: Vec<BrokerId>,
-    /// `BrokerId::NONE` while nobody may lead.
+    /// `BrokerId::NONE` while the partition has no leader.
     pub leader: BrokerId,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
@@ -34,7 +35,8 @@ impl PartitionImage {
         !(self.adding.is_empty() && self.removing.is_empty())
     }
 
-    /// Nobody is in sync, and the ELR names whom to wait for; see `decide/longest_log.rs`.
+    /// Whether the partition awaits an election by log comparison: the ISR is empty, and the ELR
+    /// lists the replicas to wait for. See `decide/longest_log.rs`.
     pub fn compares_logs(&self) -> bool {
         self.isr.is_empty()
     }
@@ -57,10 +59,10 @@ impl TopicImage {
 pub struct TopicsImage {
     by_id: BTreeMap<TopicId, Arc<TopicImage>>,
     by_name: BTreeMap<Arc<str>, TopicId>,
-    /// Names with a `.` or `_`, spelled with `_` only.
+    /// Topics whose name contains `.` or `_`, keyed by the name with every `.` replaced by `_`.
     by_collision_key: BTreeMap<Arc<str>, TopicId>,
     partitions: usize,
-    /// The last one of each partition.
+    /// The most recent unsafe election of each partition.
     unsafe_elections: BTreeMap<(TopicId, i32), UnsafeElection>,
 }
 
@@ -260,7 +262,8 @@ impl TopicsImage {
     }
 }
 
-/// How a topic name looks in a metric name, for names where that loses something.
+/// Returns the topic name as it appears in metric names, or `None` if it has no `.` or `_` and so
+/// cannot collide.
 fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

@@ -1,5 +1,5 @@
-//! The bytes of Kafka's metadata records: a frame version, the record's number and version, and a
-//! body with compact lengths and tagged fields. Only what an adoption needs is read.
+//! Decodes Kafka's metadata records: a frame version, the record's type and version, and a body
+//! with compact lengths and tagged fields. Only the fields that an adoption needs are read.
 
 use ottla_protocol::error::DecodeError;
 use ottla_protocol::types::{ProducerId, TopicId};
@@ -14,7 +14,7 @@ pub(super) const GROUP: i8 = 32;
 const FRAME_VERSION: u32 = 1;
 const LEADER_UNCHANGED: i32 = -2;
 
-/// Why a metadata record cannot be understood.
+/// The reason why a Kafka metadata record cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KafkaRecordError {
     #[error("the record is malformed: {0}")]
@@ -38,7 +38,7 @@ pub struct Partition {
     pub partition_epoch: i32,
     /// Replicas are being added or removed.
     pub reassigned: bool,
-    /// The `directory.id` of each replica; empty when nothing says.
+    /// The `directory.id` of each replica; empty if no record specifies it.
     pub directories: Vec<TopicId>,
 }
 
@@ -52,7 +52,8 @@ pub(super) struct PartitionChange {
 }
 
 impl PartitionChange {
-    /// Each change counts as a new partition epoch, and a new leader as a new leader epoch.
+    /// Applies the change. Every change bumps the partition epoch, and a leader change also bumps
+    /// the leader epoch.
     pub(super) fn apply(self, partition: &mut Partition) {
         partition.partition_epoch += 1;
         if let Some(leader) = self.leader {
@@ -121,7 +122,7 @@ pub(super) enum KafkaRecord {
     EndTransaction,
     AbortTransaction,
     Security(security::Change),
-    /// Of no consequence here.
+    /// A record that is irrelevant to an adoption.
     Nothing,
 }
 

@@ -1,5 +1,5 @@
-//! Kafka's records about ACLs, SCRAM credentials, delegation tokens and quotas, and what they add
-//! up to.
+//! Decodes Kafka's records for ACLs, SCRAM credentials, delegation tokens and quotas, and
+//! accumulates their state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,10 +18,10 @@ use crate::record::{MetadataRecord, SecurityRecord};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// Kafka removes an ACL by its id.
+    /// Adds an ACL, or removes it if `None`. Kafka identifies ACLs by id.
     Acl(TopicId, Option<Acl>),
     Ours(SecurityRecord),
-    /// A quota that we cannot have, such as one of a host name.
+    /// A quota that Ottla does not support, such as one for a host name.
     Unserved {
         what: String,
         is_set: bool,
@@ -54,7 +54,8 @@ impl Security {
             .flatten()
             .cloned()
             .map(SecurityRecord::Acl);
-        // By way of an image, so that deleted credentials are not written again.
+        // Replay the records into an image first, so that deleted credentials are not written
+        // again.
         let mut image = MetadataImage::empty();
         for record in acls.chain(self.records.iter().cloned()) {
             image.apply(&MetadataRecord::Security(record));

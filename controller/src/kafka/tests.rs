@@ -1,5 +1,6 @@
-//! Metadata logs made byte by byte: a snapshot and a log make one state, and what we cannot serve
-//! is refused by name. What a real Kafka writes is tested in `compat-tests/tests/adopt.rs`.
+//! Tests with hand-built metadata logs: a snapshot and a log are merged into one state, and
+//! unsupported items are rejected by name. Logs written by a real Kafka are tested in
+//! `compat-tests/tests/adopt.rs`.
 
 use std::io::IoSlice;
 
@@ -55,7 +56,7 @@ fn partition(topic: TopicId, index: i32, replicas: &[i32], epoch: i32) -> Vec<u8
     })
 }
 
-/// The leader changes: tag 1.
+/// Builds a partition change record with a new leader (tag 1).
 fn leader(topic: TopicId, index: i32, leader: i32) -> Vec<u8> {
     let mut out = vec![1, 5, 0];
     out.extend_from_slice(&index.to_be_bytes());
@@ -135,7 +136,7 @@ fn a_snapshot_and_the_log_behind_it_make_one_cluster() {
         0,
         &[vec![9]],
     );
-    // Offsets below 10 are in the snapshot: they would undo what it says.
+    // Offsets below 10 are covered by the snapshot. Replaying them would revert its state.
     let records = [
         config(record::TOPIC, "a", "retention.ms", "1"),
         topic("b", id(2)),
@@ -220,7 +221,7 @@ fn a_transaction_counts_when_it_ends_and_a_torn_end_does_not_count() {
         .map(|topic| topic.0.as_str())
         .collect();
     assert_eq!(names, ["kept"]);
-    // The same in the middle is damage.
+    // In the middle of the log, the same garbage counts as corruption.
     disk.corrupt(&path, 100, &[0xee; 4]).unwrap();
     let error = KafkaMetadata::read(&disk).unwrap_err();
     assert!(

@@ -1,5 +1,6 @@
-//! `ottla.bootstrap`: metadata records that a new cluster begins with, such as its first SCRAM
-//! users. Only the file of the quorum's first leader counts, and only when it founds the cluster.
+//! The file `ottla.bootstrap`: the initial metadata records of a new cluster, such as its first
+//! SCRAM users. Only the file of the quorum's first leader is used, and only when that leader
+//! bootstraps the cluster.
 
 use std::io::ErrorKind;
 
@@ -11,14 +12,14 @@ use crate::record::{MetadataRecord, decode_batch, encode_batch};
 const FILE: &str = "ottla.bootstrap";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// `disk` is that of the directory with the metadata. The file is one batch and its CRC-32C.
+/// Writes the file as one batch followed by its CRC-32C. `disk` is the metadata directory's disk.
 pub fn write_bootstrap(disk: &dyn Disk, records: &[MetadataRecord]) -> Result<(), ControllerError> {
     let mut content = encode_batch(records);
     content.extend(crc32c::crc32c(&content).to_be_bytes());
     write_file_atomically(disk, FILE, &content).map_err(ControllerError::io(FILE))
 }
 
-/// Empty if there is no such file.
+/// Reads the bootstrap records. Returns none if the file does not exist.
 pub fn read_bootstrap(disk: &dyn Disk) -> Result<Vec<MetadataRecord>, ControllerError> {
     let content = match read_file(disk, FILE, FILE_BYTES_MAX) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),

@@ -1,13 +1,15 @@
-//! Raft's only use of chance, made a function of the seed, and its clock, made of what callers say.
+//! Makes Raft deterministic: election timeouts are derived from the seed, and ticks from the time
+//! that callers pass in.
 //!
-//! Raft draws election timeouts from the thread's generator whenever its role changes. After every
-//! call into raft the timeout is overwritten with one computed here, so that a run depends on the
-//! seed alone. It is computed, not drawn: how often raft asked does not matter.
+//! Raft draws an election timeout from the thread's RNG whenever its role changes. After every call
+//! into Raft, that timeout is overwritten with one computed here, so a run depends only on the
+//! seed. The timeout is a hash, not the next value of an RNG, so the number of calls does not
+//! matter.
 
 use std::time::{Duration, Instant};
 
-/// A tick is missed rather than made up for beyond this many: after a pause of the whole process,
-/// catching up would look to raft as if everybody else had been silent.
+/// The maximum number of ticks delivered at once; further ticks are skipped. After a pause of the
+/// whole process, catching up would make all other nodes appear silent to Raft.
 const TICKS_AT_ONCE_MAX: u32 = 2;
 
 pub(super) struct Ticks {
@@ -27,7 +29,7 @@ impl Ticks {
         self.last + self.interval
     }
 
-    /// How many ticks are due.
+    /// Consumes the ticks that are due and returns their number.
     pub(super) fn take(&mut self, now: Instant) -> u32 {
         let elapsed = now.saturating_duration_since(self.last).as_nanos();
         let due = elapsed / self.interval.as_nanos().max(1);
@@ -47,7 +49,7 @@ impl Ticks {
 /// Chooses election timeouts for one node.
 pub(super) struct Timeouts {
     seed: u64,
-    /// Elections that this node has begun.
+    /// The number of elections that this node has started.
     round: u64,
 }
 
@@ -59,19 +61,21 @@ impl Timeouts {
         }
     }
 
-    /// The next timeout shall be another one, for the last election may have been a draw.
+    /// Switches to a different timeout, because the last election may have been a split vote.
     pub(super) fn election_began(&mut self) {
         self.round += 1;
     }
 
-    /// Ticks in `base..2 * base`, the same until the term or the round changes.
+    /// Returns a timeout in `base..2 * base` ticks, which is stable until the term or the round
+    /// changes.
     pub(super) fn timeout(&self, term: u64, base: usize) -> usize {
         let drawn = mix(self.seed ^ mix(term) ^ mix(self.round.rotate_left(32)));
         base + (drawn % base as u64) as usize
     }
 }
 
-/// SplitMix64's finisher: equal inputs give equal outputs, others look unrelated.
+/// The SplitMix64 finaliser: a deterministic hash whose outputs look unrelated for different
+/// inputs.
 pub(super) fn mix(value: u64) -> u64 {
     let mut mixed = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,4 +1,5 @@
-//! Why a controller cannot start or go on, and why it does not take a message.
+//! Errors that prevent a controller from starting or continuing, and reasons for rejecting a
+//! message.
 
 use std::io;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use ottla_storage::disk::is_out_of_descriptors;
 use crate::record::RecordError;
 use crate::version::Level;
 
-/// The controller stops: what it promised cannot be kept, or what it finds cannot be trusted.
+/// A fatal error: the controller cannot guarantee durability, or cannot trust its stored state.
 #[derive(Debug, thiserror::Error)]
 pub enum ControllerError {
     #[error("the metadata log's disk failed at {path}")]
@@ -47,9 +48,9 @@ pub enum ControllerError {
          away. Move this node's log directories aside, keep them, and start it with empty ones"
     )]
     Diverged { index: u64 },
-    #[error("the consensus engine refused to go on")]
+    #[error("the Raft library reported a fatal error")]
     Consensus(#[source] raft::Error),
-    /// It failed before; what is on disk is only known after a restart.
+    /// The controller failed earlier. Its on-disk state is unknown until a restart.
     #[error("the controller stopped after an earlier failure")]
     Stopped,
 }
@@ -60,15 +61,15 @@ impl ControllerError {
         move |source| ControllerError::Io { path, source }
     }
 
-    /// The disk takes no writes any more, and what it holds is as it was.
+    /// Whether the file system has become read-only, which leaves the stored data unchanged.
     pub fn is_of_a_read_only_disk(&self) -> bool {
         let kind = self.io_error().map(io::Error::kind);
         kind == Some(io::ErrorKind::ReadOnlyFilesystem)
     }
 
-    /// The disk takes nothing for the moment, and the same may be tried again: there is no room or
-    /// no descriptor, or its file system is read-only. A sync that was begun and failed is none of
-    /// this: nobody knows what the disk has of it.
+    /// Whether the write may be retried: the disk is full, the process is out of file descriptors,
+    /// or the file system is read-only. A sync that started and failed is never retriable, because
+    /// it is unknown which data reached the disk.
     pub(super) fn may_pass(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
         let Some(error) = self.io_error() else {
@@ -82,7 +83,7 @@ impl ControllerError {
         is_out_of_descriptors(error) || (is_full && !is_sync)
     }
 
-    /// In words, for the log.
+    /// Returns the text of the underlying I/O error, for logging.
     pub(super) fn io_cause(&self) -> String {
         self.io_error()
             .map(io::Error::to_string)
@@ -96,8 +97,9 @@ impl ControllerError {
     }
 }
 
-/// Why a message of another controller is not taken. The connection it came by is not to be
-/// trusted further, except after `Raft`, which says that the message came too late to matter.
+/// The reason why a message from another controller is rejected. The connection that delivered it
+/// should no longer be trusted, except after `Raft`, which means that the message is merely
+/// outdated.
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
     #[error("message of format {0} is not known to this release")]
@@ -117,11 +119,11 @@ pub enum StepError {
     InconsistentEntries,
     #[error("message carries records that cannot be read")]
     UnreadableRecords(#[source] RecordError),
-    #[error("the sender counts on entries that this node does not have")]
+    #[error("the sender refers to entries that this node does not have")]
     BeyondLog,
     #[error("the sender's log contradicts entries that are committed here")]
     ContradictsCommitted,
-    #[error("this node has not been taken into the quorum yet")]
+    #[error("this node has not been added to the quorum yet")]
     NotTakenIn,
     #[error("the election waits for a voter that may have a longer log")]
     ElectionWaits,

@@ -1,7 +1,7 @@
-//! What a start would find of the metadata in a directory that nobody uses.
+//! Checks the metadata in an unused directory the way a startup would.
 //!
-//! The files are read once into memory and opened there as a start opens them, so nothing changes
-//! on the disk. Deliberately absent: the lock of the directory (the caller's).
+//! The files are copied into memory once and opened there with the startup code, so the disk is not
+//! modified. The caller is responsible for locking the directory.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -14,20 +14,20 @@ use super::state::{self, DIRECTORY};
 use super::store::Store;
 use super::{decode_entry, log};
 
-/// The metadata of a directory, looked at.
+/// The result of examining a directory's metadata.
 #[derive(Debug)]
 pub struct Examined {
     pub snapshots: usize,
-    /// In the log, after the newest snapshot but one.
+    /// The number of log entries after the second-newest snapshot.
     pub entries: u64,
     pub bytes: u64,
-    /// Files that cannot be used, and why; a start does without them.
+    /// Unusable files with their errors. A broker can start without them.
     pub damaged: Vec<(String, ControllerError)>,
-    /// Why a broker would not start on it.
+    /// The error that would prevent a broker from starting.
     pub fatal: Option<ControllerError>,
 }
 
-/// `None`: there is no metadata. Fails only when the disk does.
+/// Examines the metadata on `disk`. Returns `None` if there is none, and fails only on I/O errors.
 pub fn examine(disk: &dyn Disk) -> Result<Option<Examined>, ControllerError> {
     let io = || ControllerError::io(DIRECTORY);
     if !disk.exists(DIRECTORY).map_err(io())? {
@@ -53,7 +53,7 @@ pub fn examine(disk: &dyn Disk) -> Result<Option<Examined>, ControllerError> {
         }
     }
     if examined.snapshots == 0 {
-        // A start would begin a new cluster here.
+        // Opening the store would bootstrap a new cluster here.
         examined.fatal = Some(ControllerError::NoSnapshot);
         return Ok(Some(examined));
     }
@@ -76,7 +76,7 @@ fn look_at_entries(store: &Store, examined: &mut Examined) {
     }
 }
 
-/// How many bytes there were.
+/// Copies the files of `folder` and returns their total size in bytes.
 fn copy_files(from: &dyn Disk, to: &MemoryDisk, folder: &str) -> Result<u64, ControllerError> {
     let io = |path: &str| ControllerError::io(path.to_owned());
     to.create_dir(folder).map_err(io(folder))?;

@@ -1,8 +1,8 @@
-//! The applied part of the metadata log, lent to another thread: the controller only says where it
-//! lies, so that no election waits for somebody who looks into the past.
+//! Lets another thread read the applied part of the metadata log. The controller only hands out
+//! file locations, so a history query never delays an election.
 //!
-//! Applied entries are never overwritten. A new snapshot may remove their files meanwhile; then the
-//! reading fails and can be repeated.
+//! Applied entries are never overwritten. A new snapshot may delete their files in the meantime, in
+//! which case the read fails and can be retried.
 
 use std::sync::Arc;
 
@@ -17,13 +17,13 @@ use crate::reconstruct::{HistoryEntry, Past, replay};
 
 pub struct History {
     pub(super) disk: Arc<dyn Disk>,
-    /// The oldest one from which the log goes on.
+    /// The index of the oldest snapshot that the log continues from.
     pub(super) snapshot: u64,
     pub(super) entries: Vec<RecordData>,
 }
 
 impl History {
-    /// Waits for the disk.
+    /// Reconstructs the metadata as of `time_ms`. Blocks on disk I/O.
     pub fn at(&self, time_ms: i64) -> Result<Past, ControllerError> {
         let image = image_of(&state::load_snapshot(&*self.disk, self.snapshot)?)?;
         let entries = decode_entries(&self.entries)?.into_iter();

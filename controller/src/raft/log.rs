@@ -1,11 +1,12 @@
-//! Raft's entries: all that may still be asked for in memory, all of them on a `storage` log.
+//! The Raft log. All entries are stored in a `storage` log, and those that Raft may still request
+//! are also kept in memory.
 //!
-//! One record batch per entry: offset = index, partition leader epoch = term, timestamp = the wall
-//! time at which it was proposed. The batch's one record has the key
-//! `[format u8][entry type u8][context]` and the entry's data as value, so every tool that reads a
-//! partition reads this log too. What is appended is synced before `append` returns.
+//! Each entry is one record batch: offset = index, partition leader epoch = term, timestamp = the
+//! wall-clock time of the proposal. The batch's single record has the key
+//! `[format u8][entry type u8][context]` and the entry's data as its value, so any tool that reads
+//! a partition can read this log too. `append` syncs before it returns.
 //!
-//! Invariant: the entries in memory are consecutive, and the log ends with the last of them.
+//! Invariant: the entries in memory are consecutive, and the last of them is the end of the log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub(super) const DIRECTORY: &str = "ottla-metadata/log";
 /// The id that Kafka gives its own metadata topic.
 const TOPIC_ID: TopicId = TopicId(Uuid::from_u128(1));
 const ENTRY_FORMAT: u8 = 1;
-/// The data of one entry is no larger.
+/// The maximum size of one entry's data.
 pub(super) const ENTRY_BYTES_MAX: usize = 15 << 20;
 const READ_BYTES: u32 = 1 << 20;
 
@@ -34,8 +35,8 @@ pub(super) struct EntryLog {
 }
 
 impl EntryLog {
-    /// Whatever is on disk, an empty log when there is none, with the entries after `after`.
-    /// The log may start anywhere up to the entry that follows `snapshot`, the newest one.
+    /// Opens the log, or creates an empty one, and loads the entries after `after`. The log may
+    /// start anywhere up to the entry that follows `snapshot`, the index of the newest snapshot.
     pub(super) fn open(
         disk: Arc<dyn Disk>,
         after: u64,
@@ -51,9 +52,9 @@ impl EntryLog {
                 entries: VecDeque::new(),
             });
         }
-        // The log is short and nothing else vouches for it, so all of it is checked, always: what
-        // lies below the recovery point is only trusted as far as a producer snapshot goes, and
-        // here is none.
+        // The log is short and has no other integrity check, so it is always validated in full.
+        // Recovery trusts data below the recovery point only up to a producer snapshot, and this
+        // log has none.
         let from = OpenLog {
             recovery_point: offset(snapshot + 1),
             log_start_offset: Offset(0),
@@ -66,8 +67,8 @@ impl EntryLog {
         Ok(EntryLog { log, entries })
     }
 
-    /// Whether there are entries on disk, found out without opening (and so repairing) the log:
-    /// without a snapshot nobody knows where it may start.
+    /// Whether there are entries on disk. Does not open (and thereby repair) the log, because
+    /// without a snapshot its valid start is unknown.
     pub(super) fn exists(disk: &dyn Disk) -> Result<bool, ControllerError> {
         let io = ControllerError::io(DIRECTORY);
         if !disk.exists(DIRECTORY).map_err(io)? {
@@ -96,12 +97,12 @@ impl EntryLog {
             .get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 
-    /// Entries `low..high`, which must be there.
+    /// Returns the entries `low..high`, which must be in memory.
     pub(super) fn range(&self, low: u64, high: u64) -> impl Iterator<Item = &Entry> {
         (low..high).map_while(|index| self.get(index))
     }
 
-    /// Forgets everything; the next entry has index `next`.
+    /// Discards all entries. The next entry gets the index `next`.
     pub(super) fn restart_at(&mut self, next: u64) -> Result<(), ControllerError> {
         self.log
             .truncate_fully_and_start_at(offset(next))
@@ -110,7 +111,7 @@ impl EntryLog {
         Ok(())
     }
 
-    /// Appends entries, overwriting those that are there from the first one on, and syncs them.
+    /// Appends and syncs entries, first truncating the log at the index of the first one.
     pub(super) fn append(&mut self, entries: &[Entry]) -> Result<(), ControllerError> {
         let Some(first) = entries.first() else {
             return Ok(());
@@ -165,7 +166,7 @@ impl EntryLog {
         failure.map_or(Ok(()), |error| Err(ControllerError::Sync(error)))
     }
 
-    /// Entries up to and including `index` are not needed in memory any more.
+    /// Drops the entries up to and including `index` from memory.
     pub(super) fn release_through(&mut self, index: u64) {
         while self
             .entries
@@ -176,7 +177,7 @@ impl EntryLog {
         }
     }
 
-    /// Entries up to and including `index` are not needed at all any more.
+    /// Advances the log start past `index` and deletes the segments below it.
     pub(super) fn delete_through(&mut self, index: u64) -> Result<(), ControllerError> {
         self.log
             .advance_log_start_offset(offset(index + 1))
@@ -190,12 +191,12 @@ impl EntryLog {
         })
     }
 
-    /// The index from which entries are on disk.
+    /// Returns the index of the first entry on disk.
     pub(super) fn first_on_disk(&self) -> u64 {
         self.log.log_start_offset().0.unsigned_abs()
     }
 
-    /// Where entries `low..=high` lie on disk.
+    /// Returns the location of the entries `low..=high` on disk.
     pub(super) fn locate(&self, low: u64, high: u64) -> Result<Vec<RecordData>, ControllerError> {
         locate(&self.log, offset(low), offset(high + 1))
     }
@@ -207,12 +208,12 @@ fn failed(error: impl std::error::Error + Send + Sync + 'static) -> ControllerEr
 
 fn config() -> LogConfig {
     LogConfig {
-        // Segments are what old entries are deleted by.
+        // Old entries are deleted one segment at a time.
         segment_size_bytes: 17 << 20,
         segment_ms: i64::MAX,
         max_message_bytes: ENTRY_BYTES_MAX as u32 + (1 << 20),
         timestamp_after_max_ms: i64::MAX,
-        // Entries are read back once, at the start.
+        // No tail cache is needed: entries are read back only once, at startup.
         tail_budget: TailBudget::new(0),
         ..LogConfig::default()
     }
@@ -226,7 +227,8 @@ fn leader_epoch(term: u64) -> LeaderEpoch {
     LeaderEpoch(i32::try_from(term).expect("terms count elections, which are fewer than 2^31"))
 }
 
-/// Proposals carry the leader's wall time as context; raft's own entries have none.
+/// Returns the entry's timestamp. Proposals carry the leader's wall-clock time as their context;
+/// Raft's own entries have none.
 pub(super) fn proposed_at_ms(entry: &Entry) -> i64 {
     let context: Result<[u8; 8], _> = entry.context.as_slice().try_into();
     context.map_or(0, i64::from_be_bytes).max(0)

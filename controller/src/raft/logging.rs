@@ -1,11 +1,11 @@
-//! Hands what raft logs to `tracing`, under the target `raft`. Raft speaks of every message at
-//! debug level, so a line is put together only if somebody listens.
+//! Forwards Raft's log output to `tracing`, under the target `raft`. Raft logs every message at
+//! debug level, so a line is formatted only if its level is enabled.
 
 use std::fmt::{self, Write as _};
 
 use slog::{Drain, KV, Level, Logger, Never, OwnedKVList, Record, Serializer, o};
 
-/// The logger that raft is given.
+/// Returns the logger to pass to Raft.
 pub(super) fn logger() -> Logger {
     Logger::root(ToTracing, o!())
 }
@@ -22,7 +22,7 @@ impl Drain for ToTracing {
                 tracing::error!(target: "raft", "{}", Line { record, context });
             }
             Level::Warning => tracing::warn!(target: "raft", "{}", Line { record, context }),
-            // Every election and every restart says a dozen things at this level.
+            // Demoted to debug: every election and every restart logs a dozen lines at this level.
             Level::Info => tracing::debug!(target: "raft", "{}", Line { record, context }),
             Level::Debug | Level::Trace => {
                 tracing::trace!(target: "raft", "{}", Line { record, context });

@@ -1,15 +1,15 @@
-//! Who belongs to the quorum: nodes are taken in, and become voters, one change at a time.
+//! Quorum membership: adds nodes and promotes them to voters, one change at a time.
 //!
-//! Every node says what it is ([`Controller::greeted`]); the leader acts on it. A node is a learner
-//! first, whatever it wants to be, and votes once it has everything that is committed. One whose
-//! disk is empty although the quorum knows it has lost what it promised: it is removed and comes in
-//! as if it were new. Until the leader's snapshot has arrived it votes for nobody, so no leader is
-//! elected with the help of a node that has forgotten. A node whose log is shorter than the leader
-//! knows it to be was restored from an older copy, and takes the same way.
+//! Every node announces its role ([`Controller::greeted`]), and the leader acts on it. A node
+//! always joins as a learner, and is promoted to voter, if it wants to vote, once it has all
+//! committed entries. A known member with an empty disk has lost entries that it acknowledged, so
+//! it is removed and added again as a new node. It casts no vote until the leader's snapshot has
+//! arrived, so a node that has lost its state never helps to elect a leader. A node whose log is
+//! shorter than the leader expects was restored from an older copy, and is handled the same way.
 //!
-//! Raft turns a second change that is proposed before the first is applied into nothing and says
-//! Ok, so one is proposed only when none is pending. After each change the leader takes a snapshot:
-//! a snapshot from before would not name the newcomer.
+//! Raft silently ignores a change that is proposed before the previous one is applied, and still
+//! returns Ok, so a change is proposed only when none is pending. The leader takes a snapshot after
+//! each change, because an earlier snapshot would not list the new member.
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType};
 
@@ -17,20 +17,20 @@ use uuid::Uuid;
 
 use super::*;
 
-/// What a node has said of itself.
+/// The state that a node has announced about itself.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Newcomer {
     wants_to_vote: bool,
-    /// It waits to be taken in with an empty disk.
+    /// The node has an empty disk and is waiting to be added.
     is_joining: bool,
-    /// Of its process: within one nothing is forgotten.
+    /// Identifies the node's process. A node loses no state within one incarnation.
     incarnation: Uuid,
-    /// This leader has taken that process in.
+    /// This leader has added that incarnation to the quorum.
     is_taken_in: bool,
 }
 
 impl Controller {
-    /// A node has told what it is; call it whenever one does.
+    /// Records the role that a node has announced. Call it for every announcement.
     pub fn greeted(&mut self, node: BrokerId, incarnation: Uuid, wants_to_vote: bool, joins: bool) {
         let known = self.newcomers.get(&raft_id(node));
         let same = known.filter(|known| known.incarnation == incarnation);
@@ -43,9 +43,10 @@ impl Controller {
         self.newcomers.insert(raft_id(node), newcomer);
     }
 
-    /// A heartbeat of a node's process says who leads in its term. While its controller waits for
-    /// the disk it sends nothing, and the heartbeat stands in for raft's, in both directions. A
-    /// disk that takes too long is a reason for an election, though.
+    /// Handles a heartbeat from a node's process, which names the leader of its term. A controller
+    /// that is blocked on its disk sends nothing, so this heartbeat substitutes for Raft's, in both
+    /// directions. If the disk blocks for too long, the heartbeat is ignored and an election
+    /// follows.
     pub fn peer_lives(&mut self, node: BrokerId, term: u64, leader: Option<BrokerId>) {
         let patience = DISK_PATIENCE * self.options.election_ticks as u32;
         let (peer, raft) = (raft_id(node), &mut self.node.raft);
@@ -63,12 +64,13 @@ impl Controller {
         }
     }
 
-    /// This node waits to be taken into a quorum.
+    /// Whether this node is waiting to be added to a quorum.
     pub fn is_joining(&self) -> bool {
         self.node.store().is_joining() || self.lost_to.is_some()
     }
 
-    /// A leader's heartbeat commits only entries that this node has confirmed.
+    /// Detects lost entries. A leader's heartbeat commits only entries that this node has
+    /// acknowledged, so a commit index beyond the log end means that some are missing.
     pub(super) fn notice_lost_entries(&mut self, message: &Message) {
         let raft = &self.node.raft;
         let last = raft.raft_log.last_index();
@@ -85,26 +87,28 @@ impl Controller {
         }
     }
 
-    /// The leader has removed this node and added it as a learner, which has caught up.
+    /// Clears `lost_to` once the leader has re-added this node as a learner and it has caught up.
     pub(super) fn notice_rejoined(&mut self) {
         let (raft, applied) = (&self.node.raft, self.image.applied.0.unsigned_abs());
         let is_learner = raft.store().members().learners.contains(&raft.id);
         self.lost_to.take_if(|lost| is_learner && applied >= *lost);
     }
 
-    /// The quorum of this node was founded, and nothing has happened in it yet.
+    /// Whether this node's quorum has been bootstrapped but has no further entries.
     pub fn is_untouched(&self) -> bool {
         self.node.store().is_untouched()
     }
 
-    /// The process of a node is known to have ended. If it led, nobody needs to wait for the end of
-    /// its time: the first of the others stands for election at once, the next ones soon after.
+    /// Handles the known exit of a node's process. If that node was the leader, the election
+    /// timeout is skipped: the first remaining voter campaigns immediately, and the others soon
+    /// after.
     pub fn peer_ended(&mut self, node: BrokerId) {
         let (peer, raft) = (raft_id(node), &mut self.node.raft);
         if self.stopped || self.stalled.is_some() || raft.leader_id != peer {
             return;
         }
-        // Whoever knows of a living leader refuses to vote for another.
+        // Forget the leader, because a node that believes in a live leader refuses to vote for
+        // another.
         raft.leader_id = 0;
         let voters = &raft.store().members().voters;
         let before = voters.iter().filter(|id| **id != peer && **id < raft.id);
@@ -115,7 +119,7 @@ impl Controller {
         match rank {
             0 => {
                 if let Err(error) = self.node.campaign() {
-                    tracing::debug!(%error, "an election could not be called early");
+                    tracing::debug!(%error, "could not start an early election");
                 }
             }
             // The timeout is at least `election_ticks`.
@@ -124,7 +128,7 @@ impl Controller {
         self.after_raft();
     }
 
-    /// Gives leadership to a voter that is up to date and that `accept` allows, if there is one.
+    /// Transfers leadership to an up-to-date voter that `accept` allows, if there is one.
     pub fn hand_over(&mut self, accept: impl Fn(BrokerId) -> bool) {
         let raft = &self.node.raft;
         if raft.state != StateRole::Leader || self.stopped || self.stalled.is_some() {
@@ -142,7 +146,8 @@ impl Controller {
         }
     }
 
-    /// The leader's next step towards what the nodes want to be.
+    /// On the leader, proposes the next membership change towards the roles that the nodes have
+    /// announced.
     pub(super) fn change_members(&mut self) {
         if self.newcomers.is_empty() || self.node.raft.has_pending_conf() {
             return;
@@ -170,7 +175,7 @@ impl Controller {
                     "the metadata quorum changes"
                 );
             }
-            Err(error) => tracing::debug!(%error, "a change of the quorum has to wait"),
+            Err(error) => tracing::debug!(%error, "could not propose a quorum membership change yet"),
         }
     }
 
@@ -190,7 +195,7 @@ impl Controller {
             }
             let matched = raft.prs().get(*id).map_or(0, |progress| progress.matched);
             if newcomer.is_joining && !newcomer.is_taken_in {
-                // It had something once, or would be asked for its vote.
+                // The node has lost entries that it once had, or would be asked for its vote.
                 let forgot = votes || matched > 0;
                 return forgot.then_some((*id, ConfChangeType::RemoveNode));
             }
@@ -200,8 +205,9 @@ impl Controller {
         })
     }
 
-    /// A node that waits to be taken in knows nothing that a vote could rest on, and must not begin
-    /// as a voter: then the leader does not know yet that it has lost what it had.
+    /// Rejects messages that a joining node must not act on. It has no state to base a vote on, and
+    /// must not accept a snapshot that lists it as a voter, because then the leader does not yet
+    /// know that it has lost its state.
     pub(super) fn check_newcomer(&self, message: &Message) -> Result<(), StepError> {
         if !self.is_joining() {
             return Ok(());

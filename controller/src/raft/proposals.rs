@@ -1,9 +1,10 @@
-//! The leader's side of commands: what waits to be decided, what is decided and under way, and the
-//! image that decisions are made on.
+//! The leader's command queues: commands waiting to be decided, decided commands in flight, and the
+//! image that decisions are based on.
 //!
-//! A decision sees everything decided before it, committed or not, so commands need not wait for
-//! each other's disk writes. Replies wait: until what they promise is committed, and also until
-//! what they merely saw is. With leadership everything here is lost; every ticket is answered.
+//! A decision sees all earlier decisions, committed or not, so commands do not wait for each
+//! other's disk writes. A reply is held until both its own records and the records that its
+//! decision saw are committed. When leadership is lost, all of this state is dropped and every
+//! ticket gets a reply.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,8 +20,8 @@ use crate::decide::{Decision, Limits, decide};
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
-/// A reply that is due when the entry at `index` is applied. It is of the leadership's own term:
-/// otherwise leadership was lost before, and with it this.
+/// A reply to send when the entry at `index` is applied. That entry belongs to the current term,
+/// because a loss of leadership would have dropped this reply first.
 struct InFlight {
     index: u64,
     ticket: u64,
@@ -33,7 +34,7 @@ pub(super) struct Waiting {
     pub(super) now_ms: i64,
 }
 
-/// A leadership that is ready to decide.
+/// The state of a leader that is ready to decide commands.
 struct Leadership {
     term: u64,
     /// The image of the last proposed entry.
@@ -60,7 +61,7 @@ impl Proposals {
         }
     }
 
-    /// Queues a command; false if too many are there already.
+    /// Queues a command. Returns false if too many are queued or in flight.
     pub(super) fn push(&mut self, waiting: Waiting) -> bool {
         if self.waiting.len() + self.in_flight.len() >= self.max {
             return false;
@@ -87,8 +88,8 @@ impl Proposals {
             .is_some_and(|leadership| leadership.term != term)
     }
 
-    /// This node leads, and everything in its log is applied to `image`. Chance depends on the
-    /// term too, so that a restart with the same seed does not repeat itself.
+    /// Starts a term as leader. The whole log must be applied to `image`. The RNG is also seeded
+    /// with the term, so that a restart with the same seed yields different values.
     pub(super) fn begin(&mut self, term: u64, image: &Arc<MetadataImage>) {
         let rng = StdRng::seed_from_u64(mix(self.seed ^ mix(term)));
         self.leadership = Some(Leadership {
@@ -125,7 +126,7 @@ impl Proposals {
             .map(|leadership| &mut leadership.rng)
     }
 
-    /// The records are in raft's log at `index`.
+    /// Applies records that were appended to the Raft log at `index` to the proposed image.
     pub(super) fn proposed(&mut self, records: &[MetadataRecord], index: u64) {
         let Some(leadership) = &mut self.leadership else {
             return;
@@ -145,13 +146,13 @@ impl Proposals {
         });
     }
 
-    /// Where the last reply under way is due.
+    /// Returns the index that the last in-flight reply waits for.
     pub(super) fn last_in_flight(&self) -> Option<u64> {
         self.in_flight.back().map(|last| last.index)
     }
 
-    /// Everything up to the image's position is committed and applied: replies that waited for it
-    /// are due.
+    /// Releases the replies for all entries up to the image's position, which are committed and
+    /// applied.
     pub(super) fn applied(&mut self, image: &MetadataImage, replies: &mut Vec<Event>) {
         let index = image.applied.0.unsigned_abs();
         while self
@@ -166,16 +167,17 @@ impl Proposals {
         if let Some(leadership) = &mut self.leadership
             && leadership.proposed.applied <= image.applied
         {
-            // Equal by the law of apply; taking the committed one shares its memory.
+            // The images are equal because `apply` is deterministic. Using the committed one shares
+            // its memory.
             debug_assert!(
                 leadership.proposed.applied != image.applied || leadership.proposed == *image,
-                "what was proposed is what was applied"
+                "the proposed image equals the applied image"
             );
             leadership.proposed = image.clone();
         }
     }
 
-    /// Leadership of the term in which all this was proposed is lost.
+    /// Fails all queued and in-flight commands after a loss of leadership.
     pub(super) fn end(&mut self, leader: Option<BrokerId>, replies: &mut Vec<Event>) {
         self.leadership = None;
         for InFlight { ticket, .. } in self.in_flight.drain(..) {

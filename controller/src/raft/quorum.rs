@@ -1,5 +1,5 @@
-//! What goes in and out of a controller besides commands: options, events, and the state of the
-//! quorum as operators see it.
+//! The controller's inputs and outputs other than commands: options, events, and the quorum state
+//! shown to operators.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,34 +16,35 @@ use crate::record::MetadataRecord;
 #[derive(Clone, Debug)]
 pub struct ControllerOptions {
     pub node_id: BrokerId,
-    /// The first members of a new quorum, and who may vote in it later; what is on disk already
-    /// knows its own. Empty: nothing is founded, and whoever says so may vote.
+    /// The initial voters of a new quorum, and the nodes that may become voters later. An existing
+    /// quorum reads its members from disk. If empty, no quorum is bootstrapped, and any node that
+    /// announces itself as a voter is accepted.
     pub voters: Vec<BrokerId>,
-    /// An empty disk founds nothing and votes for nobody: it waits until the leader of a quorum
-    /// takes it in.
+    /// If set, a node with an empty disk neither bootstraps a quorum nor votes. It waits until a
+    /// quorum leader adds it.
     pub joins: bool,
-    /// The name of the cluster if it must have a certain one; `None` takes what is there, and
-    /// draws one for a new cluster.
+    /// The required cluster id. `None` accepts the stored id, and generates one for a new cluster.
     pub cluster_id: Option<Arc<str>>,
-    /// What a new cluster begins with besides its name and features, if this node founds it.
+    /// The initial records besides the cluster id and features, used if this node bootstraps the
+    /// cluster.
     pub bootstrap_records: Vec<MetadataRecord>,
-    /// Election timeouts, topic ids and placement follow from it. Must not be predictable in
-    /// production, and is the whole of chance in simulation.
+    /// The seed for election timeouts, topic ids and replica placement. It must be unpredictable in
+    /// production, and is the only source of randomness in simulation.
     pub seed: u64,
     pub limits: Limits,
     pub tick_interval: Duration,
-    /// Silence of the leader, in ticks, after which a follower stands for election; up to twice
-    /// as long.
+    /// The minimum election timeout in ticks. A follower campaigns after the leader has been silent
+    /// for one to two times this long.
     pub election_ticks: usize,
     /// A snapshot is taken after this many entries or bytes.
     pub snapshot_entries: u64,
     pub snapshot_bytes: usize,
-    /// Commands that wait or are under way; more are refused.
+    /// The maximum number of queued and in-flight commands. Further commands are rejected.
     pub commands_max: usize,
 }
 
 impl ControllerOptions {
-    /// A quorum of `voters` with the usual timing.
+    /// Returns the options for a quorum of `voters`, with the default timing.
     pub fn new(node_id: BrokerId, voters: Vec<BrokerId>, seed: u64) -> ControllerOptions {
         ControllerOptions {
             node_id,
@@ -61,23 +62,24 @@ impl ControllerOptions {
         }
     }
 
-    /// A cluster of one.
+    /// Returns the options for a single-node cluster.
     pub fn single(node_id: BrokerId, seed: u64) -> ControllerOptions {
         ControllerOptions::new(node_id, vec![node_id], seed)
     }
 }
 
-/// What a controller has to tell. Everything told is on disk.
+/// An output of the controller. The state that an event reports is already on disk.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// The answer to a command submitted here.
     Reply { ticket: u64, reply: CommandReply },
-    /// The cluster's metadata changed; comes before the replies to the commands that changed it.
+    /// The cluster's metadata changed. This event precedes the replies to the commands that changed
+    /// it.
     Applied {
         image: Arc<MetadataImage>,
         delta: Arc<MetadataDelta>,
     },
-    /// For another controller; may be lost, duplicated or late.
+    /// A message for another controller. It may be lost, duplicated or delayed.
     Send { to: BrokerId, message: Vec<u8> },
 }
 
@@ -96,10 +98,10 @@ pub struct QuorumState {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReplicaState {
     pub id: BrokerId,
-    /// Position after the last entry of that replica; `None` where this node cannot know it: only
-    /// the leader knows others.
+    /// The position after that replica's last entry, or `None` if unknown. Only the leader knows it
+    /// for other replicas.
     pub log_end_offset: Option<Offset>,
-    /// For how long nothing was heard of it, as far as the leader knows.
+    /// The time since the leader last received a message from this replica, if known.
     #[serde(default)]
     pub silent_ms: Option<u64>,
 }

@@ -1,23 +1,23 @@
-//! Keeps a voter that was restored from an older copy from electing a leader that lacks committed
-//! entries.
+//! Prevents a voter that was restored from an older copy from electing a leader that lacks
+//! committed entries.
 //!
-//! Raft assumes that a voter keeps what it has confirmed. A restored voter does not know that it
-//! has not, and with a voter that lags it is a majority. A running leader notices the loss
-//! (`members.rs`); this file is for the time without one. Voters announce where their logs end, and
-//! two rules hold elections back:
+//! Raft assumes that a voter keeps every entry it has acknowledged. A restored voter is unaware
+//! that it has lost some, and together with a lagging voter it forms a majority. A running leader
+//! detects the loss (`members.rs`); this module covers the time without a leader. Voters announce
+//! their log ends, and two rules delay elections:
 //!
-//! - A voter that has just started may be a copy. For a grace period it waits for the absent
-//!   voters, and supports only the longest log.
-//! - Each voter stores how far the others have applied. If one of them comes back with less, it
-//!   waits for the absent voters without a limit.
+//! - A voter that has just started may be a restored copy. During a grace period it waits for the
+//!   absent voters, and votes only for the longest log.
+//! - Each voter stores the applied index of the others. If one of them returns with a shorter log,
+//!   the voter waits for the absent voters indefinitely.
 //!
-//! Both rules only drop votes, which raft tolerates. Neither waits for absent voters that are too
-//! few to be the only holders of a committed entry.
+//! Both rules only drop votes, which Raft tolerates. Neither waits if the absent voters are too few
+//! to be the only holders of a committed entry.
 //!
-//! After the grace period a leader may still be elected that lacks what an absent voter has. Its
-//! term is then taken from the wall clock, so that it is later than every term of that voter.
-//! Otherwise both logs could have different entries with the same index and term, which raft takes
-//! for equal, or the absent voter could be elected when it returns.
+//! After the grace period, a leader may still be elected that lacks entries of an absent voter. Its
+//! term is then derived from the wall clock, so that it exceeds every term of that voter. Otherwise
+//! the two logs could hold different entries with the same index and term, which Raft treats as
+//! equal, or the absent voter could be elected when it returns.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -32,15 +32,16 @@ use super::state::{self, VOTER_POSITIONS};
 use super::wire::{broker_id, raft_id};
 use super::{Controller, ControllerError, StepError};
 
-/// The grace period, in election timeouts. It begins again when another process is first heard.
+/// The grace period, in election timeouts. It restarts on the first heartbeat from a new process.
 const GRACE_TIMEOUTS: usize = 5;
-/// A voter counts as absent this many election timeouts after its last greeting.
+/// A voter counts as absent this many election timeouts after its last heartbeat.
 const ABSENT_TIMEOUTS: usize = 2;
 /// The positions are written at most this often.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
-/// A term from the wall clock counts the seconds since 2020.
+/// A term derived from the wall clock is the number of seconds since 2020.
 const CLOCK_TERMS_SINCE_MS: i64 = 1_577_836_800_000;
-/// Kafka's protocol carries the term in an `i32`, also if a clock is wrong.
+/// Caps a clock-derived term, which must fit the `i32` of Kafka's protocol even if the clock is
+/// wrong.
 const CLOCK_TERM_MAX: i64 = 2_000_000_000;
 
 /// Where a node's metadata log ends on its disk.
@@ -54,7 +55,7 @@ pub struct LogEnd {
 
 struct Heard {
     incarnation: Uuid,
-    /// `None`: release 46b5426 does not announce it.
+    /// `None` if the voter runs release 46b5426, which does not announce its log end.
     log: Option<LogEnd>,
     silent_ticks: usize,
 }
@@ -75,7 +76,7 @@ pub(super) struct VoterLogs {
 impl VoterLogs {
     pub(super) fn open(disk: &dyn Disk) -> VoterLogs {
         let reached = state::load_voter_positions(disk).unwrap_or_else(|error| {
-            tracing::warn!(%error, "this node has forgotten how far the other voters were");
+            tracing::warn!(%error, "could not load the stored positions of the other voters");
             BTreeMap::new()
         });
         VoterLogs {
@@ -90,7 +91,8 @@ impl VoterLogs {
         }
     }
 
-    /// The highest index that a voter, also this one, is known to have applied in any of its runs.
+    /// Returns the highest index that a voter, including this one, is known to have applied in any
+    /// of its runs.
     pub(super) fn reached(&self, id: u64) -> u64 {
         self.reached.get(&id).copied().unwrap_or(0)
     }
@@ -109,7 +111,7 @@ impl VoterLogs {
 }
 
 impl Controller {
-    /// For this node's greetings.
+    /// Returns the log end that this node announces in its heartbeats.
     pub fn log_end(&self) -> LogEnd {
         let (index, term) = self.node.store().last();
         let applied = self.image.applied.0.unsigned_abs();
@@ -120,7 +122,7 @@ impl Controller {
         }
     }
 
-    /// Records the log end in the greeting of a node whose controller runs.
+    /// Records the log end from the heartbeat of a node whose controller is running.
     pub fn note_log_end(&mut self, node: BrokerId, incarnation: Uuid, log: Option<LogEnd>) {
         let own = (self.node.raft.id, self.log_end().applied);
         let (id, logs) = (raft_id(node), &mut self.voter_logs);
@@ -132,7 +134,7 @@ impl Controller {
         if before.is_none() {
             logs.grace_ticks = logs.grace_ticks.map(|_| 0);
         }
-        // Two voters have two connections, so an older greeting can arrive later.
+        // Two voters share two connections, so an older heartbeat can arrive after a newer one.
         let both = [before.and_then(|before| before.log), log].into_iter();
         let log = both.flatten().max_by_key(|log| log.applied);
         for (id, applied) in [own, (id, log.unwrap_or_default().applied)] {
@@ -154,7 +156,7 @@ impl Controller {
         self.voter_logs.clock_term = seconds.clamp(0, CLOCK_TERM_MAX).unsigned_abs();
     }
 
-    /// This node is about to stop: the next `poll` stores what it knows of the others.
+    /// Prepares for shutdown: the next `poll` stores the positions of the other voters.
     pub fn prepare_stop(&mut self) {
         self.voter_logs.store_at = None;
     }
@@ -214,7 +216,8 @@ impl Controller {
         Ok(())
     }
 
-    /// The running election fails, and the next one has a term after the clock's.
+    /// Raises the term to the clock-derived one. The current election fails, and the next has a
+    /// higher term.
     fn take_clock_term(&mut self) {
         let (logs, raft) = (&mut self.voter_logs, &mut self.node.raft);
         if std::mem::replace(&mut logs.has_taken_clock_term, true) || raft.term >= logs.clock_term {
@@ -226,7 +229,7 @@ impl Controller {
              any that they can have"
         );
         raft.become_follower(logs.clock_term, raft::INVALID_ID);
-        // It does not wait for another election timeout.
+        // Campaign without waiting for another election timeout.
         raft.election_elapsed = 2 * self.options.election_ticks;
     }
 }

@@ -1,10 +1,10 @@
-//! The small files of a controller: its hard state (term, vote, commit), its snapshots, and how
-//! far the other voters have come.
+//! The controller's small files: the hard state (term, vote, commit index), the snapshots, and the
+//! positions of the other voters.
 //!
-//! The first two are replaced as a whole, so a crash leaves the old or the new one. Each ends with
-//! a checksum. A vote is on disk before it is told to anybody, otherwise a node could vote
-//! twice. Some older snapshots are kept: one that turns out to be damaged then costs nothing, and
-//! the past back to the oldest of them can be reconstructed.
+//! The hard state and snapshots are replaced atomically, so a crash leaves either the old or the
+//! new file. Each file ends with a checksum. A vote is on disk before it is sent; otherwise a node
+//! could vote twice. A few older snapshots are kept, so that a damaged snapshot causes no loss and
+//! the metadata history can be reconstructed back to the oldest one.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -18,7 +18,7 @@ use super::wire::is_simple;
 use crate::image::MetadataImage;
 use crate::record::{Reader, RecordError, decode_batch, put_varint};
 
-/// Everything the controller keeps is in this directory.
+/// The directory that holds all of the controller's files.
 pub(super) const DIRECTORY: &str = "ottla-metadata";
 const HARD_STATE: &str = "ottla-metadata/hard-state";
 const HARD_STATE_MAGIC: &[u8; 4] = b"OtHS";
@@ -28,7 +28,7 @@ const SNAPSHOT_MAGIC: &[u8; 4] = b"OtMS";
 const FORMAT: u8 = 1;
 const SNAPSHOT_SUFFIX: &str = ".snapshot";
 pub(super) const SNAPSHOTS_KEPT: usize = 4;
-/// No snapshot is larger: an image of a million partitions takes about 80 MB.
+/// The maximum snapshot size. An image with a million partitions takes about 80 MB.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
 pub(super) fn store_hard_state(disk: &dyn Disk, state: &HardState) -> Result<(), ControllerError> {
@@ -40,7 +40,7 @@ pub(super) fn store_hard_state(disk: &dyn Disk, state: &HardState) -> Result<(),
     write_file_atomically(disk, HARD_STATE, &bytes).map_err(ControllerError::io(HARD_STATE))
 }
 
-/// `None` before the first one is stored.
+/// Loads the hard state. Returns `None` if none has been stored yet.
 pub(super) fn load_hard_state(disk: &dyn Disk) -> Result<Option<HardState>, ControllerError> {
     if !disk
         .exists(HARD_STATE)
@@ -95,7 +95,7 @@ pub(super) fn load_voter_positions(disk: &dyn Disk) -> Result<BTreeMap<u64, u64>
     Ok(std::iter::from_fn(|| body.u64().ok().zip(body.u64().ok())).collect())
 }
 
-/// A snapshot on disk: what raft knows of it, and its records still encoded.
+/// A stored snapshot: its Raft metadata and its encoded records.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct StoredSnapshot {
     pub(super) metadata: SnapshotMetadata,
@@ -121,7 +121,8 @@ impl StoredSnapshot {
     }
 }
 
-/// Writes the snapshot and forgets the oldest. The position of the oldest one that is left.
+/// Writes the snapshot and deletes the oldest ones. Returns the index of the oldest remaining
+/// snapshot.
 pub(super) fn store_snapshot(
     disk: &dyn Disk,
     snapshot: &StoredSnapshot,
@@ -150,7 +151,7 @@ pub(super) fn store_snapshot(
     Ok(indexes.get(oldest).copied().unwrap_or(metadata.index))
 }
 
-/// Puts a damaged snapshot aside, where it is not taken for one but can be looked at.
+/// Renames a damaged snapshot, so that it is no longer loaded but can still be inspected.
 pub(super) fn set_aside(disk: &dyn Disk, index: u64) -> Result<(), ControllerError> {
     let path = snapshot_path(index);
     let aside = format!("{path}.damaged");
@@ -170,9 +171,9 @@ pub(super) fn load_snapshot(
     let mut body = Reader {
         bytes: unseal(SNAPSHOT_MAGIC, &path, &bytes)?,
     };
-    let metadata = decode_metadata(&mut body).map_err(|_| damaged(&path, "its head is wrong"))?;
+    let metadata = decode_metadata(&mut body).map_err(|_| damaged(&path, "its header is malformed"))?;
     if metadata.index != index || !metadata.conf_state.as_ref().is_some_and(is_simple) {
-        return Err(damaged(&path, "its head contradicts its name or itself"));
+        return Err(damaged(&path, "its header is inconsistent or does not match its file name"));
     }
     Ok(StoredSnapshot {
         metadata,
@@ -201,13 +202,13 @@ fn decode_metadata(body: &mut Reader<'_>) -> Result<SnapshotMetadata, RecordErro
     })
 }
 
-/// Without a snapshot there is nothing else either.
+/// Whether a snapshot exists. Without one, the controller has no other state either.
 pub(super) fn has_snapshot(disk: &dyn Disk) -> Result<bool, ControllerError> {
     let exists = disk.exists(DIRECTORY);
     Ok(exists.map_err(ControllerError::io(DIRECTORY))? && !list_snapshots(disk)?.is_empty())
 }
 
-/// Positions of the snapshots that are there, oldest first.
+/// Returns the indexes of the stored snapshots, oldest first.
 pub(super) fn list_snapshots(disk: &dyn Disk) -> Result<Vec<u64>, ControllerError> {
     let entries = disk
         .list(DIRECTORY)

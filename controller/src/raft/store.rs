@@ -1,17 +1,19 @@
-//! What raft reads from and is kept in: entries, hard state, snapshots and members.
+//! Raft's storage: entries, hard state, snapshots and membership.
 //!
-//! Owns the order in which things become durable, and what a crash between two of them leaves:
+//! This module defines the order in which they become durable, and recovers from a crash between
+//! any two steps:
 //!
-//! - Snapshot before log: an installed snapshot is on disk before the entries it replaces go. At
-//!   the next start a log that does not reach the snapshot, or contradicts it, is restarted there.
-//! - Hard state before entries: entries of a term never outlive the knowledge of that term, so a
-//!   node cannot vote again in it. The commit index that comes with it is stored only later.
-//! - Snapshot before entries are forgotten: in memory those up to the last snapshot but one, on
-//!   disk those up to the oldest that is kept.
-//! - A node that joins a quorum has no snapshot until the leader sends one; until then it has
-//!   neither entries nor a vote, and a start from nothing is a start from the beginning.
-//! - A new node writes its first snapshot (index 1, term 1, empty image) last: before that nothing
-//!   was promised, and a start from nothing is a start from the beginning.
+//! - An installed snapshot is on disk before the entries it replaces are deleted. At the next
+//!   startup, a log that does not reach the snapshot, or contradicts it, is reset to start after
+//!   it.
+//! - The hard state is stored before the entries. An entry is thus never on disk without its term,
+//!   so a node cannot vote again in that term. The accompanying commit index is stored only later.
+//! - A snapshot is written before entries are dropped: from memory up to the second-newest
+//!   snapshot, and from disk up to the oldest retained one.
+//! - A node that joins a quorum has no snapshot until the leader sends one. Until then it has
+//!   neither entries nor a vote, so after a crash it simply starts over.
+//! - A new node writes its first snapshot (index 1, term 1, empty image) last. Nothing is
+//!   acknowledged before that, so after a crash it simply starts over.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -27,8 +29,8 @@ use super::state::{self, DIRECTORY, StoredSnapshot};
 use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, encode_batch};
 
-/// Bootstrap happens at this index and term, so that a node that joins later, with an empty log,
-/// cannot be brought up by entries alone and must take a snapshot.
+/// The index and term of the bootstrap snapshot. Because the log starts after it, a node that joins
+/// later with an empty log cannot catch up from entries alone and must install a snapshot.
 const BOOTSTRAP: u64 = 1;
 
 pub(super) struct Store {
@@ -39,19 +41,19 @@ pub(super) struct Store {
     members: ConfState,
     /// The newest snapshot on disk.
     snapshot: SnapshotMetadata,
-    /// Index and term of the last entry that raft cannot have any more: the snapshot's before the
-    /// newest.
+    /// The index and term of the last entry that is no longer available to Raft: those of the
+    /// second-newest snapshot.
     before_log: (u64, u64),
     /// Size of the entries after the newest snapshot.
     bytes_since_snapshot: usize,
-    /// A peer needs a snapshot that is newer than ours.
+    /// Set when a peer needs a newer snapshot than the stored one.
     snapshot_wanted: Cell<bool>,
 }
 
 impl Store {
-    /// Opens what is there. On an empty disk it begins a new quorum of `members`, or waits for one
-    /// to join if there are none. The image is the newest snapshot's; entries after it are applied
-    /// when raft says that they are committed.
+    /// Opens the stored state. On an empty disk, bootstraps a new quorum of `members`, or waits to
+    /// join one if `members` is `None`. Returns the image of the newest snapshot; later entries are
+    /// applied once Raft reports them as committed.
     pub(super) fn open(
         disk: Arc<dyn Disk>,
         members: Option<&ConfState>,
@@ -59,7 +61,8 @@ impl Store {
         create_directory(&*disk)?;
         let indexes = state::list_snapshots(&*disk)?;
         if indexes.is_empty() {
-            // A crash during bootstrap leaves no entry; without snapshot there can be none.
+            // A crash during bootstrap leaves no entries, so entries without a snapshot are an
+            // error.
             if EntryLog::exists(&*disk)? {
                 return Err(ControllerError::NoSnapshot);
             }
@@ -104,17 +107,17 @@ impl Store {
         })
     }
 
-    /// No leader has taken this node in yet.
+    /// Whether this node is still waiting for a leader to add it to the quorum.
     pub(super) fn is_joining(&self) -> bool {
         self.snapshot.index == 0
     }
 
-    /// Nothing has happened since the quorum was founded.
+    /// Whether no entry has been appended since the quorum was bootstrapped.
     pub(super) fn is_untouched(&self) -> bool {
         self.last().0 <= BOOTSTRAP
     }
 
-    /// Brings the log in line with the snapshots after whatever crash.
+    /// Reconciles the log with the snapshots after a crash at any point.
     fn join_log_and_snapshot(&mut self) -> Result<(), ControllerError> {
         let newest = (self.snapshot.index, self.snapshot.term);
         let contradicts = self
@@ -130,7 +133,7 @@ impl Store {
                 "entries between the snapshot and the log are missing",
             ));
         }
-        // After a snapshot was installed the log does not reach back to the one before.
+        // After a snapshot was installed, the log does not reach back to the previous snapshot.
         if first > self.before_log.0 + 1 {
             self.before_log = newest;
             self.log.release_through(newest.0);
@@ -146,7 +149,8 @@ impl Store {
         self.bytes_since_snapshot = after.map(entry_bytes).sum();
     }
 
-    /// The commit index was stored at some time before the crash, the entries at another.
+    /// Checks the hard state against the log. The two were stored at different times before a
+    /// crash.
     fn check_hard_state(&mut self) -> Result<(), ControllerError> {
         let last = self.last();
         if self.hard_state.commit > last.0 {
@@ -181,7 +185,7 @@ impl Store {
         self.members = members;
     }
 
-    /// Peers need a snapshot that names the members of now.
+    /// Requests a new snapshot, because peers need one that lists the current members.
     pub(super) fn want_snapshot(&self) {
         self.snapshot_wanted.set(true);
     }
@@ -202,9 +206,9 @@ impl Store {
         self.log.get(index)
     }
 
-    /// All that is kept, up to an index that is applied.
+    /// Returns the retained history up to the index `applied`.
     pub(super) fn history(&self, applied: u64) -> Result<History, ControllerError> {
-        // After a snapshot was installed the log does not reach back to those before it.
+        // After a snapshot was installed, the log does not reach back to earlier snapshots.
         let mut snapshots = state::list_snapshots(&*self.disk)?.into_iter();
         let snapshot = snapshots.find(|index| index + 1 >= self.log.first_on_disk());
         let snapshot = snapshot.ok_or(ControllerError::NoSnapshot)?;
@@ -223,12 +227,13 @@ impl Store {
         self.snapshot_wanted.get()
     }
 
-    /// A change of term or vote is synced; the commit index alone can be found out again.
+    /// Updates the hard state, and syncs it if the term or vote changed. The commit index alone can
+    /// be learned again.
     pub(super) fn save_hard_state(&mut self, new: &HardState) -> Result<(), ControllerError> {
         let vote_or_term = (new.term, new.vote) != (self.hard_state.term, self.hard_state.vote);
         if vote_or_term {
-            // The new commit index speaks of entries that are only about to be written. Stored
-            // now, it would after a crash declare committed what they were to overwrite.
+            // The new commit index refers to entries that are not written yet. If it were stored
+            // now, a crash could leave the entries that they replace marked as committed.
             let mut stored = new.clone();
             stored.commit = self.hard_state.commit;
             state::store_hard_state(&*self.disk, &stored)?;
@@ -237,8 +242,8 @@ impl Store {
         Ok(())
     }
 
-    /// Stores the commit index, so that a log that has lost committed entries is noticed at the
-    /// next start. Not needed for anything else, so it is done when it costs little.
+    /// Stores the commit index, so that the next startup detects a log that has lost committed
+    /// entries. That is its only purpose, so it is stored only when that is cheap.
     pub(super) fn save_commit(&mut self, commit: u64) -> Result<(), ControllerError> {
         self.hard_state.commit = commit;
         state::store_hard_state(&*self.disk, &self.hard_state)
@@ -250,7 +255,7 @@ impl Store {
         Ok(())
     }
 
-    /// Replaces everything by the leader's snapshot.
+    /// Replaces all stored state with the leader's snapshot.
     pub(super) fn install(
         &mut self,
         snapshot: &Snapshot,
@@ -270,8 +275,8 @@ impl Store {
         Ok(image)
     }
 
-    /// Writes a snapshot of the image, which must be that of the last applied entry, and forgets
-    /// what only older snapshots need.
+    /// Writes a snapshot of the image, which must be that of the last applied entry, and drops the
+    /// entries that only older snapshots need.
     pub(super) fn compact(&mut self, image: &MetadataImage) -> Result<(), ControllerError> {
         let index = image.applied.0.unsigned_abs();
         self.snapshot_wanted.set(false);
@@ -308,8 +313,8 @@ fn create_directory(disk: &dyn Disk) -> Result<(), ControllerError> {
     disk.sync_dir("").map_err(ControllerError::io(DIRECTORY))
 }
 
-/// The files of a quorum of one whose first snapshot holds these records: names in the controller's
-/// directory, and contents.
+/// Returns the files (name in the controller's directory, and contents) of a single-node quorum
+/// whose first snapshot holds these records.
 pub(super) fn files_of(
     members: &ConfState,
     records: &[MetadataRecord],
@@ -347,7 +352,7 @@ fn bootstrap(
     Ok(())
 }
 
-/// The newest snapshot that can be read, and index and term of the one before it.
+/// Returns the newest readable snapshot, and the index and term of the one before it.
 fn readable_snapshots(
     disk: &dyn Disk,
     indexes: &[u64],
@@ -361,11 +366,12 @@ fn readable_snapshots(
                 return Ok((newest, (before.metadata.index, before.metadata.term)));
             }
             (Err(error @ ControllerError::Damaged { .. }), found) => {
-                tracing::warn!(%error, "a damaged metadata snapshot is put aside");
+                tracing::warn!(%error, "a metadata snapshot is damaged; renaming it to *.damaged");
                 state::set_aside(disk, *index)?;
                 (newest, failure) = (found, error);
             }
-            // What another release wrote is not damage: this one must not go on from before it.
+            // A snapshot written by another release is not damaged, so do not fall back to an older
+            // one.
             (Err(error), _) => return Err(error),
         }
     }
@@ -388,7 +394,7 @@ fn damaged(problem: &'static str) -> ControllerError {
     }
 }
 
-/// Whether a node votes, and whether it learns.
+/// Returns whether the node is a voter, and whether it is a learner.
 fn role(members: &ConfState, id: u64) -> (bool, bool) {
     (members.voters.contains(&id), members.learners.contains(&id))
 }
@@ -449,7 +455,8 @@ impl Storage for Store {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        // Its receiver takes its own role from it, and ignores one that does not name it.
+        // The receiver takes its role from the snapshot, and ignores a snapshot that does not list
+        // it.
         let stored = self.snapshot.conf_state.as_ref();
         let is_current = stored.is_some_and(|stored| role(stored, to) == role(&self.members, to));
         if self.snapshot.index < request_index || !is_current {

@@ -1,4 +1,4 @@
-//! The controller on the memory disk: alone, across crashes, in company.
+//! Controller tests on the in-memory disk: a single node, crashes, and clusters.
 
 mod alone;
 mod cluster;
@@ -27,7 +27,7 @@ pub(super) fn options(seed: u64) -> ControllerOptions {
     }
 }
 
-/// Time of tests: an arbitrary base, moved by hand.
+/// An arbitrary base for the test clock, which is advanced manually.
 pub(super) fn base_time() -> Instant {
     static BASE: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
     *BASE.get_or_init(|| {
@@ -40,7 +40,7 @@ pub(super) fn at_ms(ms: u64) -> Instant {
     base_time() + Duration::from_millis(ms)
 }
 
-/// A cluster of one with its broker.
+/// A single-node cluster with its broker.
 pub(super) struct Alone {
     pub(super) controller: Controller,
     pub(super) broker_epoch: crate::record::BrokerEpoch,

@@ -1,9 +1,10 @@
-//! Enforces the feature level `ottla.version`. Nothing above the finalised level is proposed, put
-//! into a snapshot or forwarded, and the level rises only while every node runs and supports it.
+//! Enforces the feature level `ottla.version`. Nothing above the finalised level is proposed,
+//! written to a snapshot or forwarded, and the level is raised only while every node is running and
+//! supports it.
 //!
-//! The versions of nodes come from their greetings and are kept in memory only. A stored version
-//! would be wrong after a rollback: a controller that runs the old binary writes nothing that
-//! could replace it.
+//! Node versions come from heartbeats and are kept only in memory. A stored version would be stale
+//! after a rollback, because a controller that runs the old binary writes nothing that could
+//! replace it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 use crate::version::{ClusterVersions, Level, NodeVersion, OTTLA_VERSION, Version};
 
-/// A node counts as running for this many election timeouts after its last greeting.
+/// A node counts as running for this many election timeouts after its last heartbeat.
 const RUNNING_TIMEOUTS: usize = 2;
 
 /// The versions that other nodes have announced, each with the ticks for which its node still
@@ -34,21 +35,21 @@ impl PeerVersions {
 }
 
 impl Controller {
-    /// Records the version in a node's greeting; call it for every greeting.
+    /// Records the version from a node's heartbeat. Call it for every heartbeat.
     pub fn note_version(&mut self, node: BrokerId, version: Version) {
         let ticks = RUNNING_TIMEOUTS * self.options.election_ticks;
         self.peer_versions.0.insert(node, (version, ticks));
     }
 
-    /// The process of a node has ended, so its version no longer counts for finalising.
+    /// Marks a node's process as exited, so that its version no longer counts for finalising.
     pub fn expire_version(&mut self, node: BrokerId) {
         if let Some((_, ticks)) = self.peer_versions.0.get_mut(&node) {
             *ticks = 0;
         }
     }
 
-    /// The finalised level, and the voters, registered brokers and other running nodes. A learner
-    /// that is none of these is a decommissioned broker.
+    /// Returns the finalised level and the versions of the voters, the registered brokers and other
+    /// running nodes. A learner that is none of these is a decommissioned broker.
     pub fn versions(&self) -> ClusterVersions {
         let (own, peers) = (self.options.node_id, &self.peer_versions.0);
         let mut ids = BTreeSet::from([own]);
@@ -81,23 +82,23 @@ impl Controller {
         check_level(command.level(), &self.image)
     }
 
-    /// Refuses records that another node may not be able to read. A level that is only proposed
-    /// counts: these records follow it in the log.
+    /// Rejects records that another node may be unable to read. A level that is proposed but not
+    /// yet committed is sufficient, because these records follow it in the log.
     pub(super) fn check_records(&self, records: &[MetadataRecord]) -> Result<(), Refusal> {
         let image = self.proposals.image().unwrap_or(&self.image);
         let mut levels = records.iter().map(MetadataRecord::level);
         levels.try_for_each(|level| check_level(level, image))
     }
 
-    /// The level of a new cluster: the highest that all founding nodes support.
+    /// Returns the level for a new cluster: the highest that all initial nodes support.
     pub(super) fn founding_level(&self) -> Level {
         let nodes = self.versions().nodes.into_iter();
         let highest = nodes.map(|node| node.version.map_or(Level::BASE, |version| version.max));
         highest.min().unwrap_or(Level::BASE)
     }
 
-    /// Turns an accepted command that raises the level into a refusal, unless every node is ready.
-    /// The decider knows only the registrations of brokers.
+    /// Rejects an accepted command that raises the level, unless every node is ready for it.
+    /// `decide` cannot check this, because it knows only the broker registrations.
     pub(super) fn check_finalizing(&self, command: &Command, decision: Decision) -> Decision {
         let (Command::UpdateFeatures { updates, .. }, CommandReply::FeaturesUpdated(Ok(()))) =
             (command, &decision.reply)
@@ -124,14 +125,15 @@ impl Controller {
     }
 }
 
-/// The records of a snapshot that every node of the cluster can read.
+/// Returns the image's snapshot records that every node of the cluster can read.
 pub(super) fn snapshot_records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let (mut records, finalized) = (image.snapshot(), Level::of(image));
     records.retain(|record| record.level() <= finalized);
     records
 }
 
-/// Stops a node that does not support the finalised level, before it meets a record of that level.
+/// Fails if this node does not support the finalised level, before it encounters a record of that
+/// level.
 pub(super) fn check_supported(image: &MetadataImage) -> Result<(), ControllerError> {
     match Level::of(image) {
         finalized if finalized > Level::NEWEST => {

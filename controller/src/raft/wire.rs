@@ -1,10 +1,10 @@
-//! Messages between controllers: `[format u8][raft message]`, and the numbers that name nodes in
-//! them.
+//! The encoding of messages between controllers, `[format u8][raft message]`, and the mapping
+//! between broker ids and Raft ids.
 //!
-//! Raft trusts its peers: a message that breaks its rules makes it panic. Peers are authenticated
-//! by the transport, but a peer of another release, a restored disk or a defect can break them as
-//! well, so everything that raft assumes and that can be seen from outside is checked here first.
-//! Decoding allocates no more than the message's own bytes.
+//! Raft trusts its peers and panics on a message that violates its invariants. The transport
+//! authenticates peers, but another release, a restored disk or a bug can also produce such a
+//! message. Every assumption of Raft that can be checked from outside is therefore checked here
+//! first. Decoding allocates no more than the size of the message.
 
 use ottla_protocol::types::BrokerId;
 use prost::Message as _;
@@ -15,13 +15,13 @@ use crate::record::decode_batch;
 
 const FORMAT: u8 = 1;
 
-/// Raft's name of a node: never 0, which means nobody there.
+/// Returns a node's Raft id. It is never 0, which Raft reserves for "no node".
 pub(super) fn raft_id(node: BrokerId) -> u64 {
-    // Checked when the options are: broker ids are not negative.
+    // Broker ids are not negative; this is checked with the options.
     node.0.unsigned_abs() as u64 + 1
 }
 
-/// The node that raft calls `id`; `None` for nobody and for what no node is called.
+/// Returns the broker id for a Raft id, or `None` if `id` is 0 or out of range.
 pub(super) fn broker_id(id: u64) -> Option<BrokerId> {
     i32::try_from(id.checked_sub(1)?).ok().map(BrokerId)
 }
@@ -33,7 +33,7 @@ pub(super) fn encode(message: &Message) -> Vec<u8> {
     bytes
 }
 
-/// The message that `from` sent to `me`, checked as far as it can be without knowing the log.
+/// Decodes a message from `from` to `me`, and validates it as far as is possible without the log.
 pub(super) fn decode(from: BrokerId, me: BrokerId, bytes: &[u8]) -> Result<Message, StepError> {
     let (format, body) = bytes.split_first().ok_or(StepError::Malformed)?;
     if *format != FORMAT {
@@ -104,7 +104,7 @@ fn check_snapshot(snapshot: Option<&Snapshot>) -> Result<(), StepError> {
     Ok(())
 }
 
-/// At least one voter, nobody twice, and no change of membership under way.
+/// Whether the membership has at least one voter, no duplicate and no change in progress.
 pub(super) fn is_simple(members: &ConfState) -> bool {
     let mut ids = [members.voters.as_slice(), members.learners.as_slice()].concat();
     let count = ids.len();

@@ -1,11 +1,12 @@
-//! Bytes of metadata records. A record is `[version u8][type u8][body]`; a batch, which is what one
-//! raft entry carries, is `[format u8][count varint]` and per record `[length varint][record]`.
+//! The binary encoding of metadata records. A record is `[version u8][type u8][body]`. A batch, the
+//! payload of one Raft entry, is `[format u8][count varint]` followed by `[length varint][record]`
+//! for each record.
 //!
-//! Numbers are big-endian, lengths unsigned varints, an optional value has a presence byte.
-//! Decoding allocates only what the bytes at hand can hold, never panics, and refuses what it does
-//! not know: a node that meets a record of a later release must stop rather than diverge. Released
-//! bytes stay readable for ever (`tests/golden`): a change of a body is a new version of that type
-//! and a new arm in `decode_record`.
+//! Numbers are big-endian, lengths are unsigned varints, and an optional value has a presence byte.
+//! Decoding allocates only as much as the input can hold, never panics, and rejects anything
+//! unknown: a node that encounters a record of a later release must stop rather than diverge.
+//! Released encodings stay readable forever (`tests/golden`), so changing a body requires a new
+//! version of that type and a new arm in `decode_record`.
 
 mod security;
 
@@ -22,7 +23,7 @@ use super::{
 
 const BATCH_FORMAT: u8 = 1;
 const RECORD_VERSION: u8 = 1;
-/// Of partitions whose replicas are on their way, or may lead without being in sync.
+/// The record version for partitions that are being reassigned or have an ELR.
 const PARTITION_IN_MOTION: u8 = 2;
 
 const CLUSTER: u8 = 1;
@@ -50,7 +51,7 @@ const RESOURCE_BROKER: u8 = 4;
 const RESOURCE_BROKER_DEFAULT: u8 = 5;
 const RESOURCE_GROUP: u8 = 32;
 
-/// Why bytes are not metadata records.
+/// The reason why bytes cannot be decoded as metadata records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     #[error("record batch of format {0}, this release reads format {BATCH_FORMAT}")]
@@ -65,7 +66,7 @@ pub enum RecordError {
     InvalidValue(&'static str),
 }
 
-/// The records as one entry of the metadata log.
+/// Encodes the records as one entry of the metadata log.
 pub fn encode_batch(records: &[MetadataRecord]) -> Vec<u8> {
     let mut out = vec![BATCH_FORMAT];
     put_varint(&mut out, records.len() as u64);
@@ -79,7 +80,7 @@ pub fn encode_batch(records: &[MetadataRecord]) -> Vec<u8> {
     out
 }
 
-/// The records of one entry of the metadata log.
+/// Decodes the records of one entry of the metadata log.
 pub fn decode_batch(bytes: &[u8]) -> Result<Vec<MetadataRecord>, RecordError> {
     let mut reader = Reader { bytes };
     let format = reader.u8()?;
@@ -156,7 +157,8 @@ fn encode_record(out: &mut Vec<u8>, record: &MetadataRecord) {
     }
 }
 
-/// What a release of before could not say gets a version that it does not read.
+/// Returns the version to encode the record with. A record that an earlier release could not
+/// represent gets a version that such a release rejects.
 fn version(record: &MetadataRecord) -> u8 {
     let is_in_motion = match record {
         MetadataRecord::Partition(r) => {
@@ -485,7 +487,7 @@ fn put_brokers(out: &mut Vec<u8>, brokers: &[BrokerId]) {
     }
 }
 
-/// Walks bytes front to back; every read is checked against what is left.
+/// A cursor over a byte slice. Every read is bounds-checked.
 pub(crate) struct Reader<'a> {
     pub(crate) bytes: &'a [u8],
 }
@@ -549,8 +551,8 @@ impl<'a> Reader<'a> {
         Err(RecordError::InvalidValue("varint"))
     }
 
-    /// A number of elements of at least `size_bytes_min` each, checked against the bytes that are
-    /// left, so that room for them may be allocated.
+    /// Reads a count of elements of at least `size_bytes_min` bytes each. The count is checked
+    /// against the remaining bytes, so it is safe to allocate for.
     pub(crate) fn count(&mut self, size_bytes_min: usize) -> Result<usize, RecordError> {
         let count = self.varint()?;
         let possible = self.bytes.len() / size_bytes_min;

@@ -1,4 +1,4 @@
-//! Bytes of records: round trips of any record, and hostile bytes.
+//! Tests of the record encoding: round trips of arbitrary records, and hostile input.
 
 use proptest::collection::vec;
 use proptest::option;
@@ -151,7 +151,7 @@ proptest! {
         let mut bytes = encode_batch(&records);
         let at = at % bytes.len();
         bytes[at] = byte;
-        // What is still readable is what the bytes say, to the last byte.
+        // If the damaged bytes still decode, the result must survive a round trip.
         if let Ok(decoded) = decode_batch(&bytes) {
             prop_assert_eq!(decode_batch(&encode_batch(&decoded)), Ok(decoded));
         }

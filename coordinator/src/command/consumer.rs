@@ -1,24 +1,24 @@
-//! What is asked of consumer groups (KIP-848) and what they answer.
+//! The requests and replies of consumer groups (KIP-848).
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::TopicId;
 
 use super::Client;
 
-/// Partitions of a topic, by the topic's id.
+/// Partitions of one topic, identified by topic id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TopicPartitions {
     pub topic_id: TopicId,
     pub partitions: Vec<i32>,
 }
 
-/// ConsumerGroupHeartbeat: a member joins, tells what changed, acknowledges, or leaves.
+/// ConsumerGroupHeartbeat: a member joins, reports changes, acknowledges an assignment, or leaves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerHeartbeat {
     pub group: String,
-    /// Empty only in a join of version 0, where the coordinator makes the id.
+    /// Empty only in a version 0 join, where the coordinator generates the id.
     pub member_id: String,
-    /// 0 joins, -1 leaves, -2 leaves for a while as a static member.
+    /// 0 joins the group, -1 leaves it, and -2 leaves temporarily (static members).
     pub member_epoch: i32,
     pub instance_id: Option<String>,
     pub rack_id: Option<String>,
@@ -27,22 +27,22 @@ pub struct ConsumerHeartbeat {
     pub rebalance_timeout_ms: i32,
     /// `None`: unchanged.
     pub subscribed_topic_names: Option<Vec<String>>,
-    /// `None`: unchanged; empty: no longer.
+    /// `None`: unchanged. An empty string removes the regex subscription.
     pub subscribed_topic_regex: Option<String>,
     /// `None`: unchanged.
     pub server_assignor: Option<String>,
-    /// What the member owns; `None`: unchanged.
+    /// The partitions that the member owns. `None`: unchanged.
     pub owned: Option<Vec<TopicPartitions>>,
-    /// The client makes its id itself (version 1 and later, KIP-1082).
+    /// The client generates its own member id (version 1 and later, KIP-1082).
     pub makes_own_id: bool,
 }
 
-/// The answer is complete at once: a heartbeat never waits.
+/// The reply to ConsumerGroupHeartbeat. It is never delayed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerHeartbeatReply {
     pub error: ErrorCode,
     pub message: Option<String>,
-    /// `None` with an error.
+    /// `None` if the reply is an error.
     pub member_id: Option<String>,
     pub member_epoch: i32,
     pub heartbeat_interval_ms: i32,
@@ -50,7 +50,7 @@ pub struct ConsumerHeartbeatReply {
     pub assignment: Option<Vec<TopicPartitions>>,
 }
 
-/// An error that is told with words.
+/// An error code with an error message for the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub error: ErrorCode,
@@ -79,7 +79,7 @@ impl From<Refusal> for ConsumerHeartbeatReply {
     }
 }
 
-/// ConsumerGroupDescribe of one group.
+/// The result of ConsumerGroupDescribe for one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedConsumerGroup {
     /// Empty, Assigning, Reconciling or Stable.
@@ -100,15 +100,15 @@ pub struct DescribedConsumerMember {
     pub client: Client,
     pub subscribed_topic_names: Vec<String>,
     pub subscribed_topic_regex: Option<String>,
-    /// What it has, also what it still has to give back.
+    /// The partitions that the member owns, including those pending revocation.
     pub assignment: Vec<AssignedTopic>,
-    /// What it will have.
+    /// The member's target assignment.
     pub target: Vec<AssignedTopic>,
-    /// It speaks the classic protocol (member type 0; otherwise 1).
+    /// The member uses the classic protocol (member type 0; otherwise 1).
     pub is_classic: bool,
 }
 
-/// Topics that no longer exist are left out.
+/// The assigned partitions of one topic. Deleted topics are omitted from descriptions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AssignedTopic {
     pub topic_id: TopicId,
@@ -116,16 +116,17 @@ pub struct AssignedTopic {
     pub partitions: Vec<i32>,
 }
 
-/// OffsetFetch of one group.
+/// An OffsetFetch request for one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FetchOffsets {
     pub group: String,
-    /// Of a member of a consumer group (version 9 and later): checked when either is given.
+    /// The id of a consumer group member (version 9 and later). The member is validated if either
+    /// the id or the epoch is given.
     pub member_id: Option<String>,
     /// -1: not given.
     pub member_epoch: i32,
-    /// Tells which of them an open transaction may change.
+    /// Mark the offsets that an open transaction may change as unstable.
     pub only_stable: bool,
-    /// `None`: everything.
+    /// `None` fetches all committed offsets of the group.
     pub partitions: Option<Vec<(String, i32)>>,
 }

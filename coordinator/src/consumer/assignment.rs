@@ -1,5 +1,5 @@
-//! Sets of partitions: what a member shall have, and what it has with the epochs at which it got
-//! each, and how both look in records and answers.
+//! Partition sets: a member's target assignment, its owned partitions with their assignment epochs,
+//! and the conversions of both to and from records and replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +8,11 @@ use ottla_protocol::types::TopicId;
 use crate::command::TopicPartitions;
 use crate::records::OwnedTopic;
 
-/// What a member shall have. No topic is without partitions.
+/// A member's target assignment. Every topic in the map has at least one partition.
 pub(crate) type Target = BTreeMap<TopicId, BTreeSet<i32>>;
 
-/// What a member has: each partition with the epoch at which it was assigned. No topic is without
-/// partitions.
+/// The partitions that a member owns, each with the epoch at which it was assigned. Every topic in
+/// the map has at least one partition.
 pub(crate) type Owned = BTreeMap<TopicId, BTreeMap<i32, i32>>;
 
 pub(crate) fn target_of(topics: &[TopicPartitions]) -> Target {
@@ -36,7 +36,7 @@ pub(crate) fn of_target(target: &Target) -> Vec<TopicPartitions> {
     topics.collect()
 }
 
-/// Without epochs of their own, all have been assigned at `epoch`.
+/// Converts from the record format. Partitions without a stored epoch count as assigned at `epoch`.
 pub(crate) fn owned_of(topics: &[OwnedTopic], epoch: i32) -> Owned {
     let since = epoch.max(0);
     let mut owned = Owned::new();
@@ -60,7 +60,7 @@ pub(crate) fn of_owned(owned: &Owned) -> Vec<OwnedTopic> {
     topics.collect()
 }
 
-/// As it is told to a member.
+/// Converts owned partitions to the form sent to the member, without epochs.
 pub(crate) fn told(owned: &Owned) -> Vec<TopicPartitions> {
     let topics = owned.iter().map(|(topic_id, partitions)| TopicPartitions {
         topic_id: *topic_id,
@@ -79,7 +79,7 @@ pub(crate) fn epoch_of(owned: &Owned, topic_id: TopicId, partition: i32) -> Opti
     owned.get(&topic_id)?.get(&partition).copied()
 }
 
-/// The client names nothing that is not in `owned`.
+/// Returns true if every partition in `named` is in `owned`.
 pub(crate) fn holds_all(owned: &Owned, named: &[TopicPartitions]) -> bool {
     named.iter().all(|topic| {
         owned.get(&topic.topic_id).is_some_and(|partitions| {
@@ -89,7 +89,7 @@ pub(crate) fn holds_all(owned: &Owned, named: &[TopicPartitions]) -> bool {
     })
 }
 
-/// The client names something that is in `owned`.
+/// Returns true if any partition in `named` is in `owned`.
 pub(crate) fn holds_any(owned: &Owned, named: &[TopicPartitions]) -> bool {
     named.iter().any(|topic| {
         owned.get(&topic.topic_id).is_some_and(|partitions| {

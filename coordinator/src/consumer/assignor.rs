@@ -1,7 +1,8 @@
-//! The assignors of the coordinator: who shall have which partition.
+//! The server-side assignors, which compute the target assignment.
 //!
-//! Both are functions of who reads what and of the target before. Their time is linear in members
-//! and partitions, but for logarithms, where all read the same.
+//! Both are pure functions of the subscriptions and the previous target assignment. When all
+//! members have the same subscription, they run in time linear in members and partitions, up to
+//! logarithmic factors.
 
 mod mixed;
 mod range;
@@ -16,10 +17,10 @@ use crate::turn::ConsumerLimits;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Assignor {
-    /// As many partitions for each, and as few moves as that allows.
+    /// Gives each member the same number of partitions, and moves as few partitions as possible.
     Uniform,
-    /// For each topic ranges of partitions, in the order of the members: the same members have
-    /// the same partitions of all topics.
+    /// Assigns ranges of each topic's partitions in member order, so that a member gets the same
+    /// partition numbers of all topics.
     Range,
 }
 
@@ -31,7 +32,7 @@ impl Assignor {
         }
     }
 
-    /// By its name or by the name of Kafka's class.
+    /// Parses an assignor name or the name of Kafka's assignor class.
     fn parse(name: &str) -> Option<Assignor> {
         match name.rsplit('.').next() {
             Some("uniform" | "UniformAssignor") => Some(Assignor::Uniform),
@@ -40,7 +41,7 @@ impl Assignor {
         }
     }
 
-    /// Those that are configured, the default first.
+    /// Returns the configured assignors, the default first.
     pub(super) fn all(limits: &ConsumerLimits) -> impl Iterator<Item = Assignor> + '_ {
         limits
             .assignors
@@ -52,7 +53,7 @@ impl Assignor {
         Assignor::all(limits).next().unwrap_or(Assignor::Uniform)
     }
 
-    /// The one that most members ask for; the default when none does.
+    /// Returns the assignor that most members request, or the default if no member requests one.
     pub(super) fn preferred(asked: &BTreeMap<String, usize>, limits: &ConsumerLimits) -> Assignor {
         let votes = |assignor: &Assignor| asked.get(assignor.name()).copied().unwrap_or(0);
         let mut best = Assignor::default_of(limits);
@@ -64,7 +65,7 @@ impl Assignor {
         best
     }
 
-    /// One target for each of `readers`, in their order.
+    /// Returns one target assignment for each of `readers`, in the same order.
     pub(super) fn assign(
         self,
         readers: &[Reader<'_>],
@@ -81,22 +82,22 @@ impl Assignor {
     }
 }
 
-/// Topics that exist and how many partitions they have, in the order of their ids.
+/// The existing subscribed topics with their partition counts, sorted by topic id.
 pub(super) type Subscription = Vec<(TopicId, i32)>;
 
-/// A member as an assignor sees it.
+/// A group member as input to an assignor.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reader<'a> {
     pub(super) id: &'a str,
     pub(super) instance_id: Option<&'a str>,
-    /// Which of the subscriptions it has.
+    /// The index of the member's subscription in `subscriptions`.
     pub(super) subscription: usize,
-    /// What it should have until now.
+    /// The member's previous target assignment.
     pub(super) before: Option<&'a Target>,
 }
 
-/// What of a target before is still good: topics that are read, partitions that exist, and those
-/// that nobody has kept already.
+/// Returns the partitions of a previous target that the member can keep: those that it still
+/// subscribes to, that still exist, and that no other member has kept. Adds them to `taken`.
 fn kept(
     before: Option<&Target>,
     reads: &[(TopicId, i32)],
@@ -118,7 +119,7 @@ fn kept(
     kept
 }
 
-/// The partitions that nobody has, in order.
+/// Returns the unassigned partitions, in order.
 fn free<'a>(
     reads: &'a [(TopicId, i32)],
     taken: &'a BTreeMap<TopicId, BTreeSet<i32>>,

@@ -12,7 +12,7 @@ use crate::timers::Timers;
 use crate::topics::Topics;
 
 impl ConsumerGroup {
-    /// The assignment of a member that has joined.
+    /// Handles SyncGroup: returns the assignment of a member that has joined.
     pub(crate) fn sync(
         &mut self,
         timers: &mut Timers,
@@ -33,7 +33,8 @@ impl ConsumerGroup {
             return SyncReply::error(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
         let id = member.id.to_string();
-        // One that gives partitions back has joined already and joins again when it has.
+        // A member that is revoking partitions has already joined, and rejoins once it has revoked
+        // them.
         if self.target_epoch > member.epoch && member.state != MemberState::Unrevoked {
             self.expect_join(timers, &id, now_ms);
             return SyncReply::error(ErrorCode::REBALANCE_IN_PROGRESS);
@@ -60,8 +61,8 @@ impl ConsumerGroup {
             Err(error) => return error,
         };
         let id = member.id.to_string();
-        // Kafka leaves out the second: a group in which only classic members are left would never
-        // assign what the others had.
+        // Kafka omits the second condition. Without it, a group with only classic members left
+        // would never reassign the partitions of the members that left.
         let must_join = member.epoch < self.target_epoch
             || (self.target_epoch < self.epoch && self.index.classic_members == self.members.len())
             || member.state == MemberState::Unrevoked
@@ -88,7 +89,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Something that it shall have is with another.
+    /// Returns true if another member still owns a partition of this member's target.
     fn waits_for_others(&self, member: &Member) -> bool {
         let target = self.targets.get(&*member.id);
         target.into_iter().flatten().any(|(topic_id, partitions)| {
@@ -120,8 +121,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Who of those that want to leave is here; also members of the new protocol can be removed
-    /// so. Each one's result, and who goes.
+    /// Validates the members of a LeaveGroup request, which can also remove members of the consumer
+    /// protocol. Returns the result for each member and the ids of the members to remove.
     pub(crate) fn leaving_classic(
         &self,
         members: Vec<LeavingMember>,
@@ -129,7 +130,7 @@ impl ConsumerGroup {
         let mut gone = std::collections::BTreeSet::new();
         let left = members.into_iter().map(|member| {
             let found = match &member.instance_id {
-                // An administrator names only the instance.
+                // An admin client sends only the instance id.
                 Some(instance_id) if member.member_id.is_empty() => self
                     .static_member(instance_id)
                     .ok_or(ErrorCode::UNKNOWN_MEMBER_ID),
@@ -152,14 +153,15 @@ impl ConsumerGroup {
     }
 }
 
-/// In the embedded protocol, in the version the member speaks. Topics that are gone are left out.
+/// Encodes an assignment in the embedded consumer protocol, in the member's version. Deleted topics
+/// are omitted.
 fn assignment_for(member: &Member, owned: &[TopicPartitions], topics: &dyn Topics) -> Bytes {
     let metadata = member.preferred_protocol().map(|(_, metadata)| metadata);
     let version = metadata.and_then(embedded::version).unwrap_or(0);
     embedded::put_assigned(version, &named(owned, topics))
 }
 
-/// In the order of the topics' names.
+/// Replaces topic ids with topic names, and sorts by name.
 pub(super) fn named(partitions: &[TopicPartitions], topics: &dyn Topics) -> Named {
     let known = partitions.iter().filter_map(|topic| {
         let name = topics.by_id(topic.topic_id)?.name.into_owned();

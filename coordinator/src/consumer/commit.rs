@@ -1,7 +1,7 @@
-//! Whether a member of a consumer group may commit or fetch offsets.
+//! Validates offset commits and offset fetches of consumer group members.
 //!
-//! Each partition carries the epoch at which its owner got it: a commit with an older epoch of the
-//! member is still good for the partitions that it had then.
+//! Each partition carries the epoch at which it was assigned to its owner. A commit with an older
+//! member epoch is still accepted for the partitions that the member already owned at that epoch.
 
 use ottla_protocol::error::ErrorCode;
 
@@ -10,7 +10,7 @@ use super::assignment::epoch_of;
 use super::member::Member;
 use crate::command::{CommitOffsets, TopicPartitionId};
 
-/// The error of a member whose epoch is not what it says.
+/// Returns the error code for a request with the wrong member epoch.
 fn stale(member: &Member) -> ErrorCode {
     match member.classic {
         Some(_) => ErrorCode::ILLEGAL_GENERATION,
@@ -19,7 +19,7 @@ fn stale(member: &Member) -> ErrorCode {
 }
 
 impl ConsumerGroup {
-    /// An error for all, or what each partition is answered.
+    /// Returns one error for the whole request, or an error code for each partition.
     pub(crate) fn check_commit(
         &self,
         request: &CommitOffsets,
@@ -56,7 +56,7 @@ impl ConsumerGroup {
         Ok(results.collect())
     }
 
-    /// Members name themselves and their epoch, tools name neither.
+    /// Validates OffsetFetch. Members send their id and epoch; admin tools send neither.
     pub(crate) fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
         if member_id.is_none() && epoch < 0 {
             return Ok(());

@@ -1,4 +1,4 @@
-//! What people ask about a consumer group.
+//! ListGroups and ConsumerGroupDescribe for a consumer group.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ use crate::topics::Topics;
 use crate::turn::GroupLimits;
 
 impl ConsumerGroup {
-    /// Kafka's name. `is_reconciled_to` is asked of all members only here.
+    /// Returns Kafka's name for the group's state. This is the only place that calls
+    /// `is_reconciled_to` on all members.
     fn state(&self) -> &'static str {
         let reconciled = |member: &Member| member.is_reconciled_to(self.target_epoch);
         if self.members.is_empty() {

@@ -1,14 +1,14 @@
-//! Kafka's consumer protocol as members of the classic protocol embed it in JoinGroup and
-//! SyncGroup: a subscription from them, an assignment to them. The bytes come from clients.
+//! Kafka's consumer protocol, which classic members embed in JoinGroup (the subscription) and
+//! SyncGroup (the assignment). The bytes come from clients and are untrusted.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_protocol::error::DecodeError;
 use ottla_protocol::wire::{Reader, put_array_len, put_null_array, put_string};
 
-/// Partitions by the names of their topics.
+/// Partitions by topic name.
 pub(super) type Named = Vec<(String, Vec<i32>)>;
 
-/// The newest version of both; newer ones only add fields at the end.
+/// The newest known version of subscriptions and assignments. Later versions only append fields.
 const NEWEST: i16 = 3;
 const OWNED_FROM: i16 = 1;
 const GENERATION_FROM: i16 = 2;
@@ -26,7 +26,7 @@ pub(super) struct Assigned {
     pub(super) has_user_data: bool,
 }
 
-/// A topic's name and its partitions, both empty.
+/// The encoded size of an empty topic name and an empty partition list.
 const NAMED_MIN_BYTES: usize = 6;
 
 pub(super) fn version(bytes: &Bytes) -> Option<i16> {
@@ -34,7 +34,7 @@ pub(super) fn version(bytes: &Bytes) -> Option<i16> {
     (version >= 0).then_some(version.min(NEWEST))
 }
 
-/// `None`: malformed.
+/// Decodes a subscription. Returns `None` if it is malformed.
 pub(super) fn subscription(bytes: &Bytes) -> Option<Subscription> {
     let version = version(bytes)?;
     read_subscription(version, &mut Reader::at(bytes, 2)).ok()
@@ -58,7 +58,7 @@ fn read_subscription(version: i16, reader: &mut Reader<'_>) -> Result<Subscripti
     Ok(told)
 }
 
-/// `None`: malformed.
+/// Decodes an assignment. Returns `None` if it is malformed.
 pub(super) fn assigned(bytes: &Bytes) -> Option<Assigned> {
     version(bytes)?;
     let reader = &mut Reader::at(bytes, 2);
@@ -81,7 +81,7 @@ fn named(reader: &mut Reader<'_>) -> Result<Named, DecodeError> {
     Ok(named)
 }
 
-/// Nullable bytes; how many there were.
+/// Skips a nullable bytes field and returns its length.
 fn skip_bytes(reader: &mut Reader<'_>) -> Result<usize, DecodeError> {
     let len = reader.bytes_len(false)?.unwrap_or(0);
     Ok(reader.take(len)?.len())

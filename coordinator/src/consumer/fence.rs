@@ -1,4 +1,5 @@
-//! Members that go: for good, for a while, or because they were silent.
+//! Removes members from a consumer group: when they leave permanently or temporarily, or when they
+//! time out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use crate::command::{ConsumerHeartbeat, Refusal};
 use crate::records::{ConsumerRecord, TargetEpochValue};
 
 impl ConsumerGroup {
-    /// The member that a heartbeat with epoch -1 or -2 speaks for.
+    /// Returns the id of the member that a heartbeat with epoch -1 or -2 refers to.
     pub(crate) fn leaving(&self, request: &ConsumerHeartbeat) -> Result<&str, Refusal> {
         let member_id = &request.member_id;
         let member = match &request.instance_id {
@@ -23,7 +24,8 @@ impl ConsumerGroup {
         Ok(&member.id)
     }
 
-    /// The static member keeps its partitions for when it comes again.
+    /// Returns the records for a static member that leaves temporarily. It keeps its partitions
+    /// until it rejoins.
     pub(crate) fn plan_away(&self, member_id: &str) -> Vec<ConsumerRecord> {
         let Some(member) = self.members.get(member_id) else {
             return Vec::new();
@@ -31,7 +33,7 @@ impl ConsumerGroup {
         let mut member = member.clone();
         member.epoch = AWAY_EPOCH;
         member.revoking.clear();
-        // Whoever comes again has had them from the beginning.
+        // The member that rejoins counts as having owned these partitions since epoch 0.
         for epoch in member
             .assigned
             .values_mut()
@@ -42,7 +44,8 @@ impl ConsumerGroup {
         vec![member.current_record()]
     }
 
-    /// Removes members; the group moves to a new epoch. Takes no look at those that stay.
+    /// Returns the records that remove members and bump the group epoch. Does not iterate over the
+    /// remaining members.
     pub(crate) fn plan_fence(
         &self,
         scene: &mut Scene<'_>,
@@ -63,7 +66,8 @@ impl ConsumerGroup {
                 .into_iter()
                 .for_each(|regex| more(&mut regexes, regex));
         }
-        // What an expression matched is read no longer when its last member goes.
+        // When the last member with a regular expression leaves, the group unsubscribes from the
+        // topics that it matched.
         regexes.retain(|regex, count| self.index.regexes.get(*regex) == Some(count));
         let mut matched: BTreeMap<&str, usize> = BTreeMap::new();
         for regex in regexes.keys() {
@@ -88,7 +92,8 @@ impl ConsumerGroup {
         let epoch = self.epoch.saturating_add(1);
         records.push(self.epoch_record(epoch, hash));
         if members.len() == self.members.len() {
-            // An empty group has its target. Without a time, the next member waits for no interval.
+            // The target assignment of an empty group is up to date. The timestamp is 0 so that the
+            // next member does not wait for the assignment interval.
             records.push(ConsumerRecord::TargetEpoch(Some(TargetEpochValue {
                 epoch,
                 timestamp_ms: 0,

@@ -1,6 +1,6 @@
-//! ConsumerGroupHeartbeat of a member that joins or stays: it is put down, the group moves to a new
-//! epoch if what is read has changed, a target is computed for that, and the member takes a step
-//! towards it.
+//! ConsumerGroupHeartbeat of a member that joins or stays in the group. The member is updated, the
+//! group epoch is bumped if the subscriptions have changed, a target assignment is computed for the
+//! new epoch, and the member is reconciled one step towards it.
 
 use ottla_protocol::error::ErrorCode;
 
@@ -13,17 +13,17 @@ use crate::command::{ConsumerHeartbeat, ConsumerHeartbeatReply, Refusal, TopicPa
 use crate::records::ConsumerRecord;
 use crate::timers::Timers;
 
-/// What a heartbeat comes to, when its records are written.
+/// The outcome of a heartbeat. It takes effect once its records are written.
 pub(crate) struct Plan {
     pub(crate) records: Vec<ConsumerRecord>,
     pub(crate) reply: ConsumerHeartbeatReply,
     pub(crate) member_id: String,
-    /// The member's assignment changed, so its timer for giving back does.
+    /// The member's assignment changed, so its revocation timer must be updated.
     moved: bool,
     session_timeout_ms: i32,
-    /// The version of the topics that were compared.
+    /// The metadata version against which the metadata hash was checked, if it was checked.
     compared: Option<u64>,
-    /// The group moved to this epoch.
+    /// The new group epoch, if it was bumped.
     pub(crate) bumped: Option<i32>,
 }
 
@@ -92,7 +92,8 @@ impl ConsumerGroup {
             return Ok(Draft::new(self, member));
         };
         if known.classic.is_none() && known.epoch != AWAY_EPOCH {
-            // It has not got the answer to its first heartbeat. Kafka fences it by its own name.
+            // The member missed the response to its first heartbeat and is retrying. Kafka rejects
+            // this retry although the member id is the same.
             if *known.id == *member_id {
                 return Ok(Draft::new(self, known.clone()));
             }
@@ -106,7 +107,7 @@ impl ConsumerGroup {
         Ok(self.replacing(known, member_id))
     }
 
-    /// The static member comes again under another id.
+    /// Returns a draft for a static member that rejoins with a new member id.
     pub(super) fn replacing(&self, known: &Member, member_id: &str) -> Draft<'_> {
         let member = known.renamed(member_id);
         let target = self.targets.get(&*known.id).cloned().unwrap_or_default();
@@ -127,7 +128,7 @@ impl ConsumerGroup {
         Refusal::new(ErrorCode::UNKNOWN_MEMBER_ID, message)
     }
 
-    /// The static member exists and is the one it says it is.
+    /// Checks that the static member exists and has the given member id.
     pub(super) fn check_instance<'m>(
         &self,
         known: Option<&'m Member>,
@@ -148,7 +149,8 @@ impl ConsumerGroup {
         Ok(known)
     }
 
-    /// The records of `plan` are written and applied.
+    /// Updates the timers and in-memory state after the records of `plan` have been written and
+    /// applied.
     pub(crate) fn finish_heartbeat(&mut self, timers: &mut Timers, plan: &Plan, now_ms: i64) {
         if plan.compared.is_some() {
             self.seen_topics = plan.compared;
@@ -163,8 +165,8 @@ impl ConsumerGroup {
 }
 
 impl Member {
-    /// A member that is one epoch behind has not got the last answer, if it has nothing that it
-    /// should not have.
+    /// Validates the member epoch of a heartbeat. The previous epoch is accepted if the member owns
+    /// only partitions that are assigned to it: it has merely missed the last response.
     fn check_epoch(&self, request: &ConsumerHeartbeat) -> Result<(), Refusal> {
         let told = request.member_epoch;
         if told == 0 || told == self.epoch {
@@ -189,7 +191,7 @@ impl Member {
         Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
     }
 
-    /// What the heartbeat tells; what it does not mention stays.
+    /// Updates the member from a heartbeat. Fields that the heartbeat omits keep their values.
     fn take_words(&mut self, request: &ConsumerHeartbeat) {
         if request.instance_id.is_some() {
             self.instance_id.clone_from(&request.instance_id);
@@ -215,7 +217,7 @@ impl Member {
 }
 
 impl Draft<'_> {
-    /// One step towards the goal; true if there was one to take.
+    /// Reconciles the member one step towards the goal. Returns true if the member changed.
     pub(super) fn put_current(&mut self, goal: &Goal<'_>) -> Result<bool, Refusal> {
         if !goal.subscription_changed && self.member.is_reconciled_to(goal.epoch) {
             return Ok(false);

@@ -1,5 +1,5 @@
-//! What follows from the members of a group and its resolved regular expressions, kept up to date
-//! so that a heartbeat does not look at every member.
+//! Indexes derived from a group's members and resolved regular expressions. They are updated
+//! incrementally so that a heartbeat does not iterate over all members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,11 +9,11 @@ use ottla_protocol::types::TopicId;
 use super::assignment::partitions;
 use super::member::Member;
 
-/// Who reads a topic.
+/// The subscriber counts of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Readers {
     pub(super) members: usize,
-    /// Regular expressions that match it, however many members have them.
+    /// The number of distinct regular expressions that match the topic.
     pub(super) regexes: usize,
 }
 
@@ -22,14 +22,14 @@ pub(super) struct Index {
     /// Instance id -> member id.
     pub(super) statics: BTreeMap<String, Arc<str>>,
     pub(super) topics: BTreeMap<String, Readers>,
-    /// How many members have a regular expression.
+    /// The number of members that subscribe with each regular expression.
     pub(super) regexes: BTreeMap<String, usize>,
-    /// How many members ask for an assignor.
+    /// The number of members that request each assignor.
     pub(super) assignors: BTreeMap<String, usize>,
     pub(super) classic_members: usize,
-    /// How many classic members can use a protocol.
+    /// The number of classic members that support each protocol.
     pub(super) protocols: BTreeMap<String, usize>,
-    /// Who has a partition, or still has to give it back.
+    /// The owner of each partition, including partitions pending revocation.
     pub(super) owners: BTreeMap<(TopicId, i32), Arc<str>>,
 }
 
@@ -47,7 +47,8 @@ pub(super) fn less(counts: &mut BTreeMap<String, usize>, key: &str) {
 }
 
 impl Index {
-    /// `old` becomes `new`; only what differs is touched.
+    /// Updates the indexes for a member that changes from `old` to `new`. Only the fields that
+    /// differ are reindexed.
     pub(super) fn replace(&mut self, old: Option<&Member>, new: Option<&Member>) {
         let differ = |same: fn(&Member, &Member) -> bool| match (old, new) {
             (Some(old), Some(new)) => !same(old, new),
@@ -99,7 +100,7 @@ impl Index {
         }
     }
 
-    /// What a regular expression matches is no longer `old` but `new`.
+    /// Updates the indexes for a regular expression whose matches change from `old` to `new`.
     pub(super) fn replace_matches(&mut self, old: &[String], new: &[String]) {
         for topic in old {
             self.forget_reader(topic, |readers| readers.regexes -= 1);
@@ -124,7 +125,8 @@ impl Index {
         }
     }
 
-    /// A partition that somebody else has taken meanwhile stays with them.
+    /// Updates the partition owners. A partition that another member has acquired in the meantime
+    /// stays with that member.
     fn replace_owned(&mut self, old: Option<&Member>, new: Option<&Member>) {
         if let Some(old) = old {
             for partition in partitions(&old.assigned).chain(partitions(&old.revoking)) {

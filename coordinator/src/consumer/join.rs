@@ -1,5 +1,5 @@
-//! JoinGroup to a consumer group: a member of the classic protocol joins, or joins again because it
-//! was told to. It is answered at once; its generation is its epoch.
+//! JoinGroup on a consumer group: a classic member joins, or rejoins at the coordinator's request.
+//! The reply is immediate, and its generation is the member epoch.
 
 use ottla_protocol::error::ErrorCode;
 
@@ -13,7 +13,7 @@ use crate::records::{ClassicValue, ConsumerRecord};
 use crate::timers::Timers;
 use crate::topics::Topics;
 
-/// What a join comes to, when its records are written.
+/// The outcome of a JoinGroup. It takes effect once its records are written.
 pub(crate) struct JoinPlan {
     pub(crate) records: Vec<ConsumerRecord>,
     pub(crate) reply: JoinReply,
@@ -22,20 +22,21 @@ pub(crate) struct JoinPlan {
     rebalance_timeout_ms: i32,
     compared: Option<u64>,
     pub(crate) bumped: Option<i32>,
-    /// The last member of the new protocol is replaced: the group becomes a classic one.
+    /// Set if the join replaces the last member of the consumer protocol, which downgrades the
+    /// group to a classic group.
     pub(crate) downgrade: Option<Downgrade>,
 }
 
 pub(crate) struct Downgrade {
-    /// Whose place the joining member takes.
+    /// The id of the member that the joining member replaces.
     pub(crate) replaced: String,
     pub(super) joining: Member,
-    /// The target is out of date: everybody must join again.
+    /// The target assignment is out of date, so all members must rejoin.
     pub(crate) rebalance: bool,
 }
 
 impl ConsumerGroup {
-    /// `member_id`: of the request, or a new one.
+    /// Plans a JoinGroup. `member_id` is the id from the request, or a newly generated one.
     pub(crate) fn plan_join(
         &self,
         scene: &mut Scene<'_>,
@@ -61,7 +62,7 @@ impl ConsumerGroup {
         let replaced = draft.replaced.clone();
         let downgrade = replaced.filter(|old| self.downgrades_with(scene, old));
         let (target_epoch, target) = match &downgrade {
-            // Everybody joins again, so what it has now does not matter.
+            // All members will rejoin, so this member's current assignment does not matter.
             Some(_) if self.target_epoch < draft.epoch => (self.target_epoch, None),
             Some(_) => (self.target_epoch, Some(self.target_of(&draft.member))),
             None => {
@@ -82,7 +83,8 @@ impl ConsumerGroup {
         Ok(draft.join_plan(scene, request, downgrade))
     }
 
-    /// What the member reads, if the classic members of the group can go on with it.
+    /// Returns the member's subscription, if the member shares a protocol with all classic members
+    /// of the group.
     fn check_protocols(&self, request: &JoinGroup) -> Result<embedded::Subscription, ErrorCode> {
         let error = ErrorCode::INCONSISTENT_GROUP_PROTOCOL;
         let all_know = |name: &str| {
@@ -92,7 +94,7 @@ impl ConsumerGroup {
         let suits = request.protocol_type == crate::group::CONSUMER
             && request.protocols.iter().any(|(name, _)| all_know(name));
         let first = request.protocols.first().filter(|_| suits).ok_or(error)?;
-        // Kafka fails on bytes that are no subscription with an unknown error.
+        // Kafka returns an unknown error for a malformed subscription.
         embedded::subscription(&first.1).ok_or(error)
     }
 
@@ -114,7 +116,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// The records of `plan` are written and applied, and the group is still a consumer group.
+    /// Updates the timers and in-memory state after the records of `plan` have been written and
+    /// applied. Called only if the group is still a consumer group.
     pub(crate) fn finish_join(&mut self, timers: &mut Timers, plan: &JoinPlan, now_ms: i64) {
         if plan.compared.is_some() {
             self.seen_topics = plan.compared;
@@ -126,7 +129,7 @@ impl ConsumerGroup {
     }
 }
 
-/// By id, without topics that do not exist.
+/// Replaces topic names with topic ids, and omits topics that do not exist.
 fn owned_of(named: &Named, topics: &dyn Topics) -> Vec<TopicPartitions> {
     let known = named.iter().filter_map(|(name, partitions)| {
         Some(TopicPartitions {
@@ -149,7 +152,7 @@ impl Member {
             self.rebalance_timeout_ms = request.rebalance_timeout_ms;
         }
         self.names = told.topics.iter().cloned().collect();
-        // The classic protocol has none.
+        // The classic protocol has no regex subscriptions.
         self.regex.clear();
         self.client.clone_from(&request.client);
         self.classic = Some(ClassicValue {

@@ -1,4 +1,4 @@
-//! A member of a consumer group: what it told about itself, and where it stands.
+//! A member of a consumer group: its subscription and metadata, and its reconciliation state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,20 +9,20 @@ use super::assignment::{Owned, Target, of_owned, owned_of, partitions};
 use crate::command::Client;
 use crate::records::{ClassicValue, ConsumerMemberValue, ConsumerRecord, CurrentValue};
 
-/// The epoch of a member that leaves for good, and of one that is gone.
+/// The epoch of a member that is leaving permanently or has left.
 pub(crate) const LEFT_EPOCH: i32 = -1;
-/// The epoch of a static member that leaves for a while.
+/// The epoch of a static member that leaves temporarily.
 pub(crate) const AWAY_EPOCH: i32 = -2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberState {
-    /// It has what it shall have at its epoch.
+    /// The member owns its full target assignment for its epoch.
     Stable,
-    /// It must give partitions back before it reaches the next epoch.
+    /// The member must revoke partitions before it can move to the next epoch.
     Unrevoked,
-    /// Partitions that it shall have are still with others.
+    /// Other members still own partitions of this member's target assignment.
     Unreleased,
-    /// Written by a newer coordinator.
+    /// A state written by a newer coordinator.
     Unknown(i8),
 }
 
@@ -56,13 +56,13 @@ pub(crate) struct Member {
     pub(super) rebalance_timeout_ms: i32,
     pub(super) client: Client,
     pub(super) names: BTreeSet<String>,
-    /// Empty: none.
+    /// Empty if the member has no regex subscription.
     pub(super) regex: String,
     pub(super) assignor: Option<String>,
     pub(super) state: MemberState,
     pub(super) assigned: Owned,
     pub(super) revoking: Owned,
-    /// It speaks the classic protocol.
+    /// Set if the member uses the classic protocol.
     pub(super) classic: Option<ClassicValue>,
 }
 
@@ -86,7 +86,8 @@ impl Member {
         }
     }
 
-    /// The same member under another id, before it has joined.
+    /// Returns a copy of the member with a new id and the epochs of a member that has not joined
+    /// yet.
     pub(super) fn renamed(&self, id: &str) -> Member {
         Member {
             id: Arc::from(id),
@@ -96,7 +97,7 @@ impl Member {
         }
     }
 
-    /// With what it has not given back yet.
+    /// Returns the assigned partitions together with those pending revocation.
     pub(super) fn may_have(&self) -> Target {
         let mut all = Target::new();
         for (topic_id, partition) in partitions(&self.assigned).chain(partitions(&self.revoking)) {
@@ -114,12 +115,12 @@ impl Member {
         self.epoch = epoch;
     }
 
-    /// The regular expression, if it has one.
+    /// Returns the member's regular expression, if any.
     pub(super) fn regex(&self) -> Option<&str> {
         (!self.regex.is_empty()).then_some(self.regex.as_str())
     }
 
-    /// The name and metadata of the classic protocol that it prefers.
+    /// Returns the name and metadata of the member's preferred classic protocol.
     pub(super) fn preferred_protocol(&self) -> Option<&(String, Bytes)> {
         self.classic.as_ref()?.protocols.first()
     }
@@ -146,7 +147,7 @@ impl Member {
         self.revoking = owned_of(&value.pending_revocation, value.epoch);
     }
 
-    /// It has left: it holds nothing any more.
+    /// Clears the assignment of a member that has left.
     pub(super) fn clear_current(&mut self) {
         self.epoch = LEFT_EPOCH;
         self.previous_epoch = LEFT_EPOCH;
@@ -185,7 +186,7 @@ impl Member {
     }
 }
 
-/// Tombstones for all that is written of a member.
+/// Returns tombstones for all records of a member.
 pub(super) fn gone(member_id: &str) -> [ConsumerRecord; 3] {
     [
         ConsumerRecord::Current {

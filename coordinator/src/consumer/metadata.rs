@@ -1,5 +1,6 @@
-//! The hash of the topics that a group reads: when it changes, partitions are assigned anew.
-//! Computed as Kafka does (XXH3), so that either reads the other's log without a rebalance.
+//! The metadata hash of a group's subscribed topics. A change of the hash triggers a new
+//! assignment. It is computed as in Kafka (XXH3), so that Ottla and Kafka can load each other's
+//! logs without a rebalance.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use crate::topics::{Topic, Topics};
 
 const MAGIC: u8 = 0;
 
-/// Hashes of topics, shared by all groups, of one version of the metadata.
+/// A cache of topic hashes for one metadata version, shared by all groups.
 #[derive(Debug, Default)]
 pub(crate) struct TopicHashes {
     version: Option<u64>,
@@ -17,7 +18,8 @@ pub(crate) struct TopicHashes {
 }
 
 impl TopicHashes {
-    /// 0: none of them exists.
+    /// Returns the combined hash of the topics `names`, which must be sorted, or 0 if none of them
+    /// exists.
     pub(super) fn of_group<'n>(
         &mut self,
         topics: &dyn Topics,
@@ -51,12 +53,12 @@ impl TopicHashes {
     }
 }
 
-/// The names must come in order.
+/// Returns the XXH3 hash of `bytes`.
 fn hash(bytes: &[u8]) -> i64 {
     Hasher::oneshot(bytes).cast_signed()
 }
 
-/// A string as its UTF-16 units and their number.
+/// Appends a string as its UTF-16 code units, followed by their count.
 fn put_text(bytes: &mut Vec<u8>, text: &str) {
     let mut units = 0i32;
     for unit in text.encode_utf16() {
@@ -76,7 +78,7 @@ fn hash_of_topic(topic: &Topic<'_>, racks: impl Fn(i32) -> Vec<String>) -> i64 {
     for partition in 0..topic.partitions {
         bytes.extend(partition.to_le_bytes());
         let mut racks = racks(partition);
-        // As Java compares strings.
+        // Sort by UTF-16 code units, as Java does.
         racks.sort_by(|a, b| a.encode_utf16().cmp(b.encode_utf16()));
         for rack in &racks {
             let units = rack.encode_utf16().count();
@@ -106,7 +108,8 @@ mod tests {
         }
     }
 
-    /// The numbers were printed by a Java program that fed hash4j 0.22 as Kafka 4.4.0 does.
+    /// The expected values come from a Java program that calls hash4j 0.22 the way Kafka 4.4.0
+    /// does.
     #[test]
     fn hashes_are_those_of_kafka() {
         let plain = hash_of_topic(&topic("orders", 2), |_| Vec::new());

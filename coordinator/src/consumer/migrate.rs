@@ -1,6 +1,6 @@
-//! Between the two protocols (KIP-848): a classic group of consumers becomes a consumer group when
-//! a member of the new protocol joins, and a consumer group becomes a classic one when the last of
-//! these leaves. Nobody gives anything back for that.
+//! Online migration between the two group protocols (KIP-848). A classic group of consumers is
+//! upgraded to a consumer group when a member of the consumer protocol joins, and is downgraded
+//! again when the last such member leaves. The conversion itself revokes no partitions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,14 +20,15 @@ use crate::records::{ClassicValue, ConsumerRecord, GroupRecord, TargetEpochValue
 use crate::topics::Topics;
 use crate::turn::GroupLimits;
 
-/// Kafka tells a client whose group cannot be converted that there is no such group.
+/// Builds the error for a group that cannot be upgraded. As in Kafka, the code is
+/// GROUP_ID_NOT_FOUND.
 fn refused(group: &str, why: &str) -> Refusal {
     let message = format!("Cannot upgrade classic group {group} to consumer group because {why}");
     Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
 }
 
 impl ConsumerGroup {
-    /// The classic group as a consumer group, and the records that make it one.
+    /// Converts a classic group to a consumer group. Also returns the records of the conversion.
     pub(crate) fn of_classic(
         classic: &Group,
         scene: &mut Scene<'_>,
@@ -63,7 +64,7 @@ impl ConsumerGroup {
         for record in &records {
             group.apply(record);
         }
-        // Such as one that gives everything to everybody.
+        // This happens with, for example, an assignor that gives every partition to every member.
         if group.has_two_owners() {
             return Err(refused(
                 id,
@@ -88,7 +89,8 @@ impl ConsumerGroup {
         self.members.values().map(owned).sum::<usize>() > self.index.owners.len()
     }
 
-    /// Without `leaving` only classic members are left, and they may go on as a classic group.
+    /// Returns true if only classic members remain without `leaving`, and the configuration allows
+    /// the downgrade.
     pub(crate) fn downgrades_without(
         &self,
         limits: &GroupLimits,
@@ -109,7 +111,8 @@ impl ConsumerGroup {
             && left <= limits.max_size
     }
 
-    /// Only the member that a classic one replaces is of the new protocol.
+    /// Returns true if `replaced`, which a classic member replaces, is the last member of the
+    /// consumer protocol, and the configuration allows the downgrade.
     pub(super) fn downgrades_with(&self, scene: &Scene<'_>, replaced: &str) -> bool {
         let replaced = self.members.get(replaced);
         replaced.is_some_and(|member| member.classic.is_none())
@@ -118,8 +121,8 @@ impl ConsumerGroup {
             && self.members.len() <= scene.limits.max_size
     }
 
-    /// The classic group of those that stay, and the records that make it one: `None` when they
-    /// share no protocol.
+    /// Converts the remaining members to a classic group. Also returns the records of the
+    /// conversion. Returns `None` if the members have no protocol in common.
     pub(crate) fn to_classic(
         &self,
         (now_ms, topics): (i64, &dyn Topics),
@@ -147,11 +150,13 @@ impl ConsumerGroup {
         Some((group, records))
     }
 
-    /// What the classic group takes a member to have.
+    /// Returns the assignment that the classic group records for a member.
     ///
-    /// Kafka hands over the target also when everybody must join again. Nobody is told of it then,
-    /// but a new member that comes before they join makes it what they have: what a member has and
-    /// shall not have would be with two. So it is what they have.
+    /// Kafka records the target assignment even when all members must rejoin. The members never
+    /// receive it in that case, but if a new member upgrades the group before they rejoin, it is
+    /// taken as their current assignment. A partition that a member owns outside its target could
+    /// then get two owners. So when a rebalance follows, this function returns the partitions that
+    /// the member owns.
     fn handed_over(&self, member_id: &str, joining: Option<&Downgrade>) -> Target {
         let takes_over = joining.filter(|downgrade| *downgrade.joining.id == *member_id);
         if joining.is_some_and(|downgrade| !downgrade.rebalance) {
@@ -185,7 +190,7 @@ fn assignment(target: &Target, metadata: &Bytes, topics: &dyn Topics) -> Bytes {
     embedded::put_assigned(version, &named(&of_target(target), topics))
 }
 
-/// A member of the classic group, with what it was assigned last.
+/// Returns the consumer group records for a member of the classic group, with its last assignment.
 fn member_records(
     group: &str,
     migrant: &Migrant,

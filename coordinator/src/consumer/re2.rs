@@ -1,8 +1,9 @@
-//! RE2's syntax, as Kafka's RE2/J reads it, in the few words on which `regex-automata` agrees.
+//! Translates RE2 syntax, as parsed by Kafka's RE2/J, to a small subset that has the same meaning
+//! in `regex-automata`.
 //!
-//! Names of topics are of 65 characters, so a class is the set of those that it has, whatever it
-//! says of others: expressions stay small and quick, and no tables of Unicode are needed.
-//! Deliberately absent: which match is the longest or the first, as only whole names count.
+//! Topic names use only 65 characters, so a character class is reduced to the ones among them that
+//! it contains. This keeps expressions small and fast, and needs no Unicode tables. Match
+//! preference (longest or first) is ignored, because only whole names are matched.
 
 mod set;
 
@@ -11,20 +12,20 @@ use std::fmt::Write as _;
 
 use set::Set;
 
-/// The most that one repetition may ask for.
+/// The maximum count in a repetition.
 const REPEAT_MAX: u32 = 1_000;
 
-/// Why it is no expression.
+/// The reason why a pattern is not valid RE2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct NotRe2(&'static str);
 
 const NO_CLASS: NotRe2 = NotRe2("unknown character class");
 const NO_ESCAPE: NotRe2 = NotRe2("invalid escape sequence");
-const NO_GROUP: NotRe2 = NotRe2("unknown kind of group, and looking around is not possible");
+const NO_GROUP: NotRe2 = NotRe2("unknown group syntax (lookaround is not supported)");
 const OPEN_CLASS: NotRe2 = NotRe2("missing closing ]");
 
-/// The same expression, to be matched without Unicode.
+/// Translates `pattern` to an equivalent expression that is matched without Unicode support.
 pub(super) fn translated(pattern: &str) -> Result<String, NotRe2> {
     let mut reader = Reader {
         rest: pattern,
@@ -51,14 +52,15 @@ pub(super) fn translated(pattern: &str) -> Result<String, NotRe2> {
 struct Reader<'p> {
     rest: &'p str,
     out: String,
-    /// Upper and lower case are the same.
+    /// Matching is case-insensitive.
     folds: bool,
-    /// What `folds` was before each group that is open.
+    /// The value of `folds` before each open group.
     groups: Vec<bool>,
     names: BTreeSet<&'p str>,
-    /// There is something that a repetition can be of.
+    /// The preceding item can take a repetition operator.
     repeatable: bool,
-    /// How much is left where the last `:]` begins: no class has a name behind it.
+    /// The length of the pattern's suffix that starts at the last `:]`. No named class can start
+    /// within it.
     named_until: usize,
 }
 
@@ -82,7 +84,7 @@ impl<'p> Reader<'p> {
         Some(inner)
     }
 
-    /// What begins with `next`; true when it was a repetition.
+    /// Translates the item that starts with `next`. Returns true if it was a repetition.
     fn item(&mut self, next: char, was_repetition: bool) -> Result<bool, NotRe2> {
         match next {
             '(' => self.open()?,
@@ -100,7 +102,7 @@ impl<'p> Reader<'p> {
                     return self.repeat(&counts, was_repetition);
                 }
                 self.put_set(Set::NONE);
-                // A brace that stands for itself may not be repeated, says RE2/J.
+                // RE2/J does not allow a repetition operator after a literal brace.
                 return Ok(true);
             }
             '[' => {
@@ -141,17 +143,18 @@ impl<'p> Reader<'p> {
 
     fn repeat(&mut self, how: &str, was_repetition: bool) -> Result<bool, NotRe2> {
         if was_repetition || !self.repeatable {
-            return Err(NotRe2("a repetition of nothing, or of a repetition"));
+            return Err(NotRe2("a repetition operator has no operand, or follows another repetition"));
         }
-        // The same names, by fewer characters.
+        // A non-greedy repetition matches the same whole names, so the `?` is dropped.
         self.skip("?");
         self.put(how);
         Ok(true)
     }
 
-    /// `{2}`, `{2,}` or `{2,3}` behind its brace; anything else is a brace.
+    /// Parses `{2}`, `{2,}` or `{2,3}` after the opening brace. Returns `None` for anything else,
+    /// which makes the brace a literal.
     fn counts(&mut self) -> Result<Option<String>, NotRe2> {
-        // Only as far as it can be: there may be as many braces as characters.
+        // Scan only digits and commas, to stay linear: the pattern may consist entirely of braces.
         let is_count = |byte: &u8| byte.is_ascii_digit() || *byte == b',';
         let len = self.rest.bytes().take_while(is_count).count();
         let (inner, rest) = self.rest.split_at(len);
@@ -181,14 +184,14 @@ impl<'p> Reader<'p> {
         Ok(Some(format!("{{{inner}}}")))
     }
 
-    /// A group, or flags for the rest of one.
+    /// Translates the start of a group, or flags that apply to the rest of the current group.
     fn open(&mut self) -> Result<(), NotRe2> {
         let outside = self.folds;
         if self.skip("?P<") || self.skip("?<") {
             let name = self.until(">").ok_or(NO_GROUP)?;
             let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
             if name.is_empty() || !name.bytes().all(is_word) || !self.names.insert(name) {
-                return Err(NotRe2("a group's name that is no word, or given twice"));
+                return Err(NotRe2("invalid or duplicate group name"));
             }
         } else if self.skip("?") && !self.flags()? {
             return Ok(());
@@ -199,13 +202,13 @@ impl<'p> Reader<'p> {
         Ok(())
     }
 
-    /// `i-ms:` or `i-ms)`; true when a group begins.
+    /// Parses flags such as `i-ms:` or `i-ms)`. Returns true if they open a group.
     fn flags(&mut self) -> Result<bool, NotRe2> {
         let (mut to, mut is_complete) = (true, true);
         loop {
             match self.next() {
                 Some('i') => self.folds = to,
-                // How lines are seen, and which match is preferred.
+                // These flags affect only line handling and match preference.
                 Some('m' | 's' | 'U') => {}
                 Some('-') if to => {
                     (to, is_complete) = (false, false);
@@ -218,7 +221,7 @@ impl<'p> Reader<'p> {
         }
     }
 
-    /// Behind a backslash, outside of a class.
+    /// Translates an escape sequence outside a character class, after the backslash.
     fn escaped(&mut self) -> Result<(), NotRe2> {
         if self.skip("Q") {
             let quoted = self
@@ -246,7 +249,7 @@ impl<'p> Reader<'p> {
         Ok(())
     }
 
-    /// `d`, `pL` or `p{Greek}` behind a backslash.
+    /// Parses a class such as `d`, `pL` or `p{Greek}` after a backslash.
     fn escaped_class(&mut self) -> Result<Option<Set>, NotRe2> {
         let before = self.rest;
         let Some(letter) = self.next() else {
@@ -274,11 +277,11 @@ impl<'p> Reader<'p> {
         Ok(Some(set.negated_if((letter == 'P') != is_not)))
     }
 
-    /// One character behind a backslash.
+    /// Parses an escaped character after a backslash.
     fn escaped_char(&mut self) -> Result<char, NotRe2> {
         let is_octal = |char: &char| ('0'..='7').contains(char);
         let digits = self.rest.chars().take(3).take_while(is_octal).count();
-        // One digit alone would be a group that was matched before.
+        // A single non-zero digit would be a backreference.
         if digits > 1 || self.rest.starts_with('0') {
             return self.number(digits, 8);
         }
@@ -310,7 +313,7 @@ impl<'p> Reader<'p> {
         char::from_u32(code).ok_or(NO_ESCAPE)
     }
 
-    /// A class behind its bracket.
+    /// Parses a character class after its opening bracket.
     fn class(&mut self) -> Result<Set, NotRe2> {
         let is_not = self.skip("^");
         let mut set = Set::NONE;
@@ -328,7 +331,7 @@ impl<'p> Reader<'p> {
             && let Some((name, rest)) = self.rest.get(1..).and_then(|rest| rest.split_once(":]"))
         {
             self.rest = rest;
-            // `[:]` is a class without a name.
+            // `[:]` is a named class with no name, which is an error.
             let name = name.strip_prefix(':').ok_or(NO_CLASS)?;
             let plain = name.strip_prefix('^');
             let set = Set::of_posix(plain.unwrap_or(name), self.folds).ok_or(NO_CLASS)?;
@@ -367,7 +370,7 @@ mod tests {
 
     const LOWER: &str = "abcdefghijklmnopqrstuvwxyz";
 
-    /// What an expression matches, in the words of the file.
+    /// Returns the words that an expression matches, in the format of the test data file.
     fn told(pattern: &str, words: &[&str]) -> String {
         let Ok(regex) = compile(pattern) else {
             return "refused".to_owned();

@@ -1,9 +1,9 @@
-//! How a member gets from what it has to what it shall have.
+//! Reconciliation: moves a member from its current assignment to its target assignment.
 //!
-//! It first gives back what it shall not have, at its old epoch (Unrevoked). When it has, it moves
-//! to the target's epoch and gets what is free; while others still hold the rest it is Unreleased
-//! and asks again with every heartbeat. A partition becomes free when its owner has given it back
-//! or is gone.
+//! The member first revokes the partitions that are not in its target, while it stays at its old
+//! epoch (Unrevoked). It then moves to the target epoch and receives the partitions that are free.
+//! While other members still own the rest, it is Unreleased, and each heartbeat checks again. A
+//! partition becomes free when its owner revokes it or leaves the group.
 
 use std::collections::BTreeSet;
 
@@ -16,26 +16,29 @@ use super::member::{Member, MemberState};
 use crate::command::{Refusal, TopicPartitions};
 use crate::topics::Topics;
 
-/// What a member is to become.
+/// The target of a member's reconciliation.
 pub(super) struct Goal<'a> {
     pub(super) epoch: i32,
     pub(super) target: &'a Target,
-    /// What the client says it has; `None`: unchanged.
+    /// The partitions that the client reports as owned. `None`: unchanged.
     pub(super) owned: Option<&'a [TopicPartitions]>,
-    /// What it does not read any more must go even if the target did not change.
+    /// The subscription changed, so unsubscribed topics must be revoked even if the target did not
+    /// change.
     pub(super) subscription_changed: bool,
     pub(super) topics: &'a dyn Topics,
 }
 
 impl Goal<'_> {
-    /// Without word from the client everything is still with it.
+    /// Returns true if the client still owns any of `revoking`. A client that reports nothing is
+    /// assumed to own them all.
     fn still_has(&self, revoking: &Owned) -> bool {
         self.owned.is_none_or(|owned| holds_any(revoking, owned))
     }
 }
 
 impl ConsumerGroup {
-    /// The member after one step towards its goal; equal if there is none to take.
+    /// Returns the member after one reconciliation step, or an unchanged copy if no step is
+    /// possible.
     pub(super) fn reconcile(&self, member: &Member, goal: &Goal<'_>) -> Result<Member, Refusal> {
         match member.state {
             MemberState::Stable if member.epoch != goal.epoch => Ok(self.next(member, goal)),
@@ -57,7 +60,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The ids of the topics that the member reads.
+    /// Returns the ids of the topics that the member subscribes to.
     fn topic_ids(&self, member: &Member, topics: &dyn Topics) -> BTreeSet<TopicId> {
         let resolved = member.regex().and_then(|regex| self.resolved.get(regex));
         let matched = resolved.into_iter().flat_map(|value| &value.topics);
@@ -67,7 +70,7 @@ impl ConsumerGroup {
             .collect()
     }
 
-    /// Takes topics away that the member does not read any more.
+    /// Revokes the topics that the member no longer subscribes to.
     fn shrunk_if_changed(&self, member: &Member, goal: &Goal<'_>) -> Member {
         if !goal.subscription_changed {
             return member.clone();
@@ -137,7 +140,7 @@ impl ConsumerGroup {
                 if has(&next.assigned) {
                     continue;
                 }
-                // What it is about to give back is its own.
+                // A partition that this member itself was revoking can be assigned back to it.
                 if self.owner(*topic_id, *partition).is_some() && !has(&member.revoking) {
                     next.state = MemberState::Unreleased;
                 } else {

@@ -1,8 +1,8 @@
-//! Regular expressions that members subscribe with: checked when they come, resolved against the
-//! names of all topics, and the result written down.
+//! Regex subscriptions: an expression is validated when it arrives and resolved against all topic
+//! names, and the result is written to the log.
 //!
-//! The syntax is RE2's (`re2.rs`), the match is of the whole name. Both the time for a name and the
-//! memory are bounded, whatever a client thinks of.
+//! The syntax is RE2 (`re2.rs`), and an expression must match the whole name. Matching time per
+//! name and memory use are bounded for any expression that a client sends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -20,18 +20,19 @@ use crate::command::Refusal;
 use crate::records::{ConsumerRecord, RegexValue};
 use crate::topics::Topics;
 
-/// Clients choose the expressions, so their length has a limit, and so has what becomes of them.
+/// The maximum length of an expression. Clients choose the expressions, so both their length and
+/// their compiled size are limited.
 const PATTERN_MAX_BYTES: usize = 1 << 16;
-/// A thousand names of topics take half of it.
+/// The maximum size of the DFA. An alternation of a thousand topic names takes half of it.
 const TABLE_MAX_BYTES: usize = 1 << 23;
-/// Beside the table, while it is made: the time for that grows with it.
+/// The maximum working memory for building the DFA. The build time grows with it.
 const WORK_MAX_BYTES: usize = 1 << 22;
-/// So much of an expression is repeated to who sent it.
+/// How many characters of an expression are quoted in an error message.
 const SHOWN_CHARS_MAX: usize = 1_000;
-/// The shortest time between two looks at all topics for a group.
+/// The minimum interval between two resolutions of a group's expressions against all topics.
 const REFRESH_MIN_MS: i64 = 10_000;
 
-/// An expression as a table: each character of a name costs one look.
+/// An expression compiled to a DFA: matching costs one table lookup per character.
 #[derive(Debug)]
 pub(super) struct Pattern(DFA<Vec<u32>>);
 
@@ -65,11 +66,11 @@ pub(super) fn compile(pattern: &str) -> Result<Pattern, Refusal> {
         .syntax(syntax::Config::new().unicode(false).utf8(false))
         .build(&format!(r"(?:{translated})\z"))
         .map(Pattern)
-        .map_err(|_| refused(&"it is too large, or too deep"))
+        .map_err(|_| refused(&"it is too large or too deeply nested"))
 }
 
-/// The topics that each pattern matches, in order. A pattern that is not understood (it would
-/// come from a log) matches none.
+/// Returns the sorted topics that each pattern matches. A pattern that does not compile, which can
+/// only come from a replayed log, matches no topic.
 fn resolve<'p>(
     topics: &dyn Topics,
     patterns: impl Iterator<Item = &'p String>,
@@ -99,7 +100,7 @@ fn resolve<'p>(
 }
 
 impl ConsumerGroup {
-    /// Whether it is time to look again which topics the expressions match.
+    /// Returns true if the group's regular expressions are due to be resolved again.
     pub(crate) fn wants_refresh(&self, now_ms: i64, version: u64, interval_ms: i64) -> bool {
         if self.index.regexes.is_empty() {
             return false;
@@ -108,7 +109,7 @@ impl ConsumerGroup {
         let here = self.refreshed.map(|(at_ms, _)| at_ms);
         let last_ms = newest.max(here);
         let long_ago = |ms: i64| {
-            // A time to come is of a clock that was set back.
+            // A timestamp in the future means that the clock was set back.
             last_ms.is_none_or(|last| now_ms < last || now_ms > last.saturating_add(ms))
         };
         if !long_ago(REFRESH_MIN_MS) {
@@ -119,8 +120,8 @@ impl ConsumerGroup {
         has_changed || long_ago(interval_ms) || self.index.regexes.keys().any(unresolved)
     }
 
-    /// What has to be written when the expressions are resolved now, and whether the group moves to
-    /// a new epoch. Where the topics are what they were only new expressions are looked at.
+    /// Resolves the expressions and returns the records to write, including a group epoch bump if
+    /// one is needed. If the topic metadata is unchanged, only new expressions are resolved.
     pub(crate) fn plan_refresh(&self, scene: &mut Scene<'_>) -> Vec<ConsumerRecord> {
         let version = scene.topics.version();
         let all = self.refreshed.is_none_or(|(_, seen)| seen != version);
@@ -167,7 +168,7 @@ impl ConsumerGroup {
         records
     }
 
-    /// The expressions have been resolved, and what came of it is written.
+    /// Notes that the expressions have been resolved and the resulting records written.
     pub(crate) fn refreshed(&mut self, now_ms: i64, version: u64) {
         self.refreshed = Some((now_ms, version));
         self.seen_topics = Some(version);
@@ -191,7 +192,8 @@ mod tests {
         assert!(long.is_match(&"a".repeat(249)) && !long.is_match(&"a".repeat(250)));
     }
 
-    /// Each would take seconds or gigabytes, for itself or for every name of a topic.
+    /// Each of these patterns would take seconds or gigabytes, either to compile or to match
+    /// against every topic name.
     #[test]
     fn what_costs_too_much_is_refused() {
         let nested = "(".repeat(1 << 15) + &")".repeat(1 << 15);

@@ -1,4 +1,4 @@
-//! What a member reads, and what follows when that changes: records, and a new epoch of the group.
+//! Subscription changes of a member, and the records and group epoch bump that result from them.
 
 use std::collections::BTreeSet;
 
@@ -8,19 +8,19 @@ use super::{ConsumerGroup, Scene};
 use crate::command::Refusal;
 use crate::records::ConsumerRecord;
 
-/// A member that a command changes, with the records that it takes so far. The group itself stays
-/// as it is until they are written.
+/// A member that a command is modifying, with the records generated so far. The group itself does
+/// not change until the records are written.
 pub(super) struct Draft<'g> {
     pub(super) group: &'g ConsumerGroup,
-    /// As the group knows it, or as it is when it is new.
+    /// The member before the command, or a default member if it is new.
     pub(super) base: Member,
     pub(super) member: Member,
-    /// The static member whose place it takes.
+    /// The id of the static member that this member replaces.
     pub(super) replaced: Option<String>,
     pub(super) records: Vec<ConsumerRecord>,
-    /// The group's epoch after this.
+    /// The group epoch after the command.
     pub(super) epoch: i32,
-    /// The topics were compared.
+    /// The metadata hash was checked against the current topic metadata.
     pub(super) compared: bool,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Draft<'g> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RegexChange {
     No,
-    /// What it matches is not known yet.
+    /// The expression changed, and the new one has not been resolved yet.
     Unresolved,
     Resolved,
 }
@@ -46,7 +46,8 @@ impl<'g> Draft<'g> {
         }
     }
 
-    /// Writes the member down if anything changed; true if it names other topics.
+    /// Adds a member record if the member changed. Returns true if its subscribed topic names
+    /// changed.
     pub(super) fn put_member(&mut self) -> bool {
         if self.member == self.base {
             return false;
@@ -55,7 +56,8 @@ impl<'g> Draft<'g> {
         self.member.names != self.base.names
     }
 
-    /// Checks an expression that is new to the group, and drops what nobody has any more.
+    /// Validates an expression that is new to the group, and deletes an expression that no member
+    /// uses any more.
     pub(super) fn put_regex(&mut self) -> Result<RegexChange, Refusal> {
         if self.member.regex == self.base.regex {
             return Ok(RegexChange::No);
@@ -84,8 +86,8 @@ impl<'g> Draft<'g> {
         Ok(change)
     }
 
-    /// Moves the group to a new epoch if `bump` says so or its topics are not what they were. They
-    /// are compared when the metadata has changed since.
+    /// Bumps the group epoch if `bump` is set or the metadata hash has changed. Without `bump`, the
+    /// hash is recomputed only if the metadata version has changed.
     pub(super) fn put_epoch(&mut self, scene: &mut Scene<'_>, bump: bool) {
         let version = scene.topics.version();
         if !bump && self.group.seen_topics == Some(version) {
@@ -103,7 +105,7 @@ impl<'g> Draft<'g> {
         }
     }
 
-    /// What the group reads after this.
+    /// Returns the topics that the group subscribes to after the command.
     fn subscribed(&self) -> BTreeSet<&str> {
         let group = self.group;
         let dropped = self.base.regex().filter(|old| {

@@ -1,5 +1,5 @@
-//! The target assignment: what everybody shall have at an epoch of the group, computed when that
-//! is newer than the target and the last one is long enough ago.
+//! The target assignment of a group. It is recomputed when the group epoch is ahead of the target
+//! epoch and the assignment interval has elapsed.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ use crate::records::{ConsumerRecord, TargetEpochValue};
 use crate::topics::Topics;
 
 impl ConsumerGroup {
-    /// What a member shall have: what it had under another id, when it is a static one.
+    /// Returns a member's target assignment. A static member inherits the target of its previous
+    /// member id.
     pub(super) fn target_of(&self, member: &Member) -> Target {
         let id = match &member.instance_id {
             None => Some(&*member.id),
@@ -24,19 +25,21 @@ impl ConsumerGroup {
             .unwrap_or_default()
     }
 
-    /// Too many assignments in short order would only move partitions to and fro.
+    /// Returns true if the assignment interval has elapsed. Assigning more often would only move
+    /// partitions back and forth.
     fn may_assign(&self, scene: &Scene<'_>) -> bool {
         let interval_ms = i64::from(scene.assignment_interval_ms());
         self.target_timestamp_ms == 0
             || interval_ms == 0
-            // The clock was set back: unlike Kafka, nobody waits until it has come there again.
+            // The clock was set back. Unlike Kafka, do not wait for it to catch up.
             || scene.now_ms < self.target_timestamp_ms
             || scene.now_ms >= self.target_timestamp_ms.saturating_add(interval_ms)
     }
 }
 
 impl Draft<'_> {
-    /// The target's epoch and what the member shall have, after this.
+    /// Recomputes the target assignment if it is due. Returns the resulting target epoch and the
+    /// member's target.
     pub(super) fn put_target(&mut self, scene: &Scene<'_>) -> (i32, Target) {
         let group = self.group;
         if group.target_epoch >= self.epoch || !group.may_assign(scene) {
@@ -56,7 +59,8 @@ impl Draft<'_> {
             if *member_id == *self.member.id {
                 mine.clone_from(&target);
             }
-            // A member that takes another's place has a target of its own only by the records.
+            // The target of a member that replaces another exists only in the pending records, not
+            // yet in `group.targets`.
             if group.targets.get(&member_id) != Some(&target) {
                 self.records.push(ConsumerRecord::Target {
                     member_id,
@@ -72,7 +76,7 @@ impl Draft<'_> {
         (self.epoch, mine)
     }
 
-    /// The group counts the member as it was before.
+    /// Returns true if the group's index includes the member in its state before the command.
     pub(super) fn is_counted(&self) -> bool {
         self.group.has_member(&self.base.id) || self.replaced.is_some()
     }
@@ -103,7 +107,7 @@ impl Draft<'_> {
     }
 }
 
-/// What the members read, each kind once.
+/// The distinct subscriptions of the members.
 #[derive(Default)]
 struct Subscriptions<'a> {
     all: Vec<Subscription>,

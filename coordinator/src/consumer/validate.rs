@@ -1,4 +1,4 @@
-//! What a heartbeat must say for itself, before anybody looks at the group.
+//! Validates a ConsumerGroupHeartbeat request on its own, before the group is looked up.
 
 use ottla_protocol::error::ErrorCode;
 
@@ -7,7 +7,7 @@ use super::member::{AWAY_EPOCH, LEFT_EPOCH};
 use crate::command::{ConsumerHeartbeat, Refusal};
 use crate::turn::ConsumerLimits;
 
-/// What a record's key can hold.
+/// The maximum length of a string in a record key.
 const KEY_PART_MAX_BYTES: usize = 32_767;
 
 fn invalid(message: &str) -> Refusal {

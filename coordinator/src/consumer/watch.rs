@@ -1,5 +1,5 @@
-//! The timers of a consumer group's members. Soft: a coordinator that loads the group begins all
-//! of them anew.
+//! The timers of a consumer group's members. They are not persisted: a coordinator that loads the
+//! group restarts all of them.
 
 use std::sync::Arc;
 
@@ -7,15 +7,16 @@ use super::ConsumerGroup;
 use super::member::MemberState;
 use crate::timers::{Kind, Timers};
 
-/// A deadline that was moved is looked at when its first timer fires.
+/// The deadlines of one member. Postponing a deadline does not move its timer: the deadline is
+/// checked when the original timer fires.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Watch {
     session: Deadline,
-    /// A member that must give partitions back at this epoch.
+    /// The deadline for revoking partitions, and the member epoch that it applies to.
     rebalance: Option<(i64, i32)>,
-    /// A classic member that must join again.
+    /// The deadline for a classic member to rejoin.
     join_ms: Option<i64>,
-    /// A classic member that must sync.
+    /// The deadline for a classic member to send SyncGroup.
     sync_ms: Option<i64>,
 }
 
@@ -31,17 +32,17 @@ impl Watch {
     }
 }
 
-/// Why a member is removed.
-pub(crate) const SILENT: &str = "nothing was heard of it for its session timeout";
-const UNREVOKED: &str = "it did not give its partitions back within the rebalance timeout";
+/// The reasons for removing a member.
+pub(crate) const SILENT: &str = "its session timed out";
+const UNREVOKED: &str = "it did not revoke its partitions within the rebalance timeout";
 const NOT_JOINED: &str = "it did not join again within the rebalance timeout";
 const NOT_SYNCED: &str = "it joined but did not sync within the rebalance timeout";
 
-/// When the timers of a failed removal are tried again.
+/// The delay before a failed removal is retried.
 const RETRY_MS: i64 = 500;
 
 impl ConsumerGroup {
-    /// The member lives: its session begins anew.
+    /// Extends the member's session until `until_ms`.
     pub(crate) fn hear_of(&mut self, timers: &mut Timers, member_id: &str, until_ms: i64) {
         let Some((id, _)) = self.members.get_key_value(member_id) else {
             return;
@@ -58,8 +59,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// After its assignment has changed: a member that must give partitions back has the
-    /// rebalance timeout for it. Classic members have their own timers for that.
+    /// Called after a member's assignment has changed. Starts the rebalance timeout if the member
+    /// must revoke partitions. Classic members use the join and sync timers instead.
     pub(super) fn watch_revocation(&mut self, timers: &mut Timers, member_id: &str, now_ms: i64) {
         let Some(member) = self.members.get(member_id) else {
             return;
@@ -76,7 +77,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The classic member was told to join again.
+    /// Starts the join timer of a classic member that was asked to rejoin.
     pub(super) fn expect_join(&mut self, timers: &mut Timers, member_id: &str, now_ms: i64) {
         let Some(member) = self.members.get(member_id) else {
             return;
@@ -89,7 +90,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The classic member has joined: it must sync.
+    /// Starts the sync timer of a classic member that has joined.
     pub(super) fn expect_sync(
         &mut self,
         timers: &mut Timers,
@@ -106,7 +107,7 @@ impl ConsumerGroup {
         timers.add(at_ms, &self.id, Kind::MemberSync(member_id.to_owned()));
     }
 
-    /// The member speaks the new protocol: it neither joins nor syncs any more.
+    /// Cancels the join and sync timers of a member that uses the consumer protocol.
     pub(super) fn forget_classic(&mut self, member_id: &str) {
         if let Some(watch) = self.watches.get_mut(member_id) {
             watch.join_ms = None;
@@ -120,7 +121,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// A timer fired: the member that it means and why it must go.
+    /// Handles a fired timer. Returns the member to remove and the reason, or `None` if its
+    /// deadline has not passed.
     pub(crate) fn overdue(
         &mut self,
         timers: &mut Timers,
@@ -162,7 +164,7 @@ impl ConsumerGroup {
         Some((member_id.clone(), reason))
     }
 
-    /// The member could not be removed now.
+    /// Schedules a retry after the removal of a member has failed.
     pub(crate) fn try_again(&mut self, timers: &mut Timers, now_ms: i64, kind: Kind) {
         let at_ms = now_ms.saturating_add(RETRY_MS);
         if let Kind::MemberSession(member_id) = &kind {
@@ -172,7 +174,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Classic members that have no session yet: they came with their group.
+    /// Starts the sessions of classic members that have none yet because their group was just
+    /// upgraded.
     pub(crate) fn watch_classic(&mut self, timers: &mut Timers, now_ms: i64) {
         let unwatched = self.members.values().filter_map(|member| {
             let classic = member.classic.as_ref()?;
@@ -186,8 +189,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// The log is replayed: everybody counts as heard of now. What follows from the members is
-    /// counted anew, whatever order their records were in.
+    /// Called after the log has been replayed. Starts a new session for every member, and rebuilds
+    /// the index so that it does not depend on the order of the records.
     pub(crate) fn finish_loading(
         &mut self,
         timers: &mut Timers,

@@ -1,4 +1,5 @@
-//! The commands of consumer groups: found, planned, written, finished.
+//! Executes consumer group commands. Each one looks up the group, plans the change, writes the
+//! records, and then updates the timers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,9 +18,9 @@ use crate::timers::Kind;
 use crate::topics::Topics;
 use crate::turn::{ConsumerLimits, GroupEvent, GroupLimits, RebalanceCause, RemovalCause, Turn};
 
-/// The epoch of a static member that leaves for a while.
+/// The epoch of a static member that leaves temporarily.
 const AWAY_EPOCH: i32 = -2;
-const SUBSCRIPTION_OR_TOPICS: &str = "changed what it reads, or the topics have changed";
+const SUBSCRIPTION_OR_TOPICS: &str = "changed its subscription, or the topics have changed";
 
 fn not_found(message: String) -> Refusal {
     Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
@@ -41,7 +42,7 @@ impl GroupCoordinator {
         if record.is_tombstone() {
             return;
         }
-        // What a group is, its later records say.
+        // The latest record determines the group's type.
         self.groups.remove(group);
         let id: Arc<str> = Arc::from(group);
         let mut known = ConsumerGroup::new(Arc::clone(&id));
@@ -50,7 +51,8 @@ impl GroupCoordinator {
     }
 
     pub(super) fn finish_loading_consumers(&mut self, now_ms: i64) {
-        // Replaced as soon as there is a turn that knows the limits.
+        // The default timeout is a placeholder. The `Loaded` timer replaces it at the next tick,
+        // which has the configured limits.
         let timeout_ms = ConsumerLimits::default().session_timeout_ms;
         for group in self.consumers.values_mut() {
             group.finish_loading(&mut self.timers, (now_ms, timeout_ms));
@@ -58,7 +60,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// A member of a consumer group (KIP-848) joins, lives, acknowledges or leaves.
+    /// Handles ConsumerGroupHeartbeat (KIP-848): a member joins, renews its session, acknowledges
+    /// an assignment, or leaves.
     pub fn consumer_heartbeat(
         &mut self,
         turn: &mut Turn<'_>,
@@ -133,8 +136,9 @@ impl GroupCoordinator {
         Ok(plan.reply)
     }
 
-    /// Kafka resolves regular expressions beside its coordinator, and so the heartbeat that asks
-    /// for one is answered without it. Here it follows in the same turn.
+    /// Resolves the group's regular expressions if that is due. Kafka resolves them asynchronously,
+    /// so the heartbeat that adds an expression is answered without the result. Here they are
+    /// resolved within the same command, after the reply has been built.
     fn refresh_regexes(&mut self, turn: &mut Turn<'_>, id: &Arc<str>) {
         let interval_ms = turn.limits.consumer.regex_refresh_interval_ms;
         let version = turn.topics.version();
@@ -151,7 +155,7 @@ impl GroupCoordinator {
             _ => None,
         });
         let records = group.named(records);
-        // What cannot be written now is looked for again with the next heartbeat.
+        // If the write fails, the next heartbeat resolves the expressions again.
         if self.write(turn, &records).is_err() {
             return;
         }
@@ -196,7 +200,8 @@ impl GroupCoordinator {
         })
     }
 
-    /// Takes members out of a consumer group; those that are left may become a classic group.
+    /// Removes members from a consumer group. The remaining members may be downgraded to a classic
+    /// group.
     pub(super) fn fence(
         &mut self,
         turn: &mut Turn<'_>,
@@ -220,7 +225,8 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Members of the new protocol can be removed by LeaveGroup too.
+    /// Handles LeaveGroup for a consumer group. It can also remove members of the consumer
+    /// protocol.
     pub(super) fn leave_consumer(
         &mut self,
         turn: &mut Turn<'_>,
@@ -277,8 +283,8 @@ impl GroupCoordinator {
         });
     }
 
-    /// A consumer group; refused (69) when nobody knows it or it is of another kind. Topics are
-    /// named after `topics`.
+    /// Describes a consumer group, taking topic names from `topics`. Fails with GROUP_ID_NOT_FOUND
+    /// (69) if the group is unknown or is a classic group.
     pub fn describe_consumer(
         &self,
         topics: &dyn Topics,
@@ -294,7 +300,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Tombstones for a consumer group without members.
+    /// Returns the tombstones for an empty consumer group.
     pub(super) fn consumer_gone_records(&self, group: &str) -> Vec<GroupRecord> {
         let known = self.consumers.get(group);
         known

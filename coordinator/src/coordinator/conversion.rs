@@ -1,4 +1,4 @@
-//! Requests of the classic protocol to consumer groups, and groups that change their kind.
+//! Classic protocol requests to consumer groups, and conversions between the two group types.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use crate::records::GroupRecord;
 use crate::turn::{Answer, GroupEvent, RebalanceCause, Token, Turn};
 
 impl GroupCoordinator {
-    /// Appends and applies records that may turn a classic group into another kind: whoever waits
-    /// there is answered.
+    /// Appends and applies records that may convert a classic group to a consumer group. The
+    /// classic group's waiting JoinGroup and SyncGroup requests are answered.
     pub(super) fn write_converting(
         &mut self,
         turn: &mut Turn<'_>,
@@ -48,7 +48,8 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// The consumer group goes on as the classic `group`; with a reason everybody joins again.
+    /// Replaces the consumer group with the classic `group`. If `rebalance` is given, all members
+    /// must rejoin.
     pub(super) fn become_classic(
         &mut self,
         turn: &mut Turn<'_>,
@@ -69,18 +70,19 @@ impl GroupCoordinator {
             };
             group.begin_anew(&mut at, cause, reason);
         }
-        // In place of what was made of the record: that knows one protocol of each member.
+        // Replace the group that was built from the record, which stores only one protocol per
+        // member.
         self.groups.insert(Arc::clone(id), group);
         Ok(())
     }
 
-    /// An empty consumer group gives way to a classic one.
+    /// Deletes an empty consumer group so that a classic group can take its id.
     pub(super) fn make_way(&mut self, turn: &mut Turn<'_>, group: &str) -> Result<(), ErrorCode> {
         let records = self.consumer_gone_records(group);
         self.write(turn, &records)
     }
 
-    /// JoinGroup to a consumer group with members.
+    /// Handles JoinGroup for a consumer group that has members.
     pub(super) fn join_consumer(&mut self, turn: &mut Turn<'_>, request: &JoinGroup) -> JoinReply {
         let member_id = match request.member_id.is_empty() {
             true => TopicId((turn.new_id)()).to_string(),

@@ -1,5 +1,5 @@
-//! Offsets that are committed inside transactions: written at once, seen when the transaction is
-//! committed.
+//! Transactional offset commits. They are written immediately and become visible when the
+//! transaction commits.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::ProducerId;
@@ -11,18 +11,20 @@ use crate::transactions::Producer;
 use crate::turn::Turn;
 
 impl GroupCoordinator {
-    /// One result per offset, in their order, or one for all.
+    /// Commits offsets within a transaction. Returns one error code per offset, in request order,
+    /// or one error for the whole request.
     pub fn commit_in_transaction(
         &mut self,
         turn: &mut Turn<'_>,
         producer: Producer,
         request: CommitOffsets,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
-        // Some clients name the group alone; the transaction says that it is theirs to commit.
+        // Some clients send only the group id. Their transaction is what entitles them to commit.
         let allowed = match request.member.is_nobody() && !request.group.is_empty() {
             true => vec![ErrorCode::NONE; request.offsets.len()],
             false => match self.check_commit(turn, &request) {
-                // What was consumed before the rebalance is part of the transaction.
+                // Records consumed before the rebalance are part of the transaction, so the commit
+                // is accepted.
                 Err(ErrorCode::REBALANCE_IN_PROGRESS) => {
                     vec![ErrorCode::NONE; request.offsets.len()]
                 }
@@ -41,7 +43,7 @@ impl GroupCoordinator {
         })
     }
 
-    /// Applies one record of a transaction that is open at this place of the log.
+    /// Applies one record of a transaction that is open at this position in the log.
     pub fn replay_in(&mut self, producer: ProducerId, record: &GroupRecord) {
         if let GroupRecord::Offset {
             group,
@@ -55,7 +57,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// The log says that a producer's transaction has ended.
+    /// Applies a transaction marker from the log, which ends the producer's transaction.
     pub fn replay_end(&mut self, producer: ProducerId, committed: bool) {
         let taken = self.pending.take(producer, committed).into_iter();
         for (group, (topic, partition), value) in taken.filter(|_| committed) {

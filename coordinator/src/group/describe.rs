@@ -1,4 +1,4 @@
-//! What people ask about a group.
+//! ListGroups and DescribeGroups for a classic group.
 
 use bytes::Bytes;
 
@@ -15,8 +15,8 @@ impl Group {
         }
     }
 
-    /// The protocol and the subscriptions are those of a generation that is complete; what a
-    /// member was assigned before is shown also while the group rebalances, as Kafka does.
+    /// Describes the group. The protocol and subscriptions are reported only while the group is
+    /// Stable. As in Kafka, a member's previous assignment is also reported during a rebalance.
     pub(crate) fn described(&self) -> DescribedGroup {
         let stable = self.state == State::Stable;
         let protocol = self.protocol.as_deref().filter(|_| stable);

@@ -1,4 +1,4 @@
-//! Heartbeat, and the signs of life in other requests.
+//! The Heartbeat request, and session renewal by other requests.
 
 use ottla_protocol::error::ErrorCode;
 
@@ -20,7 +20,7 @@ impl Group {
         }
     }
 
-    /// The member lives: its session begins anew.
+    /// Restarts the member's session timeout.
     pub(crate) fn hear_of(&mut self, at: &mut At<'_, '_>, member_id: &str) {
         if let Some(member) = self.members.get_mut(member_id) {
             let deadline_ms = at.now_ms() + i64::from(member.session_timeout_ms);

@@ -1,4 +1,4 @@
-//! JoinGroup: new members, pending ones, and members that come again.
+//! JoinGroup for new members, pending members, and members that rejoin.
 
 use ottla_protocol::error::ErrorCode;
 
@@ -8,7 +8,8 @@ use crate::coordinator::PREFIX_MAX_BYTES;
 use crate::timers::Kind;
 use crate::turn::{Answer, RebalanceCause, Token};
 
-/// A new member may not know its id yet, so it cannot send heartbeats while it waits.
+/// The timeout for a new member. It may not know its id yet, so it cannot send heartbeats while it
+/// waits.
 pub(super) const NEW_MEMBER_TIMEOUT_MS: i64 = 5 * 60 * 1_000;
 
 impl Group {
@@ -32,7 +33,7 @@ impl Group {
         }
     }
 
-    /// There is room, or the member has its place already.
+    /// Returns true if the group has room for the member or already counts it.
     fn accepts(&self, member_id: &str, max_size: usize) -> bool {
         let known = self.members.get(member_id);
         match self.state {
@@ -45,7 +46,8 @@ impl Group {
         }
     }
 
-    /// Others took its place: nobody waits for it any more.
+    /// Removes a member that was rejected because the group is full, so that the join phase no
+    /// longer waits for it.
     fn turn_away(&mut self, at: &mut At<'_, '_>, member_id: &str) {
         self.pending.remove(member_id);
         self.remove(at, member_id);
@@ -104,7 +106,7 @@ impl Group {
             }
             State::Completing | State::Stable => {
                 self.update(at, token, request);
-                let reason = format!("{member_id} changed what it reads (its reason: {why})");
+                let reason = format!("{member_id} changed its subscription (its reason: {why})");
                 self.rebalance(at, RebalanceCause::SubscriptionChanged, &reason);
             }
             State::Empty => {
@@ -114,7 +116,7 @@ impl Group {
         }
     }
 
-    /// A member that was not there before waits for the next generation.
+    /// Adds a new member, which waits for the next generation.
     fn add(&mut self, at: &mut At<'_, '_>, token: Token, request: &JoinGroup, member_id: String) {
         if self.members.is_empty() {
             self.protocol_type = Some(request.protocol_type.clone());
@@ -122,14 +124,15 @@ impl Group {
         let mut member = Member::join(member_id.clone(), request, token);
         member.arm(&self.id, at.now_ms() + NEW_MEMBER_TIMEOUT_MS, at.timers);
         self.insert(member);
-        // The one that begins the initial delay does not extend it: there is no phase yet.
+        // The member that starts the initial delay does not extend it, because there is no join
+        // phase yet.
         self.note_new_member();
         let why = request.reason.as_deref().unwrap_or("not given");
         let reason = format!("{member_id} joins (its reason: {why})");
         self.rebalance(at, RebalanceCause::MemberJoined, &reason);
     }
 
-    /// What a known member says now; it waits for the next generation.
+    /// Updates a known member from its JoinGroup request. The member waits for the next generation.
     pub(super) fn update(&mut self, at: &mut At<'_, '_>, token: Token, request: &JoinGroup) {
         let Some(mut member) = self.members.remove(&request.member_id) else {
             return;
@@ -141,7 +144,7 @@ impl Group {
         self.count_protocols(&member.protocols, true);
         match member.awaiting_join.replace(token) {
             None => self.waiting_joins += 1,
-            // The member gave the first request up; its answer must not be the one that counts.
+            // The member has abandoned its earlier request, so fail that request.
             Some(given_up) => {
                 let error = ErrorCode::REBALANCE_IN_PROGRESS;
                 let reply = JoinReply::error(error, member.id.clone());

@@ -1,4 +1,5 @@
-//! Members that go: by LeaveGroup, by silence, or as ids that were never used.
+//! Removes members on LeaveGroup or session timeout, and expires pending member ids that were never
+//! used.
 
 use ottla_protocol::error::ErrorCode;
 
@@ -7,7 +8,8 @@ use crate::command::{JoinReply, LeavingMember, LeftMember, SyncReply};
 use crate::turn::{Answer, GroupEvent, RebalanceCause, RemovalCause};
 
 impl Group {
-    /// Each member's result, and one rebalance for all of them.
+    /// Handles LeaveGroup. Returns a result for each member, and starts a single rebalance for all
+    /// of them.
     pub(crate) fn leave(
         &mut self,
         at: &mut At<'_, '_>,
@@ -35,7 +37,7 @@ impl Group {
         if self.members.len() < members_before {
             self.changed_by_leaving(at, RebalanceCause::MemberLeft, &gone.join(", "));
         } else {
-            // Only ids that were never used: nobody has to join again because of them.
+            // At most pending member ids were removed, which needs no rebalance.
             self.end_join_phase_if_complete(at);
         }
         left
@@ -58,14 +60,14 @@ impl Group {
         Ok(())
     }
 
-    /// A group without members and without a generation has nothing to rebalance.
+    /// Starts a rebalance after members have left, unless the group is Empty.
     fn changed_by_leaving(&mut self, at: &mut At<'_, '_>, cause: RebalanceCause, reason: &str) {
         if self.state != super::State::Empty {
             self.rebalance(at, cause, reason);
         }
     }
 
-    /// Takes a member out; whatever it waits for is answered.
+    /// Removes a member, and fails its waiting JoinGroup or SyncGroup request.
     pub(super) fn remove(&mut self, at: &mut At<'_, '_>, member_id: &str) {
         let Some(member) = self.members.remove(member_id) else {
             return;
@@ -104,9 +106,9 @@ impl Group {
             group: self.id.to_string(),
             member: member_id.to_owned(),
             cause: RemovalCause::Session,
-            reason: "nothing was heard of it for its session timeout",
+            reason: "its session timed out",
         });
-        let reason = format!("{member_id} was silent for its session timeout");
+        let reason = format!("{member_id} was removed because its session timed out");
         self.changed_by_leaving(at, RebalanceCause::MemberRemoved, &reason);
     }
 

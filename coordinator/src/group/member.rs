@@ -16,17 +16,18 @@ pub(crate) struct Member {
     pub(super) client: Client,
     pub(super) rebalance_timeout_ms: i32,
     pub(super) session_timeout_ms: i32,
-    /// In the order it prefers them.
+    /// The supported protocols, in the member's order of preference.
     pub(super) protocols: Vec<(String, Bytes)>,
     pub(super) assignment: Bytes,
     pub(super) awaiting_join: Option<Token>,
     pub(super) awaiting_sync: Option<Token>,
-    /// It has not yet seen an answer with its id, so waiting does not prove that it lives.
+    /// The member has not completed a join yet, so a waiting request does not keep its session
+    /// alive.
     pub(super) is_new: bool,
     pub(super) arrival: u64,
-    /// When it is lost unless it is heard of.
+    /// When the member's session expires unless it is renewed.
     deadline_ms: i64,
-    /// The timer that will look at the deadline.
+    /// When the timer that checks `deadline_ms` fires.
     armed_ms: Option<i64>,
 }
 
@@ -83,7 +84,8 @@ impl Member {
         }
     }
 
-    /// What it says about itself under `protocol`; empty if it does not know that.
+    /// Returns the member's metadata for `protocol`, or empty bytes if it does not support that
+    /// protocol.
     pub(super) fn metadata(&self, protocol: &str) -> Bytes {
         self.protocols
             .iter()
@@ -92,7 +94,7 @@ impl Member {
             .unwrap_or_default()
     }
 
-    /// It must be heard of before `deadline_ms`.
+    /// Sets the session deadline, and adds a timer unless one already fires by then.
     pub(super) fn arm(&mut self, group: &Arc<str>, deadline_ms: i64, timers: &mut Timers) {
         self.deadline_ms = deadline_ms;
         if self.armed_ms.is_none_or(|armed_ms| deadline_ms < armed_ms) {
@@ -101,7 +103,8 @@ impl Member {
         }
     }
 
-    /// The timer of `at_ms` fired: true if the member is lost.
+    /// Handles the timer that was set for `at_ms`. Returns true if the member's session has
+    /// expired.
     pub(super) fn is_lost(
         &mut self,
         group: &Arc<str>,
@@ -123,16 +126,17 @@ impl Member {
         true
     }
 
-    /// Its silence would be noticed.
+    /// Returns true if the member has a session timer, or a waiting request that keeps its session
+    /// alive.
     pub(super) fn is_watched(&self) -> bool {
         let waits = self.awaiting_join.is_some() || self.awaiting_sync.is_some();
         self.armed_ms.is_some() || (waits && !self.is_new)
     }
 
-    /// A static member that came back under another id.
+    /// Changes the id of a static member that rejoined with a new member id.
     pub(super) fn rename(&mut self, id: String) {
         self.id = id;
-        // The old timer looks for the old id.
+        // The existing timer refers to the old id.
         self.armed_ms = None;
     }
 }

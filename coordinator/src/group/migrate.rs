@@ -1,4 +1,4 @@
-//! What a classic group and a consumer group hand over to each other (`consumer/migrate.rs`).
+//! The classic group's side of a conversion to or from a consumer group (`consumer/migrate.rs`).
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::{At, CONSUMER, Group, Member, State};
 use crate::command::{Client, JoinGroup, JoinReply, SyncReply};
 use crate::turn::{Answer, RebalanceCause, Token};
 
-/// A classic member on its way.
+/// A classic member that is transferred between the two group types.
 pub(crate) struct Migrant {
     pub(crate) member_id: String,
     pub(crate) instance_id: Option<String>,
@@ -17,7 +17,7 @@ pub(crate) struct Migrant {
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) session_timeout_ms: i32,
     pub(crate) protocols: Vec<(String, Bytes)>,
-    /// Of the group's protocol.
+    /// The member's metadata for the group's protocol.
     pub(crate) metadata: Bytes,
     pub(crate) assignment: Bytes,
 }
@@ -28,7 +28,7 @@ impl Group {
     }
 
     pub(crate) fn migrants(&self) -> Vec<Migrant> {
-        // Before the first generation none is chosen yet.
+        // No protocol is selected before the first generation.
         let chosen = self.protocol.clone().or_else(|| self.choose_protocol());
         let protocol = chosen.unwrap_or_default();
         let members = self.in_order().into_iter().map(|member| Migrant {
@@ -44,7 +44,8 @@ impl Group {
         members.collect()
     }
 
-    /// Whoever waits is told to join again: the group is another one now.
+    /// Fails all waiting requests with REBALANCE_IN_PROGRESS, so that the members rejoin the
+    /// converted group.
     pub(crate) fn abandon(&mut self, at: &mut At<'_, '_>) {
         let error = ErrorCode::REBALANCE_IN_PROGRESS;
         for member in self.members.values_mut() {
@@ -58,7 +59,7 @@ impl Group {
         }
     }
 
-    /// A stable group of these members; `None` when they share no protocol.
+    /// Builds a Stable group from these members. Returns `None` if they have no protocol in common.
     pub(crate) fn of_migrants(
         id: &Arc<str>,
         (now_ms, generation): (i64, i32),
@@ -92,8 +93,9 @@ impl Group {
         Some(group)
     }
 
-    /// Gives each member what `assignment` says, by its id and its metadata. The group is as
-    /// durable as its snapshot.
+    /// Sets each member's assignment to the result of calling `assignment` with its id and
+    /// metadata. The result is treated as the durable state, so the caller must write the group's
+    /// snapshot.
     pub(crate) fn assign(&mut self, assignment: impl Fn(&str, &Bytes) -> Bytes) {
         let protocol = self.protocol.clone().unwrap_or_default();
         for member in self.members.values_mut() {
@@ -102,7 +104,7 @@ impl Group {
         self.durable = Some(self.value(self.state_since_ms, &std::collections::BTreeMap::new()));
     }
 
-    /// Everybody must join again.
+    /// Starts a rebalance: all members must rejoin.
     pub(crate) fn begin_anew(&mut self, at: &mut At<'_, '_>, cause: RebalanceCause, reason: &str) {
         self.rebalance(at, cause, reason);
     }

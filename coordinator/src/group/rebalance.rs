@@ -1,4 +1,4 @@
-//! The phase in which everybody joins: how it begins, how long it waits, how it ends.
+//! The join phase of a rebalance: how it starts, how long it waits, and how it ends.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use crate::command::{JoinReply, JoinedMember, SyncReply};
 use crate::timers::Kind;
 use crate::turn::{Answer, GroupEvent, RebalanceCause, RemovalCause};
 
-/// Clients choose the rebalance timeout, even 0: a group of which everybody is away must not be
-/// looked at all the time.
+/// The minimum wait for absent static members. Clients choose the rebalance timeout and may choose
+/// 0, which must not cause a busy loop when all members are absent.
 const AWAY_WAIT_MIN_MS: i64 = 1_000;
 
 impl Group {
-    /// Something changed for which the members must join again; or, if they are joining already,
-    /// for which the phase may be over.
+    /// Starts a rebalance after a change to the group. If the join phase is already running, checks
+    /// whether the change completes it.
     pub(super) fn rebalance(&mut self, at: &mut At<'_, '_>, cause: RebalanceCause, reason: &str) {
         if self.state == State::Preparing {
             self.end_join_phase_if_complete(at);
@@ -81,7 +81,8 @@ impl Group {
             return;
         };
         let all = self.waiting_joins == self.members.len() && self.pending.is_empty();
-        // During the initial delay more members are expected; without any left nobody is.
+        // During the initial delay, keep waiting for more members unless the group has no members
+        // left.
         if all && (phase.initial.is_none() || self.members.is_empty()) {
             self.end_join_phase(at);
         }
@@ -108,11 +109,12 @@ impl Group {
         self.end_join_phase(at);
     }
 
-    /// The next generation: without the dynamic members that did not come back.
+    /// Ends the join phase and starts the next generation, without the dynamic members that did not
+    /// rejoin.
     fn end_join_phase(&mut self, at: &mut At<'_, '_>) {
         self.remove_absent(at);
         if !self.members.is_empty() && !self.leader_is_here() {
-            // Only static members that are away: wait for them.
+            // Only absent static members remain, so keep waiting for them.
             let wait_ms = self.rebalance_timeout_ms().max(AWAY_WAIT_MIN_MS);
             self.wait_for_joins(at, wait_ms, None);
             return;
@@ -149,7 +151,8 @@ impl Group {
         }
     }
 
-    /// The leader has joined, or somebody who has is made leader.
+    /// Ensures that the leader is a member that has joined, electing a new leader if necessary.
+    /// Returns false if no member has joined.
     fn leader_is_here(&mut self) -> bool {
         let leader = self.leader.as_ref().and_then(|id| self.members.get(id));
         if leader.is_some_and(|leader| leader.awaiting_join.is_some()) {
@@ -172,8 +175,8 @@ impl Group {
         self.leader = None;
         self.subscribed = None;
         self.state_since_ms = at.now_ms();
-        // If it cannot be written, a restart finds the last generation, whose members are silent
-        // and are removed again; and it is tried again when offsets are looked at for their age.
+        // If the append fails, it is retried at the next offset expiry check. A restart before then
+        // loads the previous generation, whose members time out and are removed again.
         let _ = self.append(at.turn.writer, at.turn.now_ms, &BTreeMap::new());
     }
 
@@ -203,7 +206,7 @@ impl Group {
         at.timers.add(deadline_ms, &self.id, Kind::Sync);
     }
 
-    /// The generation as a member is told it.
+    /// Builds a member's JoinGroup reply for the current generation.
     pub(super) fn join_reply(&self, member_id: &str) -> JoinReply {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let leads = self.leader.as_deref() == Some(member_id);

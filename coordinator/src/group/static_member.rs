@@ -1,5 +1,5 @@
-//! Static members (KIP-345): an instance that comes back under a new member id takes the place of
-//! the old one. If nothing changed and the group is Stable, nobody else notices.
+//! Static members (KIP-345): an instance that rejoins with a new member id replaces its old member.
+//! If the group is Stable and the member is unchanged, there is no rebalance.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::{At, Group, State};
 use crate::command::{Client, JoinGroup, JoinReply, SyncReply};
 use crate::turn::{Answer, RebalanceCause, Token};
 
-/// What a member says about itself when it joins.
+/// The member properties that a JoinGroup request sets.
 struct Terms {
     protocols: Vec<(String, Bytes)>,
     client: Client,
@@ -30,11 +30,11 @@ impl Terms {
     }
 }
 
-/// A member that took its own place again.
+/// A static member that has replaced its old member id.
 struct Resumed<'a> {
     old_id: &'a str,
     new_id: &'a str,
-    /// It is the leader.
+    /// The member is the group leader.
     led: bool,
     before: Terms,
 }
@@ -71,13 +71,13 @@ impl Group {
         self.rebalance(
             at,
             RebalanceCause::SubscriptionChanged,
-            &format!("the static member {instance} came back changed"),
+            &format!("the static member {instance} rejoined with a new member id"),
         );
     }
 
-    /// The generation still suits the member: the protocol would be chosen again, and it reads
-    /// what it read before. What else is in its metadata (such as the partitions that it owned)
-    /// is always different after a restart.
+    /// Returns true if the current generation is still valid for the member: the same protocol
+    /// would be selected, and its subscribed topics are unchanged. The rest of its metadata, such
+    /// as its owned partitions, is ignored because it always differs after a restart.
     fn goes_on_with(&self, member_id: &str, before: &Terms) -> bool {
         let (Some(protocol), Some(member)) = (&self.protocol, self.members.get(member_id)) else {
             return false;
@@ -96,7 +96,7 @@ impl Group {
             && (was == is || (topics(&was).is_some() && topics(&was) == topics(&is)))
     }
 
-    /// Gives the member new terms and takes its old ones.
+    /// Replaces the member's properties and returns the old ones.
     fn swap_terms(&mut self, member_id: &str, terms: Terms) -> Terms {
         let Some(mut member) = self.members.remove(member_id) else {
             return terms;
@@ -115,7 +115,8 @@ impl Group {
         before
     }
 
-    /// The old id's waiting calls end, so that the older of two processes stops.
+    /// Fails the old member id's waiting requests with FENCED_INSTANCE_ID, so that the older of two
+    /// processes stops.
     fn fence(&mut self, at: &mut At<'_, '_>, old_id: &str) {
         let Some(member) = self.members.get_mut(old_id) else {
             return;
@@ -149,7 +150,8 @@ impl Group {
         }
     }
 
-    /// The generation goes on with the new id. If that cannot be written, the old id stays.
+    /// Continues the current generation with the new member id. If the append fails, the old id is
+    /// restored.
     fn resume_static(
         &mut self,
         at: &mut At<'_, '_>,
@@ -177,8 +179,8 @@ impl Group {
         if led && request.supports_skipping_assignment {
             reply.skip_assignment = true;
         } else if led {
-            // An old client that is told it leads would assign again: it is told that the id it
-            // had before leads.
+            // An old client would compute a new assignment if it saw itself as the leader, so
+            // report its old member id as the leader.
             old_id.clone_into(&mut reply.leader);
             reply.members.clear();
         }

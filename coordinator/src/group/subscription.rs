@@ -1,11 +1,11 @@
-//! The topics in the metadata of Kafka's consumer protocol. The bytes come from clients: what is
-//! not understood is `None`, never an error.
+//! Parses the subscribed topics from the member metadata of Kafka's consumer protocol. The bytes
+//! come from clients: malformed metadata gives `None`, never an error.
 
 use std::collections::BTreeSet;
 
 use bytes::{Buf, Bytes};
 
-/// The topics of all members; `None` if any of them is not understood.
+/// Returns the topics of all subscriptions, or `None` if any subscription is malformed.
 pub(super) fn topics_of_all(
     subscriptions: impl Iterator<Item = Bytes>,
 ) -> Option<BTreeSet<String>> {
@@ -16,7 +16,7 @@ pub(super) fn topics_of_all(
     Some(all)
 }
 
-/// `version: i16, topics: [string], ...`: later fields do not matter here.
+/// Parses `version: i16, topics: [string], ...`. The later fields are ignored.
 fn add_topics(mut bytes: Bytes, all: &mut BTreeSet<String>) -> Option<()> {
     let version = bytes.try_get_i16().ok()?;
     let count = bytes.try_get_i32().ok()?;

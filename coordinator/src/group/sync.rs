@@ -1,4 +1,4 @@
-//! SyncGroup: the leader's assignment is written and handed out.
+//! SyncGroup: writes the leader's assignment to the log and distributes it to the members.
 
 use std::collections::BTreeMap;
 
@@ -90,7 +90,8 @@ impl Group {
         at.turn.answer(token, Answer::Sync(reply));
     }
 
-    /// Members that have not synced by now hold everybody up: they are removed.
+    /// Removes the members that have not sent SyncGroup by the deadline, because they block the
+    /// group.
     pub(crate) fn sync_timer_fired(&mut self, at: &mut At<'_, '_>) {
         let now_ms = at.now_ms();
         if self

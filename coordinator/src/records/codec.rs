@@ -1,8 +1,8 @@
-//! The bytes of the records: Kafka's schemas OffsetCommitKey/Value and GroupMetadataKey/Value.
+//! Encodes and decodes Kafka's OffsetCommitKey/Value and GroupMetadataKey/Value schemas.
 //!
-//! Keys and values begin with their version. Written are the versions that Kafka 4.4 writes;
-//! read is every version there ever was. The log is untrusted: nothing is allocated beyond what
-//! the record itself holds.
+//! Keys and values start with their version. The encoder writes the same versions as Kafka 4.4, and
+//! the decoder reads all versions. The log is untrusted, so allocations are bounded by the size of
+//! the record.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_protocol::error::DecodeError;
@@ -15,12 +15,12 @@ use super::{
 
 const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
-/// The only version of the value that has an expiry of its own.
+/// The only value version that has an expiry timestamp.
 const OFFSET_VALUE_WITH_EXPIRY: i16 = 1;
 const OFFSET_VALUE: i16 = 4;
 const GROUP_VALUE: i16 = 3;
 const NEWEST_VALUE: i16 = 4;
-/// From here values have compact fields and tags.
+/// The first value version with compact fields and tagged fields.
 const FLEXIBLE_FROM: i16 = 4;
 const TOPIC_ID_TAG: u32 = 0;
 
@@ -52,7 +52,7 @@ impl GroupRecord {
         (key.freeze(), value)
     }
 
-    /// What the keys of all offsets of `group` begin with, and no others.
+    /// Returns the key prefix that identifies exactly the offset records of `group`.
     pub fn offsets_prefix(group: &str) -> BytesMut {
         let mut key = BytesMut::new();
         key.put_i16(OFFSET_KEY);
@@ -108,12 +108,12 @@ fn encode_offset(value: &OffsetValue) -> Bytes {
     buf.freeze()
 }
 
-/// The tags of an offset: its topic's id, unless that is unknown.
+/// Writes an offset's tagged fields: the topic id, if it is known.
 fn put_topic_id(buf: &mut BytesMut, topic_id: TopicId) {
     if topic_id == TopicId::ZERO {
         return buf.put_slice(&[0]);
     }
-    // One tag; its number; its length; then it.
+    // The tag count (1), the tag number (0) and the length (16), followed by the value.
     buf.put_slice(&[1, 0, 16]);
     buf.put_slice(topic_id.0.as_bytes());
 }
@@ -178,7 +178,7 @@ fn encode_group(value: &GroupValue) -> Bytes {
     buf.freeze()
 }
 
-/// Both come from requests, which are smaller than 2 GiB.
+/// Writes a count or a length. Both come from requests, which are smaller than 2 GiB.
 fn put_len(buf: &mut BytesMut, len: usize) {
     buf.put_i32(i32::try_from(len).expect("a record's part is smaller than a request"));
 }
@@ -210,7 +210,8 @@ fn decode_group(bytes: &[u8]) -> Result<GroupValue, RecordError> {
     Ok(value)
 }
 
-/// Three strings, two timeouts and two byte fields, all empty, in their compact form.
+/// The minimum size of a member: three strings, two timeouts and two byte fields, all empty and in
+/// compact form.
 const MEMBER_MIN_BYTES: usize = 9;
 
 fn decode_member(reader: &mut Reader<'_>, version: i16) -> Result<MemberValue, RecordError> {
@@ -230,7 +231,7 @@ fn decode_member(reader: &mut Reader<'_>, version: i16) -> Result<MemberValue, R
         instance_id,
         client_id,
         client_host,
-        // Before version 1 one timeout was both.
+        // Version 0 has no rebalance timeout and uses the session timeout instead.
         rebalance_timeout_ms: if rebalance_timeout_ms < 0 {
             session_timeout_ms
         } else {

@@ -1,5 +1,5 @@
-//! What the records of a consumer group say: the group's epoch, each member three times (what it
-//! told, what it shall have, what it has), and what its regular expressions match.
+//! The records of a consumer group: the group epoch, three records per member (metadata, target
+//! assignment and current assignment), and the topics that each regular expression matches.
 
 use bytes::Bytes;
 use ottla_protocol::types::TopicId;
@@ -11,8 +11,8 @@ use crate::command::TopicPartitions;
 pub enum ConsumerRecord {
     /// ConsumerGroupMetadata.
     GroupEpoch(Option<GroupEpochValue>),
-    /// ConsumerGroupPartitionMetadata, which Kafka wrote before 4.1: only ever deleted here. Its
-    /// value is kept as it is.
+    /// ConsumerGroupPartitionMetadata, which Kafka wrote before 4.1. Ottla only deletes this
+    /// record, and does not decode its value.
     PartitionMetadata(Option<Bytes>),
     /// ConsumerGroupMemberMetadata.
     Member {
@@ -55,14 +55,14 @@ impl ConsumerRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupEpochValue {
     pub epoch: i32,
-    /// Of the topics that the group reads; 0: none.
+    /// The hash of the subscribed topics' metadata, or 0 if there are none.
     pub metadata_hash: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetEpochValue {
     pub epoch: i32,
-    /// When it was computed; 0: unknown.
+    /// When the target assignment was computed, or 0 if unknown.
     pub timestamp_ms: i64,
 }
 
@@ -76,14 +76,14 @@ pub struct ConsumerMemberValue {
     pub subscribed_topic_regex: Option<String>,
     pub rebalance_timeout_ms: i32,
     pub server_assignor: Option<String>,
-    /// Of a member that speaks the classic protocol.
+    /// Set if the member uses the classic protocol.
     pub classic: Option<ClassicValue>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClassicValue {
     pub session_timeout_ms: i32,
-    /// In the order the member prefers them.
+    /// The supported protocols, in the member's order of preference.
     pub protocols: Vec<(String, Bytes)>,
 }
 
@@ -93,24 +93,24 @@ pub struct CurrentValue {
     pub previous_epoch: i32,
     pub state: i8,
     pub assigned: Vec<OwnedTopic>,
-    /// It still has to give these back.
+    /// The partitions that the member must still revoke.
     pub pending_revocation: Vec<OwnedTopic>,
 }
 
-/// Partitions of a topic, and the epochs at which the member got them.
+/// Partitions of a topic, with the epochs at which they were assigned to the member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnedTopic {
     pub topic_id: TopicId,
     pub partitions: Vec<i32>,
-    /// As many as partitions; none in records of Kafka before 4.2.
+    /// One epoch per partition. Empty in records written by Kafka before 4.2.
     pub epochs: Vec<i32>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RegexValue {
-    /// In order.
+    /// The matching topics, sorted.
     pub topics: Vec<String>,
-    /// Of the metadata against which it was resolved.
+    /// The metadata version against which the expression was resolved.
     pub version: i64,
     pub timestamp_ms: i64,
 }

@@ -1,6 +1,5 @@
-//! The bytes of a consumer group's records: Kafka's schemas ConsumerGroup*Key and *Value, of which
-//! there is one version each. The log is untrusted: nothing is allocated beyond what a record
-//! holds.
+//! Encodes and decodes Kafka's ConsumerGroup*Key and *Value schemas, each of which has a single
+//! version. The log is untrusted, so allocations are bounded by the size of the record.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_protocol::error::DecodeError;
@@ -65,7 +64,7 @@ pub(super) fn encode(group: &str, record: &ConsumerRecord) -> (Bytes, Option<Byt
     (key.freeze(), value)
 }
 
-/// `key` stands behind the group.
+/// Decodes a record. `key` must be positioned after the group id.
 pub(super) fn decode(
     version: i16,
     key: &mut Reader<'_>,
@@ -116,7 +115,7 @@ fn value() -> BytesMut {
     buf
 }
 
-/// The tags: one number of 64 bits, unless it is 0.
+/// Writes the tagged fields: a single 64-bit integer, which is omitted if it is 0.
 fn put_tagged_i64(buf: &mut BytesMut, number: i64) {
     if number == 0 {
         return put_no_tags(buf, true);
@@ -181,8 +180,8 @@ fn encode_member(member: &ConsumerMemberValue) -> Bytes {
     buf.freeze()
 }
 
-/// A member that is not classic says so: the schema's default is an empty struct, which is left
-/// out.
+/// Writes the classic member metadata as a tagged field. A non-classic member needs an explicit
+/// null, because an omitted field means the schema's default, an empty struct.
 fn put_classic(buf: &mut BytesMut, classic: Option<&ClassicValue>) {
     let Some(classic) = classic else {
         return buf.put_slice(&[1, 0, 1, 0]);
@@ -202,7 +201,7 @@ fn put_classic(buf: &mut BytesMut, classic: Option<&ClassicValue>) {
     }
     put_no_tags(&mut field, true);
     buf.put_slice(&[1, 0]);
-    // The size of a record's part, which comes from a request.
+    // The length fits in a `u32`, because the data comes from a request.
     put_unsigned_varint(buf, u32::try_from(field.len()).unwrap_or(u32::MAX));
     buf.put_slice(&field);
 }
@@ -244,7 +243,7 @@ fn decode_classic(field: &mut Reader<'_>) -> Result<Option<ClassicValue>, Record
         session_timeout_ms: field.i32()?,
         protocols: Vec::new(),
     };
-    // A name, bytes and no tags, all empty.
+    // The minimum size of a protocol is 3: an empty name, empty bytes and no tags.
     for _ in 0..field.array_len(true, 3)? {
         let name = field.string(true)?.to_owned();
         classic.protocols.push((name, decode_bytes(field, true)?));
@@ -266,7 +265,7 @@ fn numbers(reader: &mut Reader<'_>) -> Result<Vec<i32>, DecodeError> {
     (0..count).map(|_| reader.i32()).collect()
 }
 
-/// An id, no partitions, no tags.
+/// The minimum size of a topic: its id, an empty partition list and no tags.
 const TOPIC_MIN_BYTES: usize = 18;
 
 fn put_topic_id(buf: &mut BytesMut, id: TopicId) {
@@ -349,7 +348,7 @@ fn owned(reader: &mut Reader<'_>) -> Result<Vec<OwnedTopic>, DecodeError> {
             epochs: Vec::new(),
         };
         reader.tagged_fields(|tag, field| {
-            // Null and none are the same.
+            // A null array is treated like an empty one.
             if tag == TAG && field.remaining() > 1 {
                 topic.epochs = numbers(field)?;
             }

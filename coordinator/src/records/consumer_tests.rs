@@ -1,4 +1,4 @@
-//! Golden bytes of a consumer group's records, round trips, and bytes that lie.
+//! Tests of consumer group records: golden bytes, round trips, and malformed input.
 
 use bytes::Bytes;
 use ottla_protocol::types::TopicId;
@@ -54,7 +54,7 @@ fn native(names: &[&str], regex: &str) -> ConsumerMemberValue {
     }
 }
 
-/// What the golden file says, line by line.
+/// Returns the records of the golden file, one per line.
 fn golden() -> Vec<ConsumerRecord> {
     let epoch = |metadata_hash| {
         ConsumerRecord::GroupEpoch(Some(GroupEpochValue {

@@ -1,4 +1,4 @@
-//! Round trips, older versions, and bytes that lie.
+//! Tests of offset and classic group records: round trips, older versions, and malformed input.
 
 use proptest::prelude::*;
 

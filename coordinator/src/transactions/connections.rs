@@ -1,13 +1,14 @@
-//! Keeps a late request of an older client out of its next transaction.
+//! Keeps a delayed request of an older client out of that client's next transaction.
 //!
-//! Before KIP-890 one epoch serves many transactions, and their requests are all alike. A client
-//! that times out sends its request again on a new connection and goes on. If the first copy is
-//! read after that, it would open or end the next transaction.
+//! Before KIP-890, one epoch covers many transactions, whose requests are indistinguishable. A
+//! client that times out resends its request on a new connection and continues. If the broker reads
+//! the first copy after that, the copy would start or end the next transaction.
 //!
-//! An older connection does not prove that a request is late: clients such as Flink keep pools of
-//! them. So the request gets an error that clients retry. A client that is still on the connection
-//! repeats the request and is served; on an abandoned connection nobody does. The first transaction
-//! of an epoch has no earlier one, and is served at once. Nothing here is written to the log.
+//! An older connection does not prove that a request is stale, because clients such as Flink keep
+//! connection pools. The request therefore gets a retriable error. A client that still uses the
+//! connection retries and is served, while no retry arrives on an abandoned connection. The first
+//! transaction of an epoch has no predecessor and is served immediately. This state is not written
+//! to the log.
 
 use std::collections::BTreeSet;
 
@@ -15,22 +16,22 @@ use ottla_protocol::error::ErrorCode;
 
 use super::{EndTransaction, Generation, Producer, State, TransactionCoordinator};
 
-/// How many connections of one producer can wait for their retry.
+/// The maximum number of connections per producer on which a retry is awaited.
 const RETRIES_MAX: usize = 16;
 
 /// The connections of one producer epoch. Later connections have larger numbers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Connections {
-    /// No transaction of this epoch has ended yet; false when that is not known.
+    /// No transaction of this epoch has ended yet. False if that is unknown.
     is_first_transaction: bool,
     /// The connection of the last request that was served.
     current: u64,
-    /// Older connections whose client was told to retry.
+    /// The older connections on which a retriable error was returned.
     told_to_retry: BTreeSet<u64>,
 }
 
 impl Connections {
-    /// The same after a record with this state.
+    /// Returns the connection state after a record with `state` has been applied.
     pub(super) fn after(mut self, state: State) -> Connections {
         self.is_first_transaction = match state {
             State::Empty => true,
@@ -72,7 +73,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The same for EndTxn, which changes nothing unless a transaction is open.
+    /// Like `check_connection`, for EndTxn. That request changes nothing unless a transaction is
+    /// open.
     pub fn check_connection_to_end(
         &mut self,
         request: &EndTransaction,

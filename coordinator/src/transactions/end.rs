@@ -1,17 +1,18 @@
-//! How a producer ends its transaction, and which answers to a late or repeated wish are safe.
+//! EndTxn: commits or aborts a transaction, and responds safely to late or retried requests.
 
 use ottla_protocol::error::ErrorCode;
 
 use super::init::new_producer;
 use super::{EPOCH_MAX, Partitions, Producer, Scene, State, TransactionCoordinator};
 
-/// How a client speaks of its transactions.
+/// The transaction protocol that a client uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Generation {
-    /// It names partitions before it writes to them, and one epoch serves many transactions.
+    /// The client adds partitions before it writes to them, and one epoch covers many transactions.
     #[default]
     Explicit,
-    /// KIP-890: partitions are added as it writes, and each transaction has its own epoch.
+    /// KIP-890: partitions are added when the client writes to them, and each transaction has its
+    /// own epoch.
     Implicit,
 }
 
@@ -26,15 +27,15 @@ pub struct EndTransaction {
 /// How the epoch of a request relates to the one in the log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Speaks {
-    /// The producer of now.
+    /// The request has the current producer id and epoch.
     Now,
-    /// One that does not know yet that it has a new epoch: it repeats itself.
+    /// The request is a retry from a producer that has not learned of its new epoch yet.
     Again,
 }
 
 impl TransactionCoordinator {
-    /// The id and epoch with which the producer goes on. How the transaction ends is certain once
-    /// that is committed.
+    /// Handles EndTxn. Returns the producer id and epoch to use next. The outcome is final once the
+    /// appended record is committed.
     pub fn end(
         &mut self,
         scene: &mut Scene<'_>,
@@ -88,7 +89,8 @@ impl TransactionCoordinator {
         }
         let is_before =
             producer.id == current.id && producer.epoch.checked_add(1) == Some(current.epoch);
-        // The id was used up, and the producer has another one.
+        // The epochs of the previous producer id were exhausted, and the producer was given a new
+        // id.
         let had_last_of_id = producer.id == value.previous_producer_id
             && producer.epoch >= EPOCH_MAX
             && current.epoch == 0;
@@ -134,8 +136,8 @@ impl TransactionCoordinator {
         Ok(goes_on_as)
     }
 
-    /// Nothing is open, but a write of the producer may be on its way: with the next epoch it comes
-    /// too late.
+    /// Aborts when no transaction is open. A write from the producer may still be in flight, so the
+    /// epoch is bumped to fence it.
     fn abort_nothing(&mut self, scene: &mut Scene<'_>, id: &str) -> Result<Producer, ErrorCode> {
         let Some(transaction) = self.ids.get(id) else {
             return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING);

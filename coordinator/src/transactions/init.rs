@@ -1,5 +1,5 @@
-//! How a producer gets its id and epoch. Whoever had the transactional id before is locked out, and
-//! what it left open is aborted first.
+//! InitProducerId for transactional producers. The previous producer with the same transactional id
+//! is fenced, and its open transaction is aborted first.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::ProducerId;
@@ -9,17 +9,18 @@ use super::{
     TransactionCoordinator, TransactionValue,
 };
 
-/// A producer that begins, or begins anew after an error.
+/// The request of a producer that starts, or that reinitializes after an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitProducer {
     pub transactional_id: String,
     pub timeout_ms: i32,
-    /// What it had until now; whoever starts has nothing.
+    /// The producer's current id and epoch. `None` for a producer that has just started.
     pub had: Option<Producer>,
 }
 
 impl TransactionCoordinator {
-    /// CONCURRENT_TRANSACTIONS: the last transaction has to end first, and is on its way to that.
+    /// Returns the new producer id and epoch. CONCURRENT_TRANSACTIONS means that the previous
+    /// transaction is still being completed.
     pub fn init_producer(
         &mut self,
         scene: &mut Scene<'_>,
@@ -42,7 +43,7 @@ impl TransactionCoordinator {
         let is_retry = match request.had {
             None => false,
             Some(had) if had == current => false,
-            // It did not get the answer that told it its new epoch.
+            // The producer missed the response with its new epoch.
             Some(had) if had.id == current.id && Some(had.epoch) == last_epoch => true,
             Some(had) if had.id == previous && had.epoch >= EPOCH_MAX && current.epoch == 0 => true,
             Some(_) => return Err(ErrorCode::PRODUCER_FENCED),
@@ -97,8 +98,7 @@ impl TransactionCoordinator {
         Ok(producer)
     }
 
-    /// Aborts the open transaction of an id, whose producer is not asked: from now on it has an
-    /// epoch of the past.
+    /// Aborts the open transaction of `id` and bumps the epoch, which fences its producer.
     pub(super) fn lock_out(&mut self, scene: &mut Scene<'_>, id: &str) -> Result<(), ErrorCode> {
         let Some(transaction) = self.ids.get(id) else {
             return Ok(());

@@ -1,6 +1,6 @@
-//! The records of `__transaction_state` in Kafka's own format (TransactionLogKey and -Value), so
-//! that tools which read the topic see what they expect. The log is untrusted: nothing is allocated
-//! beyond what a record itself holds.
+//! The records of `__transaction_state`, in Kafka's format (TransactionLogKey and
+//! TransactionLogValue) so that existing tools can read the topic. The log is untrusted, so
+//! allocations are bounded by the size of the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,20 +15,20 @@ use super::{Generation, Producer};
 use crate::records::RecordError;
 
 const KEY_VERSION: i16 = 0;
-/// What is written; version 0 has neither compact fields nor tags.
+/// The value version that is written. Version 0 has neither compact fields nor tagged fields.
 const VALUE_VERSION: i16 = 1;
 
 const PREVIOUS_PRODUCER_ID_TAG: u32 = 0;
 const NEXT_PRODUCER_ID_TAG: u32 = 1;
 const GENERATION_TAG: u32 = 2;
-/// Of a client that gets an epoch for each transaction.
+/// The transaction version of a client that gets a new epoch for each transaction.
 const IMPLICIT: i16 = 2;
 
-/// Kafka's states, by the numbers of the records.
+/// Kafka's transaction states, with the numbers used in the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum State {
-    /// It had no transaction yet.
+    /// The producer has not started a transaction yet.
     Empty = 0,
     Ongoing = 1,
     PrepareCommit = 2,
@@ -61,12 +61,12 @@ impl State {
         }
     }
 
-    /// How it ends is certain, and its partitions are being told.
+    /// Returns true if the outcome is decided and the transaction markers are being written.
     pub fn is_prepared(self) -> bool {
         matches!(self, State::PrepareCommit | State::PrepareAbort)
     }
 
-    /// Nothing is open.
+    /// Returns true if no transaction is open or being completed.
     pub fn is_at_rest(self) -> bool {
         !self.is_prepared() && self != State::Ongoing
     }
@@ -109,19 +109,19 @@ impl Partitions {
     }
 }
 
-/// What is known of a transactional id.
+/// The stored state of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionValue {
     pub producer: Producer,
-    /// `NONE`, unless its last epoch was used up.
+    /// The previous producer id if its epochs were exhausted, otherwise `NONE`.
     pub previous_producer_id: ProducerId,
-    /// With which the producer goes on once the transaction has ended; `NONE`: with the same.
+    /// The producer id to use once the transaction has ended, or `NONE` to keep the current one.
     pub next_producer_id: ProducerId,
     pub timeout_ms: i32,
     pub state: State,
     pub partitions: Partitions,
     pub updated_ms: i64,
-    /// Of the last transaction; -1 before the first.
+    /// The start time of the last transaction, or -1 before the first.
     pub started_ms: i64,
     pub generation: Generation,
 }
@@ -147,7 +147,7 @@ impl TransactionRecord {
         (key.freeze(), self.value.as_ref().map(encode_value))
     }
 
-    /// `None`: of a version that this release does not know.
+    /// Decodes a record. Returns `None` for a key version that this release does not know.
     pub fn decode(
         key: &[u8],
         value: Option<&[u8]>,
@@ -244,12 +244,12 @@ fn decode_value(bytes: &[u8]) -> Result<TransactionValue, RecordError> {
     Ok(value)
 }
 
-/// A name and a list, both empty.
+/// The minimum size of a topic: an empty name and an empty partition list.
 const TOPIC_MIN_BYTES: usize = 2;
 
 fn decode_partitions(reader: &mut Reader<'_>, flexible: bool) -> Result<Partitions, RecordError> {
     let mut partitions = Partitions::default();
-    // Null before the first transaction.
+    // The array is null before the first transaction.
     let topics = reader.bytes_len(flexible)?.unwrap_or(0);
     if topics > reader.remaining() / TOPIC_MIN_BYTES {
         return Err(DecodeError::CountBeyondBody { count: topics }.into());

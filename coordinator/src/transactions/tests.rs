@@ -1,5 +1,5 @@
-//! Transactions by stories: each command with the answer that a client gets, and at any time the
-//! log gives an equal coordinator.
+//! Scenario tests of transactions. They check the reply to each command, and that replaying the log
+//! always gives an equal coordinator.
 
 use proptest::prelude::*;
 
@@ -71,7 +71,7 @@ impl Story {
         result
     }
 
-    /// Whoever takes over finds the same.
+    /// Asserts that a coordinator loaded from the log has the same state.
     fn check_log(&self) {
         let mut other = TransactionCoordinator::new();
         for (key, value) in &self.log.records {
@@ -112,7 +112,7 @@ impl Story {
         self.run(|machine, scene| machine.end(scene, &request))
     }
 
-    /// Its partitions know how it ended.
+    /// Completes the transaction, as if all its markers had been written.
     fn told(&mut self) {
         let ending = self.machine.ending(ID).unwrap();
         let ended = self.run(|machine, scene| machine.ended(scene, ID, ending.producer));
@@ -141,7 +141,7 @@ fn a_client_of_the_older_generation_keeps_its_epoch_until_it_starts_anew() {
     for commit in [true, false] {
         story.add(first, OLD).unwrap();
         assert_eq!(story.end(first, commit, OLD), Ok(first));
-        // It is certain now, and asked again it is the same.
+        // The outcome is final: a retry cannot change it.
         let again = story.end(first, commit, OLD);
         assert_eq!(again, Err(ErrorCode::CONCURRENT_TRANSACTIONS));
         let other = story.end(first, !commit, OLD);
@@ -166,13 +166,15 @@ fn a_client_of_the_older_generation_keeps_its_epoch_until_it_starts_anew() {
     assert_eq!(stranger, Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING));
 }
 
-/// What a late or repeated EndTxn (version 5) gets in each state: `again` with the epoch before.
+/// The response to a late or retried EndTxn (version 5) in each state. `again` uses the previous
+/// epoch.
 #[test]
 fn the_end_of_a_transaction_with_its_own_epoch_can_be_asked_for_again_and_never_ends_the_next() {
     use ErrorCode as E;
     type Row = (Option<bool>, bool, Result<(), E>, Result<(), E>);
     let table: [Row; 6] = [
-        // How the last one ended, what is asked; the answer asked again, and with the epoch of now.
+        // Columns: the outcome of the last transaction, the requested outcome, the response with
+        // the previous epoch, and the response with the current epoch.
         (None, false, Err(E::PRODUCER_FENCED), Ok(())),
         (
             None,
@@ -213,7 +215,8 @@ fn the_end_of_a_transaction_with_its_own_epoch_can_be_asked_for_again_and_never_
             let answer = story.end(speaker, asked, NEW);
             assert_eq!(answer.map(drop), expected, "{what}");
             if let Ok(next) = answer {
-                // Aborting nothing gives a new epoch: what is on its way comes too late.
+                // An abort without an open transaction bumps the epoch, which fences writes in
+                // flight.
                 let epoch = current.epoch + i16::from(!is_again);
                 assert_eq!(next, producer(7, epoch), "{what}");
             }
@@ -235,7 +238,7 @@ fn whoever_starts_with_the_id_locks_out_and_aborts_who_had_it() {
     assert_eq!(story.init(None), Err(ErrorCode::CONCURRENT_TRANSACTIONS));
     story.told();
     assert_eq!(story.init(None), Ok(producer(7, 2)));
-    // The old one wants to go on with what it had; nobody notices.
+    // The old producer tries to continue with its previous epoch, which leaves the state unchanged.
     assert_eq!(story.init(Some(old)), Err(ErrorCode::PRODUCER_FENCED));
     assert_eq!(story.state(), State::Empty);
 }
@@ -258,7 +261,7 @@ fn a_transaction_that_is_open_for_too_long_is_aborted_and_its_producer_may_go_on
     assert_eq!(aborted, [Arc::from(ID)]);
     assert_eq!(story.end(first, true, OLD), Err(ErrorCode::PRODUCER_FENCED));
     story.told();
-    // It knows what it had (KIP-588).
+    // The producer recovers by sending its previous epoch (KIP-588).
     assert_eq!(story.init(Some(first)), Ok(producer(7, 1)));
     story.add(producer(7, 1), OLD).unwrap();
 }
@@ -402,7 +405,7 @@ fn a_clock_that_was_ahead_keeps_no_transaction_open() {
     let first = story.init(None).unwrap();
     story.now_ms = 3_600_000;
     story.add(first, NEW).unwrap();
-    // The broker that takes over has the right time.
+    // The broker that takes over has the correct time.
     story.now_ms = 5_000;
     story.machine.finish_loading(story.now_ms);
     let partitions = Partitions::one("t", 1);

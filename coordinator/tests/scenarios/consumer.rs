@@ -1,5 +1,6 @@
-//! Consumer groups in scripts: the topics there are, the words of a heartbeat, and what is shown of
-//! records and answers. A topic's id is made of its name, so that it can be shown as one.
+//! Script support for consumer groups: the cluster's topics, the heartbeat syntax, and the
+//! formatting of records and replies. A topic's id is derived from its name, so that it can be
+//! printed as the name.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// `None`: deleted.
+    /// Sets a topic's partition count. `None` deletes the topic.
     pub(crate) fn set(&mut self, name: &str, partitions: Option<i32>) {
         self.version += 1;
         let Some(partitions) = partitions else {
@@ -109,7 +110,7 @@ fn partitions(cluster: &Cluster, text: &str) -> Vec<TopicPartitions> {
     topics.collect()
 }
 
-/// `m epoch=0`, and what else the heartbeat tells. A join tells what it must, if nothing is said.
+/// Parses `m epoch=0` and the other heartbeat fields. A join gets defaults for the required fields.
 pub(crate) fn heartbeat(words: &mut Words, cluster: &Cluster) -> ConsumerHeartbeat {
     let group = words.next();
     let member_id = words.next();

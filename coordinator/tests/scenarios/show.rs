@@ -1,4 +1,4 @@
-//! What came of a command, in words.
+//! Formats the results of a command as text.
 
 use bytes::{Buf, Bytes};
 use ottla_coordinator::Answer;
@@ -9,7 +9,7 @@ use ottla_coordinator::records::{GroupRecord, GroupValue};
 use ottla_coordinator::turn::GroupEvent;
 use ottla_protocol::error::ErrorCode;
 
-/// Member ids without the zeros.
+/// Shortens member ids by removing the zeros of the UUID.
 pub(crate) fn short(text: &str) -> String {
     let mut out = String::new();
     let mut parts = text.split("00000000-0000-0000-0000-");
@@ -29,7 +29,7 @@ pub(crate) fn code(error: ErrorCode) -> String {
     }
 }
 
-/// An assignment of the consumer protocol: `%t:0.1`. `None`: it is none.
+/// Formats an assignment of the consumer protocol as `%t:0.1`. Returns `None` for other bytes.
 fn embedded(mut bytes: &[u8]) -> Option<String> {
     let mut topics = Vec::new();
     if !(0..4).contains(&bytes.try_get_i16().ok()?) {
@@ -52,7 +52,7 @@ fn embedded(mut bytes: &[u8]) -> Option<String> {
     (bytes == [255; 4]).then(|| format!("%{}", topics.join(";")))
 }
 
-/// Bytes as text, those that are none as dots.
+/// Formats bytes as text, with dots for unprintable bytes.
 pub(crate) fn text(bytes: &Bytes) -> String {
     if let Some(assigned) = embedded(bytes) {
         return assigned;

@@ -1,4 +1,4 @@
-//! The words of a line: positional ones, `key=value`s, and flags.
+//! Parses a script line: positional arguments, `key=value` pairs, and flags.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_coordinator::command::{
@@ -127,7 +127,7 @@ pub(crate) fn partition(text: &str) -> (String, i32) {
     (topic.to_owned(), partition.parse().unwrap())
 }
 
-/// `c-1` stands for a whole member id.
+/// Expands a short id such as `c-1` to a full member id.
 fn long(id: &str) -> String {
     match id.rsplit_once('-') {
         Some((name, number)) => {

@@ -1,9 +1,9 @@
-//! Changing configuration at run time: which changes of a topic's, broker's, group's or client
-//! metrics resource are allowed, and what they mean for the resource's stored set.
+//! Dynamic configuration changes: validates changes to a topic, broker, group or client metrics
+//! resource, and computes the entries to store.
 //!
-//! Pure: takes what is stored, returns what to store. The caller submits the result to the
-//! controller. Keys are checked against their rows, then what the topic would have against rules
-//! between keys.
+//! The functions are pure: they take the stored entries and return the changes, which the caller
+//! submits to the controller. Each key is first validated against its definition, and then the
+//! resulting configuration against the rules that involve several keys.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use super::keys::{
 };
 use super::{CLIENT_METRICS_KEYS, Config, GROUP_KEYS, TopicConfig};
 
-/// What kind of thing is configured.
+/// The type of the resource that is configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     Topic,
@@ -50,7 +50,7 @@ impl Operation {
     }
 }
 
-/// One wanted change.
+/// One requested change.
 #[derive(Clone, Copy, Debug)]
 pub struct Change<'a> {
     pub key: &'a str,
@@ -94,7 +94,7 @@ pub enum AlterError {
     Cordon(#[from] CordonError),
 }
 
-/// Values that nobody can set, though files and topics that have them are read.
+/// Values that cannot be set dynamically, although they are accepted in existing files and topics.
 const UNTAKEN: &[(&str, &str, &str)] = &[
     (
         "compression.gzip.level",
@@ -104,7 +104,7 @@ const UNTAKEN: &[(&str, &str, &str)] = &[
     (
         "remote.storage.enable",
         "true",
-        "tiered storage is not served",
+        "tiered storage is not supported",
     ),
 ];
 
@@ -112,10 +112,11 @@ fn hint(suggestion: Option<&'static str>) -> String {
     suggestion.map_or_else(String::new, |name| format!("; did you mean {name}?"))
 }
 
-/// What to store: `None` removes the key.
+/// The entries to store. `None` removes the key.
 pub type Changes = BTreeMap<String, Option<String>>;
 
-/// IncrementalAlterConfigs: the operations turned into what to store, given what is stored now.
+/// IncrementalAlterConfigs: applies the operations to the stored entries, and returns the changes
+/// to store.
 pub fn apply<K, V>(
     target: Target,
     current: &BTreeMap<K, V>,
@@ -142,7 +143,7 @@ where
     Ok(resolved)
 }
 
-/// AlterConfigs, the older form: `wanted` replaces everything that is set.
+/// AlterConfigs, the older API: `wanted` replaces all stored entries.
 pub fn replace<K, V>(
     target: Target,
     current: &BTreeMap<K, V>,
@@ -177,7 +178,7 @@ where
     Ok(resolved)
 }
 
-/// The configs of a topic that is created, checked as if they were set on it.
+/// Validates the configuration of a new topic by the same rules as a change to it.
 pub fn check_new_topic<'a>(
     configs: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     config: &Config,
@@ -191,7 +192,8 @@ pub fn check_new_topic<'a>(
         .collect())
 }
 
-/// What a change stores under its key; nothing for a dropped key that is accepted and forgotten.
+/// Returns the value to store for a change. The outer `None` means that the key was removed from
+/// Kafka, and is accepted but ignored.
 fn resolve(
     target: Target,
     now: Option<&str>,
@@ -200,7 +202,7 @@ fn resolve(
 ) -> Result<Option<Option<String>>, AlterError> {
     let name = change.key;
     if change.operation == Operation::Delete {
-        // Whatever is stored can be removed, also what a later version no longer knows.
+        // Any stored key can be deleted, even one that this version no longer knows.
         return Ok(Some(None));
     }
     let removed = REMOVED_TOPIC_KEYS
@@ -224,7 +226,8 @@ fn resolve(
     let is_unknown = matches!(found, Err(AlterError::UnknownKey { .. }));
     let of_brokers = matches!(target, Target::Broker | Target::BrokerDefault);
     if is_unknown && of_brokers && change.operation == Operation::Set {
-        // As in Kafka, where plug-ins read them: kept as they are and shown as secrets.
+        // Kafka accepts unknown broker keys because plug-ins read them. They are stored unchanged
+        // and reported as sensitive.
         return Ok(Some(Some(wanted()?.to_owned())));
     }
     let (key, wanted) = (found?, wanted()?);
@@ -258,13 +261,14 @@ fn refuse_placeholder(name: &str, text: &str) -> Result<(), AlterError> {
         true => Err(AlterError::Untaken {
             key: name.to_owned(),
             value: "a placeholder",
-            why: "only the broker's own configuration may name its files and variables",
+            why: "placeholders for files and environment variables are allowed only in the \
+                 broker's static configuration",
         }),
         false => Ok(()),
     }
 }
 
-/// `name` is how the change calls the key, which may be that of one listener.
+/// Validates a value. `name` is the key as written in the change, which may have a listener prefix.
 fn check_value(key: &Key, name: &str, text: &str) -> Result<(), AlterError> {
     let value = key.parse(text);
     let untaken = UNTAKEN
@@ -302,7 +306,7 @@ fn edit_list(
     Ok(items.join(","))
 }
 
-/// The row of a key that may be changed on this target.
+/// Returns the definition of a key that may be changed on this target.
 fn find_key(target: Target, name: &str) -> Result<&'static Key, AlterError> {
     let unknown = |suggestion| AlterError::UnknownKey {
         key: name.to_owned(),
@@ -339,7 +343,7 @@ fn find_key(target: Target, name: &str) -> Result<&'static Key, AlterError> {
     }
 }
 
-/// Rules between keys, on what the resource would have.
+/// Checks the rules that involve several keys, on the resource's configuration after the changes.
 fn check_together<K, V>(
     target: Target,
     current: &BTreeMap<K, V>,

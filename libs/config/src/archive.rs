@@ -1,4 +1,4 @@
-//! Continuous archiving, as its rows set it: where to, how often, and which topics.
+//! The configuration of continuous archiving: the destination, the interval, and the topics.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use crate::key::{GrammarError, split_list};
 
 #[derive(Clone, Debug, Default)]
 pub struct ArchiveConfig {
-    /// `None`: nothing is archived.
+    /// `None` disables archiving.
     pub url: Option<String>,
     pub id: Option<String>,
     pub interval: Duration,
-    /// `None`: for ever.
+    /// How long the archive keeps data. `None` keeps it forever.
     pub keep: Option<Duration>,
     pub max_bytes_per_second: Option<u64>,
     pub(crate) options: Option<Secret>,
@@ -27,8 +27,8 @@ pub struct ArchiveConfig {
 }
 
 impl ArchiveConfig {
-    /// Records are of little use without their schemas and their readers' positions, so those
-    /// are archived unless they are excluded.
+    /// Returns true if `topic` is archived. Records are of little use without their schemas and
+    /// consumer offsets, so those two topics are archived unless explicitly excluded.
     pub fn includes(&self, topic: &str) -> bool {
         let matches = |pattern: &Regex| pattern.is_match(topic);
         self.url.is_some()
@@ -38,7 +38,8 @@ impl ArchiveConfig {
                 || [OFFSETS_TOPIC, SCHEMAS_TOPIC].contains(&topic))
     }
 
-    /// Names and values for the store, credentials included; `None` if an option has no `=`.
+    /// Returns the object store's options, including credentials. Returns `None` if an option has
+    /// no `=`.
     pub fn store_options(&self) -> Option<Vec<(String, String)>> {
         let text = |secret: &Secret| String::from_utf8_lossy(secret.expose()).into_owned();
         let mut options = Vec::new();
@@ -56,7 +57,8 @@ impl ArchiveConfig {
     }
 }
 
-/// What matches whole names by any pattern of a list; `None` for an empty list.
+/// Compiles a list of patterns to one expression that matches whole names. Returns `None` for an
+/// empty list.
 pub(crate) fn patterns(list: &[String]) -> Result<Option<Regex>, GrammarError> {
     let whole: Vec<_> = list.iter().map(|one| format!("^(?:{one})$")).collect();
     let any = (!whole.is_empty()).then(|| Regex::new(&whole.join("|")));

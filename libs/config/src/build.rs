@@ -1,8 +1,8 @@
-//! From merged static values to a typed [`Config`]: checks every value, sets the fields, resolves
-//! what several keys decide together (identity, listeners, log directories) and collects the
-//! notices.
+//! Builds a typed [`Config`] from the merged static values: validates every value, sets the fields,
+//! resolves the settings that depend on several keys (node id, listeners, log directories), and
+//! collects the notices.
 //!
-//! All errors are reported at once, each with its key and where it was set.
+//! All errors are reported at once, each with its key and the place where it was set.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,12 +23,13 @@ use super::source::{Layers, Origin, StaticValue, StaticValues};
 use super::tls::TlsConfig;
 use super::{Address, Config, TopicConfig, Voter, keys};
 
-/// What the values alone do not say.
+/// Inputs to the configuration that are not configuration values.
 #[derive(Clone, Debug)]
 pub(super) struct Surroundings {
-    /// `--insecure`: unauthenticated listeners on any address are wanted.
+    /// `--insecure`: allows unauthenticated listeners on any address.
     pub insecure: bool,
-    /// Advertised for a listener on all interfaces that advertises nothing else.
+    /// The host name to advertise for a listener that binds all interfaces and has no advertised
+    /// address.
     pub hostname: String,
 }
 
@@ -56,11 +57,12 @@ pub enum Problem {
     Security(String),
     #[error("{0}")]
     Placeholder(String),
-    #[error("must contain classic: groups of that protocol are always served")]
+    #[error("must contain classic: the classic group protocol cannot be disabled")]
     NoClassicGroups,
     #[error("node.id is {node_id} and broker.id is {broker_id}; set only node.id")]
     TwoIds { node_id: i32, broker_id: i32 },
-    #[error("must contain controller, or controller.quorum.voters must name nodes that are")]
+    #[error("must contain controller, or controller.quorum.voters must name nodes that are \
+         controllers")]
     NoController,
     #[error("names this node, which is no controller by process.roles")]
     VoterWithoutRole,
@@ -95,7 +97,7 @@ pub enum Problem {
     ConnectionOverride(String),
 }
 
-/// One refused key.
+/// An invalid key, with its origin and the problem.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{origin}: {key}: {problem}")]
 pub struct ConfigError {
@@ -104,7 +106,7 @@ pub struct ConfigError {
     pub problem: Problem,
 }
 
-/// Everything that is wrong with a configuration, one line each.
+/// All errors of a configuration, displayed one per line.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConfigErrors(pub Vec<ConfigError>);
 
@@ -122,8 +124,8 @@ impl fmt::Display for ConfigErrors {
 
 impl std::error::Error for ConfigErrors {}
 
-/// A broker that is silent for so long is taken for dead, unless the operator says otherwise:
-/// nothing here pauses for seconds, as a JVM does.
+/// The broker session timeout that applies unless the operator sets `broker.session.timeout.ms`. It
+/// can be this short because Ottla has no multi-second pauses like a JVM's.
 const SESSION_MS: u64 = 1_500;
 
 /// Keys whose replication factor is clamped to the number of brokers.
@@ -133,7 +135,7 @@ const CLAMPED_FACTORS: &[&str] = &[
     "transaction.state.log.replication.factor",
 ];
 
-/// What comes of a set of values: a configuration, or errors; notices in either case.
+/// The result of validating a set of values: a configuration or errors, and notices in both cases.
 pub(super) struct Examined {
     pub config: Option<Config>,
     pub notices: Vec<Notice>,
@@ -160,7 +162,8 @@ pub(super) fn examine(mut values: StaticValues, surroundings: &Surroundings) -> 
         notices: Vec::new(),
     };
     builder.check_values();
-    // Fields are set only from values that passed, so what several keys decide waits for all.
+    // Fields are set only from valid values, so the settings that depend on several keys are
+    // resolved only if every value is valid.
     let config = if builder.errors.is_empty() {
         Some(builder.assemble())
     } else {
@@ -177,7 +180,8 @@ pub(super) fn examine(mut values: StaticValues, surroundings: &Surroundings) -> 
     }
 }
 
-/// `broker.id` is an alias of `node.id`: either one gives both, as Kafka describes them.
+/// `broker.id` is an alias of `node.id`. Setting either one sets both, as in Kafka's
+/// DescribeConfigs output.
 fn complete_identity(values: &mut StaticValues) {
     for (from, to) in [("node.id", "broker.id"), ("broker.id", "node.id")] {
         if let (Some(value), None) = (values.get(from).cloned(), values.get(to)) {
@@ -223,7 +227,8 @@ impl Builder<'_> {
     }
 
     fn check_known(&mut self, key: &'static Key, value: &StaticValue) {
-        // An empty value of a key without default means null, as templates often write it.
+        // An empty value for a key without a default means null. Configuration templates often
+        // produce such values.
         if value.text.trim().is_empty() && key.default.is_none() {
             return;
         }
@@ -236,7 +241,7 @@ impl Builder<'_> {
         }
     }
 
-    /// Typed value in force; `None` is null.
+    /// Returns the key's effective typed value, or `None` if it is null.
     fn value(&self, name: &str) -> Option<Value> {
         let key = keys::broker_key(name).expect("build reads only keys of the table");
         Layers::static_only(&self.values).typed(key)
@@ -315,7 +320,7 @@ impl Builder<'_> {
         (replication.is_broker, replication.is_controller) = (has("broker"), has("controller"));
     }
 
-    /// Without voters the node is its own quorum.
+    /// Resolves the metadata quorum. Without voters, the node forms a quorum by itself.
     fn quorum(&mut self, config: &mut Config) {
         let key = "controller.quorum.voters";
         let own = BrokerId(config.node_id);
@@ -372,8 +377,8 @@ impl Builder<'_> {
         }
     }
 
-    /// Whether the only address is this node's own, as in Kafka's sample file: it founds a cluster
-    /// alone.
+    /// Returns true if the only bootstrap address is this node's own, as in Kafka's sample file.
+    /// The node then forms a cluster by itself.
     fn is_own(&self, config: &Config, address: &Address) -> bool {
         let mut listeners = config.controller_listeners.iter();
         let here = [
@@ -393,7 +398,8 @@ impl Builder<'_> {
         config.controller_listeners.is_empty() || listeners.any(own)
     }
 
-    /// Whom this node lives with, once its own listeners are known.
+    /// Decides whether this node runs alone, accepts joining nodes, or has peers. Its own listeners
+    /// must already be resolved.
     fn company(&mut self, config: &mut Config) {
         let is_alone = match &config.replication.bootstrap[..] {
             [only] => {
@@ -420,7 +426,8 @@ impl Builder<'_> {
             false => "controller.quorum.bootstrap.servers",
         };
         match config.controller_listeners.first().cloned() {
-            // A broker that could be alone is not refused for a port that nobody needs.
+            // A broker that can run alone still starts if its controller listener may not be
+            // opened. It then accepts no other nodes.
             Some(listener) if config.replication.is_open && !self.may_open(&listener, config) => {
                 config.replication.is_open = false;
             }
@@ -537,8 +544,9 @@ impl Builder<'_> {
         self.security_between_nodes(config);
     }
 
-    /// The first release ran a lone broker with plain listeners whatever its file said of security
-    /// between nodes. It still does, and then lets no node in.
+    /// Validates the security settings between nodes. For compatibility with the first release, a
+    /// single broker with plaintext listeners starts regardless of these settings. If they require
+    /// security that it lacks, no other node can join it.
     fn security_between_nodes(&mut self, config: &mut Config) {
         let key = "security.inter.broker.protocol";
         let is_spoken = |name: &str| {
@@ -586,7 +594,8 @@ impl Builder<'_> {
         }
     }
 
-    /// Controllers are reached as this one is, or by the first of their names.
+    /// Returns the listener for connecting to controllers: this node's own controller listener, or
+    /// else the first of `controller.listener.names`.
     fn to_controllers(
         &self,
         config: &Config,
@@ -600,7 +609,8 @@ impl Builder<'_> {
         Some((name.clone(), *protocol))
     }
 
-    /// Once all listeners are known, those of HTTP too.
+    /// Resolves and validates the TLS settings. All listeners, including the HTTP ones, must
+    /// already be known.
     fn tls(&mut self, config: &mut Config) {
         config.tls = TlsConfig::new(config, &Layers::static_only(&self.values));
         for (listener, settings) in &config.tls.listeners {
@@ -613,7 +623,7 @@ impl Builder<'_> {
         }
     }
 
-    /// The listener on which brokers follow each other.
+    /// Returns the name of the inter-broker listener, which replication uses.
     fn inter_broker(&mut self, clients: &[Listener]) -> Option<ListenerName> {
         let key = "inter.broker.listener.name";
         let Some(named) = self.text(key) else {
@@ -628,8 +638,9 @@ impl Builder<'_> {
         Some(name)
     }
 
-    /// Kafka takes the listener that has the protocol's name. Here any that speaks it will do, and
-    /// the first of all if nothing is said and none is without security.
+    /// Selects the inter-broker listener by `security.inter.broker.protocol`. Kafka requires a
+    /// listener named after the protocol. Here any listener with that protocol is accepted, and the
+    /// first listener is the fallback.
     fn by_protocol<'a>(&self, clients: &'a [Listener]) -> Option<&'a Listener> {
         let (key, first) = ("security.inter.broker.protocol", clients.first()?);
         let wanted = self.text(key)?;
@@ -642,7 +653,8 @@ impl Builder<'_> {
         found.or(Some(first))
     }
 
-    /// So that the configuration answers with the listeners that are really bound.
+    /// Stores the listeners derived from `advertised.listeners`, so that DescribeConfigs reports
+    /// the listeners that are actually bound.
     fn record_derived_listeners(&mut self, bound: &[Listener]) {
         let text = bound
             .iter()
@@ -696,8 +708,8 @@ impl Builder<'_> {
         is_safe || self.surroundings.insecure || !strict
     }
 
-    /// An address that other machines reach, without authentication: refused unless the operator
-    /// named it or passed `--insecure`.
+    /// Checks an unauthenticated address that other machines can reach. It is rejected unless the
+    /// operator configured it explicitly or passed `--insecure`.
     fn check_open_address(&mut self, key: &'static str, listener: String) {
         if self.surroundings.insecure {
             return;
@@ -719,8 +731,8 @@ impl Builder<'_> {
         }
     }
 
-    /// One advertised address per bound listener: the one set, else the bound one, where "all
-    /// interfaces" becomes the host name.
+    /// Returns one advertised address per bound listener: the configured one, or else the bound
+    /// address, with the host name in place of "all interfaces".
     fn advertised(
         &mut self,
         bound: &[Listener],

@@ -1,5 +1,5 @@
-//! `ottla config check FILE`: what a configuration file means here, key by key, without starting
-//! anything. Variables of the environment only fill placeholders; they set no keys here.
+//! `ottla config check FILE`: reports how Ottla treats each key of a configuration file, without
+//! starting a broker. Environment variables only fill placeholders here; they do not set keys.
 
 use std::fmt;
 use std::path::Path;
@@ -11,7 +11,7 @@ use super::load::{self, LoadError, Sources};
 use super::notice::Notice;
 use super::source::Origin;
 
-/// What becomes of one key of the file.
+/// How Ottla treats one key of the file.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Verdict {
     Used,
@@ -24,12 +24,12 @@ pub enum Verdict {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CheckedKey {
     pub key: String,
-    /// `None` for a secret.
+    /// `None` if the value may be a secret.
     pub value: Option<String>,
-    /// Line in the file; 0 for problems of keys that are not in it.
+    /// The line number in the file, or 0 for a problem with a key that is not in the file.
     pub line: u32,
     pub verdict: Verdict,
-    /// Risks and clarifications, each a sentence.
+    /// Warnings and explanations for this key, one sentence each.
     pub remarks: Vec<Notice>,
 }
 
@@ -53,7 +53,7 @@ pub fn report(path: &Path) -> Result<Report, LoadError> {
     report_text(&path.display().to_string(), &load::read_file(path)?)
 }
 
-/// `name` is how the file is called in messages.
+/// Checks the contents of a file. `name` is the file's name in messages.
 pub fn report_text(name: &str, text: &[u8]) -> Result<Report, LoadError> {
     let file = Some((name.to_owned(), text.to_owned()));
     let (examined, values) = Sources {
@@ -118,8 +118,8 @@ fn verdict<'a>(key: &str, mut notices: impl Iterator<Item = &'a Notice>) -> Verd
     of_notice.or_else(without_effect).unwrap_or(Verdict::Used)
 }
 
-/// Whoever asks for help shows the report to others. A key that nobody knows belongs to a plug-in,
-/// or is misspelt.
+/// Returns true if the key's value must be hidden, because users share the report when they ask for
+/// help. An unknown key may hold a secret too: it belongs to a plug-in or is misspelled.
 fn may_be_secret(key: &str, verdict: &Verdict) -> bool {
     let meant = match verdict {
         Verdict::Removed(_) => return key.ends_with("password"),
@@ -153,7 +153,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// One line per key, remarks indented below it.
+/// Prints one line per key, with its remarks indented below.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for checked in &self.keys {

@@ -1,4 +1,4 @@
-//! A subscription to the metrics of clients (KIP-714): which clients push what, and how often.
+//! A client metrics subscription (KIP-714): which clients push which metrics, and how often.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use regex::Regex;
 use crate::key::{GrammarError, split_list};
 use crate::keys::client_metrics_key;
 
-/// What a pattern may take when it is compiled.
+/// The maximum compiled size of a pattern.
 const PATTERN_BYTES_MAX: usize = 256 << 10;
 const PATTERNS_MAX: usize = 16;
 
-/// What of a client a pattern is held against.
+/// The client attribute that a pattern is matched against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Selector {
     InstanceId,
@@ -25,14 +25,15 @@ pub enum Selector {
 
 #[derive(Debug)]
 pub struct Subscription {
-    /// Prefixes of names; `*` for all.
+    /// Metric name prefixes, or `*` for all metrics.
     pub metrics: Vec<String>,
     pub interval_ms: i32,
     patterns: Vec<(Selector, Regex)>,
 }
 
 impl Subscription {
-    /// From the keys that are set for it; `None` if one of them cannot be read.
+    /// Builds a subscription from its configuration entries. Returns `None` if one of them is
+    /// invalid.
     pub fn of(set: &BTreeMap<Arc<str>, Arc<str>>) -> Option<Subscription> {
         let text = |name: &str| match set.get(name) {
             Some(text) => Some(&**text),
@@ -45,7 +46,7 @@ impl Subscription {
         })
     }
 
-    /// Whether it is for the client of which `tell` tells: every pattern must match.
+    /// Returns true if every pattern matches the client whose attributes `attribute` returns.
     pub fn matches(&self, tell: impl Fn(Selector) -> String) -> bool {
         let mut patterns = self.patterns.iter();
         patterns.all(|(selector, pattern)| pattern.is_match(&tell(*selector)))

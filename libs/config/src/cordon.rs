@@ -1,12 +1,12 @@
-//! What `cordoned.log.dirs` may say (KIP-1066). What it does is in the log directories.
+//! Validates `cordoned.log.dirs` (KIP-1066). The log directory code enforces the setting.
 
 use std::path::PathBuf;
 
 pub const KEY: &str = "cordoned.log.dirs";
-/// Stands for every directory.
+/// The wildcard for all log directories.
 pub const ALL: &str = "*";
 
-/// What is wrong with the list.
+/// Why a value of `cordoned.log.dirs` is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CordonError {
     #[error("{KEY} names {0}, which is not in log.dirs")]
@@ -15,7 +15,7 @@ pub enum CordonError {
     AllAndMore,
 }
 
-/// As Kafka a directory must be written as in `log.dirs`; named twice it counts once.
+/// As in Kafka, each directory must be spelled exactly as in `log.dirs`. Duplicates are allowed.
 pub fn check(cordoned: &[String], log_dirs: &[PathBuf]) -> Result<(), CordonError> {
     if cordoned.iter().any(|dir| dir == ALL) {
         return match cordoned.len() {
@@ -23,7 +23,8 @@ pub fn check(cordoned: &[String], log_dirs: &[PathBuf]) -> Result<(), CordonErro
             _ => Err(CordonError::AllAndMore),
         };
     }
-    // A path equals the same one with another slash, and the directory would not be found by it.
+    // Compare strings, not paths: `Path` equality ignores an extra slash, but the later lookup of
+    // the directory does not.
     let known = |dir: &&String| {
         log_dirs
             .iter()

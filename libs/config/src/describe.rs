@@ -1,9 +1,10 @@
-//! DescribeConfigs: every key of a resource with its value, where the value comes from, and the
-//! other sources it would fall back to, in precedence order.
+//! DescribeConfigs: every key of a resource with its value, the value's source, and its synonyms in
+//! order of precedence.
 //!
-//! The rules of sources and synonyms are Kafka's, because tools compare them: a topic's value is
-//! `DynamicTopic` only if it was set on the topic itself. One difference is wanted: a topic value
-//! that comes from `log.retention.hours` in the file says so, where Kafka calls it a default.
+//! Sources and synonyms follow Kafka's rules, because tools depend on them: a topic's value is
+//! `DynamicTopic` only if it was set on the topic itself. There is one deliberate difference: a
+//! topic value that comes from `log.retention.hours` in the file is reported with that source,
+//! whereas Kafka reports it as a default.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +15,7 @@ use super::source::{Layers, Origin, StaticValues};
 use super::topic::broker_wide_value;
 use super::{CLIENT_METRICS_KEYS, Config, GROUP_KEYS, TOPIC_KEYS};
 
-/// Where a value comes from; the numbers are the protocol's.
+/// The source of a value, with the protocol's numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum ConfigSource {
@@ -37,31 +38,32 @@ pub struct Synonym {
     pub source: ConfigSource,
 }
 
-/// One row of an answer.
+/// One entry of a DescribeConfigs response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
     pub name: String,
-    /// `None`: null, or a secret.
+    /// `None` if the value is null or sensitive.
     pub value: Option<String>,
     pub source: ConfigSource,
     pub read_only: bool,
     pub sensitive: bool,
-    /// Highest precedence first, the value in force included.
+    /// Sorted by precedence, highest first. Includes the effective value.
     pub synonyms: Vec<Synonym>,
-    /// `None`: a key that nobody here knows; its value may be a secret and is not shown.
+    /// `None` for an unknown key. Its value may be a secret and is not shown.
     pub key_type: Option<KeyType>,
-    /// Empty for keys that have no row.
+    /// Empty for keys that are not in the key tables.
     pub doc: &'static str,
 }
 
 impl ConfigEntry {
-    /// The protocol's number of the type; 0 for unknown.
+    /// Returns the protocol's code for the type, or 0 if the type is unknown.
     pub fn type_code(&self) -> i8 {
         self.key_type.map_or(0, |key_type| key_type as i8)
     }
 }
 
-/// What one broker has: its own dynamic configs, those of all brokers, its file.
+/// Describes one broker from its own dynamic configs, the cluster-wide defaults, and its static
+/// configuration.
 pub fn describe_broker<K, V>(
     broker_dynamic: &BTreeMap<K, V>,
     cluster_dynamic: &BTreeMap<K, V>,
@@ -87,7 +89,7 @@ where
     known.chain(others).collect()
 }
 
-/// The defaults of all brokers: only what was set.
+/// Describes the cluster-wide broker defaults. Only keys that are set are listed.
 pub fn describe_broker_defaults<K, V>(cluster_dynamic: &BTreeMap<K, V>) -> Vec<ConfigEntry>
 where
     K: Borrow<str> + Ord,
@@ -150,7 +152,7 @@ where
     let describe = |key: &'static Key| {
         let mut entry = inheriting_entry(key, set(key.name), source, &layers);
         if key.synonyms.is_empty() {
-            // A group key without a broker key is its own default.
+            // A group key without a corresponding broker key lists its own default as a synonym.
             let value = key.default.map(str::to_owned);
             let source = ConfigSource::Default;
             entry.synonyms.push(Synonym {
@@ -185,7 +187,8 @@ where
     CLIENT_METRICS_KEYS.iter().map(describe).collect()
 }
 
-/// The broker-logger resource: rows of logger and level, as `logging::levels` has them.
+/// Describes the broker-logger resource from the pairs of logger and level that `logging::levels`
+/// returns.
 pub fn describe_broker_loggers(rows: Vec<(String, &'static str)>) -> Vec<ConfigEntry> {
     let describe = |(name, level): (String, &'static str)| ConfigEntry {
         name,
@@ -195,7 +198,7 @@ pub fn describe_broker_loggers(rows: Vec<(String, &'static str)>) -> Vec<ConfigE
         sensitive: false,
         synonyms: Vec::new(),
         key_type: Some(KeyType::String),
-        doc: "Level of the log lines of a module and everything below it.",
+        doc: "The log level of a module and all its submodules.",
     };
     rows.into_iter().map(describe).collect()
 }
@@ -207,7 +210,7 @@ fn broker_entry(key: &'static Key, layers: &Layers<'_>) -> ConfigEntry {
         synonyms.extend(layered_synonyms(same, name, layers, true));
     }
     sort_by_precedence(&mut synonyms);
-    // What only another unit's key says is not this key's value.
+    // A value that is set only through a key with another unit is not this key's value.
     let own = synonyms.iter().position(|synonym| synonym.name == key.name);
     synonyms.drain(..own.unwrap_or(synonyms.len()));
     let source = synonyms
@@ -219,7 +222,7 @@ fn broker_entry(key: &'static Key, layers: &Layers<'_>) -> ConfigEntry {
     entry
 }
 
-/// A topic's or group's key: its own value, then what its synonyms have.
+/// Describes a topic or group key: its own value first, then the values of its synonyms.
 fn inheriting_entry(
     key: &'static Key,
     set: Option<&str>,
@@ -232,7 +235,7 @@ fn inheriting_entry(
         synonyms.extend(layered_synonyms(broker, name, layers, true));
     }
     sort_by_precedence(&mut synonyms);
-    // The default of another unit's key is not listed: the key's own default says the same.
+    // Omit the default of a key with another unit, because this key's own default is equivalent.
     let first = key.synonyms.first().map(|(name, _)| *name);
     let stray = |synonym: &Synonym| {
         synonym.source == ConfigSource::Default && Some(synonym.name.as_str()) != first
@@ -267,7 +270,7 @@ fn inheriting_entry(
     entry(key, value, source, synonyms)
 }
 
-/// The sources that give one broker key a value, highest first.
+/// Returns the sources that give a broker key a value, highest precedence first.
 fn layered_synonyms(
     key: &Key,
     name: &str,
@@ -286,7 +289,8 @@ fn layered_synonyms(
     if let Some(text) = layers.cluster_dynamic(name) {
         synonyms.push(synonym(text, ConfigSource::DynamicDefaultBroker));
     }
-    // An empty value of a key without default is null, and null is not a source.
+    // An empty value for a key without a default is null, and a null value is not listed as a
+    // source.
     let set = layers.static_values().get(name);
     let set = set.filter(|value| key.default.is_some() || !value.text.trim().is_empty());
     let product_default = set.filter(|value| value.origin == Origin::Default);
@@ -302,8 +306,8 @@ fn layered_synonyms(
     synonyms
 }
 
-/// The keys that say the same in other units (`log.retention.ms`, `.minutes`, `.hours`), highest
-/// precedence first; most keys are alone.
+/// Returns the keys that express the same setting in different units (`log.retention.ms`,
+/// `.minutes`, `.hours`), highest precedence first. For most keys this is only the key itself.
 fn names_sharing_a_meaning(name: &'static str) -> Vec<&'static str> {
     let shared = TOPIC_KEYS
         .iter()
@@ -314,12 +318,12 @@ fn names_sharing_a_meaning(name: &'static str) -> Vec<&'static str> {
     )
 }
 
-/// Sources first, units second: a stable sort keeps the units' order within a source.
+/// Sorts by source. The sort is stable, so the order of units within a source is preserved.
 fn sort_by_precedence(synonyms: &mut [Synonym]) {
     synonyms.sort_by_key(|synonym| synonym.source as i8);
 }
 
-/// A row that can be changed; only broker keys may be read-only.
+/// Builds a writable entry. Only broker keys can be read-only.
 fn entry(
     key: &'static Key,
     value: Option<String>,
@@ -338,8 +342,8 @@ fn entry(
     }
 }
 
-/// What is set under a name without a row: the key of one listener, or a key that nobody here
-/// knows, whose value may be a secret.
+/// Describes a name that is not in the key tables: a listener-specific key, or an unknown key whose
+/// value may be a secret.
 fn rowless_entry(name: &str, layers: &Layers<'_>) -> ConfigEntry {
     let general = keys::listener_specific(name);
     let set = [
@@ -381,7 +385,7 @@ fn rowless_entry(name: &str, layers: &Layers<'_>) -> ConfigEntry {
     }
 }
 
-/// A value as Kafka prints it; nothing for a secret.
+/// Formats a value as Kafka does. Returns `None` for a sensitive key.
 fn shown(key: &Key, text: &str) -> Option<String> {
     if key.is_sensitive() {
         return None;
@@ -407,7 +411,8 @@ impl std::fmt::Display for Value {
     }
 }
 
-/// Java prints large and small numbers with an exponent, and always a decimal point.
+/// Formats a double as Java does: very large and very small numbers with an exponent, and always
+/// with a decimal point.
 fn java_double(value: f64) -> String {
     let magnitude = value.abs();
     if magnitude != 0.0 && !(1e-3..1e7).contains(&magnitude) {

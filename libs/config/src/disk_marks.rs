@@ -1,12 +1,11 @@
-//! How little room a disk may have before somebody is told, and before records are refused. What
-//! then happens is the broker's.
+//! The free disk space thresholds for warning and for rejecting records. The broker enforces them.
 
 const WARNING_PERCENT: u64 = 10;
 const WARNING_BYTES_MAX: u64 = 10 << 30;
 const REJECT_PERCENT: u64 = 3;
 const REJECT_BYTES_MAX: u64 = 1 << 30;
 
-/// Free bytes below which something happens; `None`: derived from the size of the disk.
+/// The thresholds in free bytes. `None` derives a threshold from the size of the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskMarks {
     pub warning_bytes: Option<u64>,

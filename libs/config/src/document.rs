@@ -1,5 +1,5 @@
-//! The reference page of the configuration, generated from `KEYS`: `docs/reference/config.md`. A
-//! test keeps page and tables equal.
+//! Generates the configuration reference, `docs/reference/config.md`, from `KEYS`. A test checks
+//! that the page matches the tables.
 
 use std::fmt::Write as _;
 
@@ -14,14 +14,14 @@ const INTRODUCTION: &str = "\
 
 A broker reads Kafka's `server.properties`, the environment (`KAFKA_` and the key in upper case,
 with `_` for a dot, `__` for an underscore, `___` for a dash) and `--override key=value`; later ones
-win. `ottla config check FILE` says what each line of a file means here. Every key that Kafka 4.4
-describes is known and described; keys whose meaning is not served yet say so under *meaning*.
+win. `ottla config check FILE` shows how Ottla treats each line of a file. Every key of Kafka 4.4
+is accepted and listed here. Keys that have no effect in Ottla are marked in the column *meaning*.
 
-*Change* tells who may change a key while the broker runs: `-` nobody, `broker` for one broker,
-`cluster` for one or for all. This page is generated from the tables in `libs/config/src/keys/`.
+The column *change* shows whether a key can be changed at run time: `-` no, `broker` per broker,
+`cluster` per broker or cluster-wide. This page is generated from the tables in `libs/config/src/keys/`.
 ";
 
-/// The whole page.
+/// Returns the whole reference page as Markdown.
 pub fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
     for (title, keys) in BROKER_KEYS {
@@ -33,7 +33,8 @@ pub fn page() -> String {
             broker_columns,
         );
     }
-    let topic = "Set per topic; a topic that does not set a key has the value of the broker key.";
+    let topic = "These keys are set per topic. A topic that does not set a key uses the value of \
+         the broker key.";
     section(&mut page, "Topic", topic, TOPIC_KEYS, inherited_columns);
     section(
         &mut page,
@@ -116,7 +117,8 @@ fn inherited_columns(key: &Key) -> [String; 2] {
     [shown, meaning_of(key)]
 }
 
-/// A broker-wide default whose topic key does nothing does nothing either.
+/// Returns why a key has no effect. A broker-wide topic default has no effect if its topic key has
+/// none.
 pub(super) fn why_idle(key: &Key) -> Option<&'static str> {
     if !matches!(key.effect, Effect::TopicDefault) {
         return key.why_without_effect();

@@ -1,8 +1,9 @@
-//! What a group is configured to do: values must lie between the bounds that the broker's own keys
-//! set, and a session must outlast a heartbeat, for a group as for the defaults of all groups.
+//! Validates and resolves group configuration. Values must be within the bounds set by the broker's
+//! keys, and the session timeout must be longer than the heartbeat interval. Both rules apply to
+//! single groups and to the defaults for all groups.
 //!
-//! The bounds were checked when a value was set; they may have become narrower since. A group then
-//! lives with the nearest value that is allowed, as in Kafka.
+//! The bounds are checked when a value is set, but may be narrowed later. As in Kafka, the group
+//! then uses the nearest allowed value.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -18,11 +19,11 @@ use super::topic::broker_wide_value;
 /// A group key and the broker keys that bound it.
 struct Range {
     key: &'static str,
-    /// The broker key that is the default of all groups.
+    /// The broker key that holds the default for all groups.
     default: &'static str,
     min: Option<&'static str>,
     max: &'static str,
-    /// The default of all groups is not held against the bounds when a group is configured.
+    /// Check the bounds only if the group sets this key, not when it inherits the default.
     only_when_set: bool,
 }
 
@@ -41,7 +42,7 @@ macro_rules! range {
     };
 }
 
-/// In the order in which Kafka looks at them.
+/// The bounded keys, in the order in which Kafka validates them.
 const RANGES: &[Range] = &[
     range!(
         "consumer.heartbeat.interval.ms",
@@ -113,7 +114,7 @@ const RANGES: &[Range] = &[
     ),
 ];
 
-/// A session timeout and the heartbeat interval that it must outlast.
+/// Pairs of a session timeout and the heartbeat interval that it must exceed.
 const SESSIONS: &[(&str, &str)] = &[
     (
         "consumer.session.timeout.ms",
@@ -126,7 +127,7 @@ const SESSIONS: &[(&str, &str)] = &[
     ),
 ];
 
-/// Why a group cannot be configured so.
+/// Why a group configuration is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupConfigError {
     #[error("{key} must be greater than or equal to {bound}")]
@@ -146,7 +147,7 @@ pub enum GroupConfigError {
     },
 }
 
-/// The values of one group, or of all of them.
+/// The configuration values of one group, or the defaults for all groups.
 struct Values<'a> {
     layers: Layers<'a>,
     set: BTreeMap<&'a str, &'a str>,
@@ -196,7 +197,7 @@ fn check_range(
     Ok(())
 }
 
-/// Whether a group may have these keys set.
+/// Validates the keys that are set on a group.
 pub(super) fn check(set: BTreeMap<&str, &str>, config: &Config) -> Result<(), GroupConfigError> {
     let values = Values::new(set, &config.static_values);
     for range in RANGES {
@@ -212,7 +213,7 @@ pub(super) fn check(set: BTreeMap<&str, &str>, config: &Config) -> Result<(), Gr
     Ok(())
 }
 
-/// What is wrong with the defaults of all groups, by broker key.
+/// Validates the defaults for all groups. Returns each error with its broker key.
 pub(super) fn check_defaults(
     static_values: &StaticValues,
 ) -> Vec<(&'static str, GroupConfigError)> {
@@ -226,7 +227,7 @@ pub(super) fn check_defaults(
     }
     let of = |key: &str| {
         let range = RANGES.iter().find(|range| range.key == key);
-        range.expect("sessions are of ranges").default
+        range.expect("every key in SESSIONS is in RANGES").default
     };
     for (session, heartbeat) in SESSIONS {
         let (session, heartbeat) = (of(session), of(heartbeat));
@@ -238,7 +239,8 @@ pub(super) fn check_defaults(
     wrong
 }
 
-/// What the coordinator does otherwise for a group on which `set` is set.
+/// Returns the coordinator's overrides for a group with the entries `set`, clamped to the broker's
+/// bounds.
 pub fn effective<K, V>(set: &BTreeMap<K, V>, config: &Config) -> GroupConfig
 where
     K: Borrow<str> + Ord,

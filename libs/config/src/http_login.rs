@@ -1,9 +1,11 @@
-//! When HTTP asks who somebody is: it must be no way round the Kafka listeners.
+//! Decides when HTTP requires authentication. HTTP must not be a way to bypass the security of the
+//! Kafka listeners.
 
 use super::{Config, HttpListener, ListenerName, tls};
 
 impl Config {
-    /// With those of the schema registry, which have the same users and certificates.
+    /// Returns the HTTP listeners together with the schema registry's, which share their users and
+    /// certificates.
     pub fn all_http_listeners(&self) -> impl Iterator<Item = &HttpListener> {
         self.http_listeners.iter().chain(&self.registry_listeners)
     }
@@ -12,13 +14,14 @@ impl Config {
         self.has_logins() && !self.http_anonymous
     }
 
-    /// Whether it makes a difference who asks.
+    /// Returns true if the caller's identity matters: a listener authenticates clients, or an
+    /// authorizer is configured.
     pub fn tells_users_apart(&self) -> bool {
         self.has_logins() || self.rights.has_authorizer
     }
 
-    /// Whether the passwords and tokens of a listener count over HTTP: not if that would get round
-    /// the client certificate that the listener requires with them.
+    /// Returns true if HTTP accepts the passwords and tokens of `listener`. It does not if that
+    /// would bypass a client certificate that the listener also requires.
     pub fn http_takes_logins_of(&self, listener: &ListenerName) -> bool {
         let https = ListenerName::new(tls::HTTPS);
         !self.tls.requires_certificates(listener)

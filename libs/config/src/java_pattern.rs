@@ -1,8 +1,9 @@
-//! Regular expressions that clients write for Kafka, which reads them with Java's or RE2's syntax.
+//! Compiles regular expressions that were written for Kafka, which uses Java or RE2 syntax.
 
 use regex::{Captures, Regex, RegexBuilder};
 
-/// Compiles a pattern that must match a whole text, into at most `size_limit` bytes.
+/// Compiles a pattern that must match the whole input. The compiled size is limited to `size_limit`
+/// bytes.
 pub fn whole(pattern: &str, size_limit: usize) -> Result<Regex, regex::Error> {
     let build = |pattern: &str| {
         RegexBuilder::new(&format!("^(?:{pattern})$"))
@@ -12,8 +13,8 @@ pub fn whole(pattern: &str, size_limit: usize) -> Result<Regex, regex::Error> {
     build(pattern).or_else(|error| build(&escape_literals(pattern)).map_err(|_| error))
 }
 
-/// Rewrites the literals that the crate `regex` does not know: `\Q...\E`, octal escapes, a `{` that
-/// begins no repetition, and a `[` inside a class.
+/// Rewrites the literals that the `regex` crate does not support: `\Q...\E`, octal escapes, a `{`
+/// that does not start a repetition, and a `[` inside a class.
 fn escape_literals(pattern: &str) -> String {
     let tokens = Regex::new(
         r"(?xs) \\Q (?<quoted>.*?) (?:\\E|$) | \\ (?<octal>0[0-7]{0,3}|[1-3][0-7]{2})

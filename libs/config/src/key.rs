@@ -1,10 +1,9 @@
-//! The shape of one configuration key: a row of `KEYS`. A row says everything there is to say about
-//! a key (name, type, default, range, who may change it, what it does, what it means in one
-//! sentence); parsing, validation, DescribeConfigs, `ottla config check` and the reference page
-//! derive from it.
+//! The definition of a configuration key, which is one row of `KEYS`. A row has the key's name,
+//! type, default, valid values, update mode, effect and description. Parsing, validation,
+//! DescribeConfigs, `ottla config check` and the reference page are all derived from it.
 //!
-//! Rows are written with the small `const` constructors below, so a table reads as one line per
-//! key. Deliberately absent: any knowledge of a particular key. Those live in `config/keys/`.
+//! Rows are written with the small `const` constructors below, so that a table has one expression
+//! per key. This file knows no specific keys: they are in `keys/`.
 
 use super::{Config, TopicConfig};
 
@@ -19,9 +18,10 @@ pub enum KeyType {
     Long = 5,
     Double = 6,
     List = 7,
-    /// The name of a Java class. Known names are understood, others are accepted without effect.
+    /// The name of a Java class. Known names are recognized, and others are accepted but have no
+    /// effect.
     Class = 8,
-    /// A secret: never shown, described as null.
+    /// A secret. It is never displayed, and DescribeConfigs reports it as null.
     Password = 9,
 }
 
@@ -42,7 +42,7 @@ impl KeyType {
 }
 
 impl KeyType {
-    /// Completes "is not …" for values that are not of the type.
+    /// Describes the type for the error message "… is not …".
     fn expected(self) -> &'static str {
         match self {
             KeyType::Boolean => "true or false",
@@ -55,14 +55,14 @@ impl KeyType {
     }
 }
 
-/// Who may change a key while the broker runs.
+/// Whether, and in which scope, a key can be changed while the broker runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dynamic {
-    /// Only in the file, the environment or an override; needs a restart.
+    /// Can be set only in the file, the environment or an override. A change needs a restart.
     ReadOnly,
-    /// For one broker, but not as the default of all brokers (listeners, key stores).
+    /// Can be changed for one broker, but not as a cluster-wide default (listeners, key stores).
     PerBroker,
-    /// For one broker or as the default of all brokers.
+    /// Can be changed for one broker or as a cluster-wide default.
     ClusterWide,
 }
 
@@ -76,39 +76,39 @@ impl Dynamic {
     }
 }
 
-/// What values a key accepts beyond being of its type.
+/// The constraint on a key's values, in addition to its type.
 #[derive(Clone, Copy, Debug)]
 pub enum Rule {
     Any,
-    /// Inclusive; for int, short and long keys.
+    /// An inclusive range, for int, short and long keys.
     Between(i64, i64),
-    /// Inclusive; for double keys.
+    /// An inclusive range, for double keys.
     BetweenDoubles(f64, f64),
     /// Exactly one of these words.
     OneOf(&'static [&'static str]),
     /// A list of these words, possibly empty.
     EachOf(&'static [&'static str]),
     NotEmpty,
-    /// A grammar of its own.
+    /// A custom validation function.
     Grammar(fn(&str) -> Result<(), GrammarError>),
 }
 
-/// What setting a key does in this broker.
+/// The effect of setting a key.
 #[derive(Clone, Copy)]
 pub enum Effect {
     /// Sets a field of [`Config`].
     Sets(fn(&mut Config, &Value)),
     /// Sets a field of [`TopicConfig`] (topic keys only).
     SetsTopic(fn(&mut TopicConfig, &Value)),
-    /// Is the broker-wide default of a topic key that names it as a synonym.
+    /// Provides the broker-wide default for the topic key that lists it as a synonym.
     TopicDefault,
-    /// Read together with others (listeners, identity, what bounds the keys of groups).
+    /// Read together with other keys (listeners, node id, the bounds for group keys).
     Combined,
-    /// Accepted, described and stored, but nothing changes; the text says why.
+    /// Accepted, described and stored, but has no effect. The text gives the reason.
     Nothing(&'static str),
 }
 
-/// A configuration key: one row of a table in `config/keys/`.
+/// A configuration key: one row of a table in `keys/`.
 #[derive(Clone, Copy)]
 pub struct Key {
     pub name: &'static str,
@@ -119,17 +119,17 @@ pub struct Key {
     pub dynamic: Dynamic,
     pub doc: &'static str,
     pub effect: Effect,
-    /// Broker keys that give this (topic, group) key its default, highest precedence first. A
-    /// factor converts units: `log.retention.hours` feeds `retention.ms` times 3,600,000.
+    /// The broker keys that provide the default for this topic or group key, highest precedence
+    /// first. The factor converts units: `retention.ms` is `log.retention.hours` times 3,600,000.
     pub synonyms: &'static [(&'static str, i64)],
-    /// The field is set, but nothing reads it yet; the text says why.
+    /// Set if the key sets a field that no code reads yet. The text gives the reason.
     pub idle: Option<&'static str>,
-    /// Described only once it has been set, as Kafka does with keys that live outside its main
+    /// DescribeConfigs lists the key only if it is set, as Kafka does for keys outside its main
     /// table.
     pub listed_when_set: bool,
 }
 
-/// A value that passed its key's type and rule.
+/// A value that has been validated against its key's type and rule.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
     Null,
@@ -142,12 +142,12 @@ pub enum Value {
     List(Vec<String>),
 }
 
-/// Why a value was refused by a key's grammar. The text completes "… must be".
+/// Why a key's validation function rejected a value. The text completes the phrase "… must be".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct GrammarError(pub &'static str);
 
-/// Why a value was refused.
+/// Why a value is invalid.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ValueError {
     #[error("'{value}' is not {expected}")]
@@ -325,7 +325,7 @@ impl Key {
         self.dynamic == Dynamic::ReadOnly
     }
 
-    /// Why setting this key changes nothing, or `None` when it does something.
+    /// Returns why setting this key has no effect, or `None` if it has an effect.
     pub fn why_without_effect(&self) -> Option<&'static str> {
         match self.effect {
             Effect::Nothing(why) => Some(why),
@@ -333,7 +333,8 @@ impl Key {
         }
     }
 
-    /// The default as a typed value. Defaults are ours, so one that does not parse is a defect.
+    /// Returns the default as a typed value. Panics if the default does not parse, which is a bug
+    /// in the key table.
     pub fn default_value(&self) -> Value {
         match self.default {
             None => Value::Null,
@@ -343,7 +344,7 @@ impl Key {
         }
     }
 
-    /// Reads a value as Kafka does (surrounding blanks ignored) and applies the key's rule.
+    /// Parses a value as Kafka does, ignoring surrounding whitespace, and checks the key's rule.
     pub fn parse(&self, raw: &str) -> Result<Value, ValueError> {
         let text = raw.trim();
         let value = parse_type(self.key_type, text)?;
@@ -389,15 +390,15 @@ fn parse_type(key_type: KeyType, text: &str) -> Result<Value, ValueError> {
     }
 }
 
-/// Java reads `0.5f` and `0.5d` as numbers.
+/// Strips Java's float and double suffixes, as in `0.5f` and `0.5d`.
 fn without_java_suffix(number: &str) -> &str {
     let digits = number.strip_suffix(['f', 'F', 'd', 'D']);
     let is_number = |digits: &&str| digits.ends_with(|c: char| c.is_ascii_digit() || c == '.');
     digits.filter(is_number).unwrap_or(number)
 }
 
-/// Kafka's list grammar: comma separated, blanks around the commas ignored, empty text = empty
-/// list.
+/// Splits a list as Kafka does: at commas, ignoring whitespace around the items. An empty string is
+/// an empty list.
 pub(super) fn split_list(text: &str) -> Vec<String> {
     let text = text.trim();
     if text.is_empty() {
@@ -432,8 +433,8 @@ fn one_of(word: &str, allowed: &'static [&'static str]) -> Result<(), ValueError
     })
 }
 
-/// Typed access for the setters in the tables. The type is the row's own, so a mismatch is a defect
-/// in the table; `every_setter_accepts_its_default` walks all rows.
+/// Typed accessors for the setters in the key tables. They panic on a type mismatch, which is a bug
+/// in the table; the test `every_setter_accepts_its_default` covers all rows.
 impl Value {
     pub fn is_null(&self) -> bool {
         *self == Value::Null
@@ -446,7 +447,7 @@ impl Value {
         }
     }
 
-    /// Any of the integer types, widened.
+    /// Returns a value of any integer type as `i64`.
     pub(super) fn integer(&self) -> i64 {
         match self {
             Value::Int(value) => i64::from(*value),

@@ -1,9 +1,9 @@
-//! `KEYS`: every configuration key, one row each, in tables by area. Owns the tables'
-//! concatenation, the lookup by name, the keys Kafka dropped, and the "did you mean" of unknown
-//! ones.
+//! `KEYS`: all configuration keys, one row each, in one table per area. This module combines the
+//! tables, looks keys up by name, knows the keys that Kafka removed, and suggests corrections for
+//! unknown keys.
 //!
-//! Invariants, each with a test: names are unique per resource and every row states its effect, a
-//! synonym names a broker key, and a default satisfies its own rule.
+//! Tests check these invariants: names are unique per resource, every row declares its effect,
+//! every synonym is a broker key, and every default satisfies its key's rule.
 
 mod archive;
 mod controller;
@@ -33,7 +33,7 @@ use super::key::Key;
 use super::notice::Notice;
 use super::source::Origin;
 
-/// Every broker key, area by area; the titles are those of the reference page.
+/// All broker keys by area. The titles are the section headings of the reference page.
 pub const BROKER_KEYS: &[(&str, &[Key])] = &[
     ("Our own", own::KEYS),
     ("Archive", archive::KEYS),
@@ -52,49 +52,49 @@ pub const BROKER_KEYS: &[(&str, &[Key])] = &[
     ("Metrics and plug-ins", other::KEYS),
 ];
 
-/// Why keys have no effect; each sentence completes "has no effect: …".
+/// The reasons why keys have no effect. Each one completes the phrase "has no effect: …".
 mod why {
-    pub(super) const JAVA: &str = "it configures a Java class, and nothing here runs in a JVM";
-    pub(super) const PEERS: &str = "what brokers say to each other has its own timing and sizes";
-    pub(super) const FETCHERS: &str = "a broker follows each leader on one connection";
+    pub(super) const JAVA: &str = "it configures a Java class, and Ottla does not run in a JVM";
+    pub(super) const PEERS: &str = "communication between brokers uses built-in timeouts and sizes";
+    pub(super) const FETCHERS: &str = "a broker uses one replica fetcher connection per leader";
     pub(super) const LEADERS: &str = "consumers read from leaders only";
     pub(super) const THROTTLES: &str = "replication is not throttled yet";
-    pub(super) const IN_SYNC: &str = "a replica that is not in sync never leads";
-    pub(super) const SHUTDOWN: &str = "leadership is always handed over";
-    pub(super) const VOTERS: &str = "nodes that controller.quorum.voters names join by themselves";
-    pub(super) const FAILED_DIRS: &str = "a broker goes on without a failed log directory";
-    pub(super) const COMMITS: &str = "a commit waits for the replicas as long as its client does";
-    pub(super) const LINGER: &str = "a coordinator appends at once; what is synced is gathered";
-    pub(super) const BUFFERS: &str = "no buffer is kept or sized by it";
-    pub(super) const EXPIRY: &str = "offsets are looked at for their age every ten minutes";
-    pub(super) const OFFSETS_CODEC: &str = "records of groups and offsets are not compressed";
-    pub(super) const SHARE: &str = "share groups are not served yet";
-    pub(super) const STREAMS: &str = "streams groups are not served yet";
+    pub(super) const IN_SYNC: &str = "an out-of-sync replica is never elected leader";
+    pub(super) const SHUTDOWN: &str = "a broker always transfers leadership before it stops";
+    pub(super) const VOTERS: &str = "the nodes listed in controller.quorum.voters join automatically";
+    pub(super) const FAILED_DIRS: &str = "a broker keeps running when a log directory fails";
+    pub(super) const COMMITS: &str = "an offset commit waits for the replicas for as long as its client waits";
+    pub(super) const LINGER: &str = "the coordinator appends immediately, and disk syncs are batched";
+    pub(super) const BUFFERS: &str = "Ottla has no buffer that this key would size";
+    pub(super) const EXPIRY: &str = "expired offsets are checked for every ten minutes";
+    pub(super) const OFFSETS_CODEC: &str = "group and offset records are not compressed";
+    pub(super) const SHARE: &str = "share groups are not supported yet";
+    pub(super) const STREAMS: &str = "streams groups are not supported yet";
     pub(super) const TRANSACTION_WAITS: &str =
-        "a leader waits for the coordinator's answer instead of asking again";
-    pub(super) const TRANSACTION_TIMERS: &str = "each transaction has a timer of its own";
-    pub(super) const TRANSACTION_EXPIRY: &str = "transactional ids are looked at once an hour";
-    pub(super) const TRANSACTION_LOADING: &str = "logs are read in pieces of a megabyte";
-    pub(super) const TWO_PHASE_COMMIT: &str = "two-phase commits are not served yet";
-    pub(super) const NEW_NAMES: &str = "a new certificate may always have other names";
-    pub(super) const STORE_TYPE: &str = "the format is recognised by the file's content";
+        "the partition leader waits for the coordinator's response instead of retrying";
+    pub(super) const TRANSACTION_TIMERS: &str = "each transaction has its own timer";
+    pub(super) const TRANSACTION_EXPIRY: &str = "expired transactional ids are checked for once an hour";
+    pub(super) const TRANSACTION_LOADING: &str = "the log is always read in chunks of one megabyte";
+    pub(super) const TWO_PHASE_COMMIT: &str = "two-phase commit is not supported yet";
+    pub(super) const NEW_NAMES: &str = "a new certificate may always have different names";
+    pub(super) const STORE_TYPE: &str = "the format is detected from the file's content";
     pub(super) const TLS_VERSION: &str = "the newest of ssl.enabled.protocols is preferred";
     pub(super) const LOGIN_CLASSES: &str =
-        "the work of Kafka's own classes is built in, and a SASL listener refuses others";
-    pub(super) const KERBEROS: &str = "Kerberos is not served";
-    pub(super) const ASSERTIONS: &str = "a broker gets its token with a client id and secret";
-    pub(super) const SCOPES: &str = "rights follow from a token's subject, not from its scope";
-    pub(super) const PROVIDER: &str = "requests to the token server have their own timing";
-    pub(super) const TIERING: &str = "tiered storage is not served yet";
+        "Kafka's standard classes are built in, and a SASL listener rejects other classes";
+    pub(super) const KERBEROS: &str = "Kerberos is not supported";
+    pub(super) const ASSERTIONS: &str = "a broker obtains its token with a client id and secret";
+    pub(super) const SCOPES: &str = "authorization uses a token's subject, not its scope";
+    pub(super) const PROVIDER: &str = "requests to the identity provider use built-in timing";
+    pub(super) const TIERING: &str = "tiered storage is not supported yet";
     pub(super) const THREADS: &str =
         "threads are sized by ottla.worker.threads and ottla.io.threads";
-    pub(super) const PURGATORY: &str = "parked requests are forgotten as soon as they are answered";
-    pub(super) const RAFT: &str = "the metadata log has its own timing and sizes";
+    pub(super) const PURGATORY: &str = "delayed requests are removed as soon as they complete";
+    pub(super) const RAFT: &str = "the metadata log uses built-in timeouts and sizes";
     pub(super) const METRICS: &str = "metrics are served at /metrics and not sampled in windows";
-    pub(super) const JITTER: &str = "rolls are not spread over time yet";
-    pub(super) const CHECKPOINTS: &str = "start offsets are written together with recovery points";
+    pub(super) const JITTER: &str = "segment roll jitter is not supported yet";
+    pub(super) const CHECKPOINTS: &str = "log start offsets are written together with the recovery points";
     pub(super) const DECOMPRESSED: &str =
-        "records are not bounded one by one; ottla.decompression.max.bytes bounds their batch";
+        "there is no limit per record; ottla.decompression.max.bytes limits the whole batch";
 }
 
 pub(super) fn all_broker_keys() -> impl Iterator<Item = &'static Key> {
@@ -127,9 +127,9 @@ pub fn client_metrics_key(name: &str) -> Option<&'static Key> {
 
 pub(super) const LISTENER_PREFIX: &str = "listener.name.";
 
-/// The broker key that a listener-specific key such as
+/// Returns the broker key that a listener-specific key overrides, such as
 /// `listener.name.internal.ssl.keystore.location` or
-/// `listener.name.internal.plain.sasl.jaas.config` specialises.
+/// `listener.name.internal.plain.sasl.jaas.config`.
 pub(super) fn listener_specific(name: &str) -> Option<&'static Key> {
     let rest = name.strip_prefix(LISTENER_PREFIX)?;
     let (_listener, rest) = rest.split_once('.')?;
@@ -147,7 +147,8 @@ fn is_of_a_plugin(name: &str) -> bool {
     prefixes.any(|prefix| name.starts_with(prefix))
 }
 
-/// Whether `name` means something to a broker, or has meant it.
+/// Returns true if `name` is a current or removed broker key, a listener-specific key, or a
+/// plug-in's key.
 pub(super) fn is_of_a_broker(name: &str) -> bool {
     broker_key(name)
         .or_else(|| listener_specific(name))
@@ -156,7 +157,8 @@ pub(super) fn is_of_a_broker(name: &str) -> bool {
         || is_of_a_plugin(name)
 }
 
-/// What to say about a key that is in no broker table; nothing for those known in another way.
+/// Returns the notice for a key that is not in a broker table. Returns `None` for a plug-in's key
+/// or a listener-specific key that has an effect.
 pub(super) fn unknown_key_notice(name: &str, origin: &Origin) -> Option<Notice> {
     let (key, origin) = (name.to_owned(), origin.clone());
     if let Some(why) = why_removed(name) {
@@ -180,7 +182,7 @@ pub(super) fn unknown_key_notice(name: &str, origin: &Origin) -> Option<Notice> 
     })
 }
 
-/// The key that somebody who wrote `name` into a broker's configuration most likely means.
+/// Suggests the broker key that was most likely intended by `name`.
 pub(super) fn suggest_broker_key(name: &str) -> Option<&'static str> {
     if let Some(key) = topic_key(name) {
         return key.synonyms.first().map(|(broker, _)| *broker);
@@ -196,7 +198,8 @@ pub(super) fn suggest_topic_key(name: &str) -> Option<&'static str> {
     of_broker_key.or_else(|| suggest(name, TOPIC_KEYS.iter().map(|key| key.name)))
 }
 
-/// The closest of `names`, if it is close: at most a third of the longer name's letters differ.
+/// Returns the closest of `names`, if the edit distance is at most a third of the longer name's
+/// length.
 pub(super) fn suggest(
     name: &str,
     names: impl Iterator<Item = &'static str>,
@@ -209,33 +212,35 @@ pub(super) fn suggest(
         .map(|(_, known)| known)
 }
 
-/// One entry of `max.connections.per.ip.overrides`: an address and its limit.
+/// Parses one entry of `max.connections.per.ip.overrides`: an address and its limit.
 pub(super) fn parse_connection_override(entry: &str) -> Option<(IpAddr, u32)> {
     let (address, limit) = entry.rsplit_once(':')?;
     let address = address.trim().trim_start_matches('[').trim_end_matches(']');
     Some((address.parse().ok()?, limit.trim().parse().ok()?))
 }
 
-/// What happens instead of loading a Java class.
+/// Explains what Ottla does instead of loading a Java class.
 pub(super) fn java_class_meaning(class: &str) -> &'static str {
     match class.rsplit('.').next().unwrap_or(class) {
         "RackAwareReplicaSelector" => {
             "it stands for reading from the nearest replica, which needs several brokers"
         }
         "OAuthBearerValidatorCallbackHandler" | "OAuthBearerLoginCallbackHandler" => {
-            "what it does is built in"
+            "its functionality is built in"
         }
         "JmxReporter" => "it stands for JMX; metrics are served over HTTP at /metrics",
-        "DefaultKafkaPrincipalBuilder" => "it is what happens without it",
+        "DefaultKafkaPrincipalBuilder" => "its behavior is the default",
         _ => "Java classes cannot be loaded here, so it is ignored",
     }
 }
 
-/// Settings that lose data or open doors, for `ottla config check` and the log at start.
+/// Returns a warning for a setting that risks data loss or weakens security. Used by
+/// `ottla config check` and logged at startup.
 pub(super) fn danger_of(name: &str, value: &str) -> Option<&'static str> {
     match (name, value.to_ascii_lowercase().as_str()) {
         ("unclean.leader.election.enable", "true") => {
-            Some("a replica that misses acknowledged records may become leader: they are lost")
+            Some("a replica that lacks acknowledged records may become leader, and those records \
+                 are then lost")
         }
         ("ottla.durability", "memory") => {
             Some("acknowledged records that are not on disk yet are lost in a power cut")

@@ -1,11 +1,11 @@
-//! Configuration: one row per key in `KEYS`, everything else derived. Owns the typed [`Config`] of
-//! a broker and [`TopicConfig`] of a topic, their sources (default < file < environment < override,
-//! then the dynamic configs of the metadata log), DescribeConfigs rows and the validation of
-//! changes.
+//! Broker and topic configuration, derived from one row per key in `KEYS`. This crate has the typed
+//! [`Config`] of a broker and [`TopicConfig`] of a topic, their sources (default < file <
+//! environment < override, then the dynamic configs of the metadata log), the entries of
+//! DescribeConfigs, and the validation of changes.
 //!
-//! A key is defined once, in `keys/`: its name, type, default, range, scope, sentence of
-//! documentation and the field it sets. A `Config` is immutable; a dynamic change makes a new one.
-//! Deliberately absent: reading files and environment (only `load.rs` does), and time.
+//! Each key is defined once, in `keys/`, with its name, type, default, range, scope, description
+//! and the field that it sets. A `Config` is immutable: a dynamic change creates a new one. Only
+//! `load.rs` reads files and the environment, and nothing here reads a clock.
 #![cfg_attr(
     test,
     allow(
@@ -65,7 +65,7 @@ use ottla_protocol::types::BrokerId;
 
 use crate::disk_marks::DiskMarks;
 
-/// How log lines are written.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
     /// Text on a terminal, JSON otherwise.
@@ -75,7 +75,7 @@ pub enum LogFormat {
 }
 
 impl LogFormat {
-    /// By its name in `ottla.log.format`.
+    /// Parses a value of `ottla.log.format`.
     pub(crate) fn named(name: &str) -> LogFormat {
         match name {
             "text" => LogFormat::Text,
@@ -85,27 +85,28 @@ impl LogFormat {
     }
 }
 
-/// How a topic in which coordinators keep their logs is created; its rows set it.
+/// The settings for creating an internal topic that holds coordinator state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InternalTopic {
     pub partitions: i32,
     pub replication_factor: i16,
     pub segment_bytes: i32,
-    /// `None`: as for other topics.
+    /// `None` uses the same default as other topics.
     pub min_insync_replicas: Option<i32>,
 }
 
-/// Transactions, as their rows set it.
+/// The transaction settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionConfig {
     pub topic: InternalTopic,
     pub max_timeout_ms: i32,
     pub id_expiration_ms: i64,
-    /// Leaders ask the coordinator about clients that name their partitions themselves.
+    /// Partition leaders verify with the coordinator that a partition is in the transaction, for
+    /// clients that add partitions themselves.
     pub verifies: bool,
 }
 
-/// A voter of the metadata quorum, and where other nodes reach it.
+/// A voter of the metadata quorum, with the address at which other nodes reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
     pub id: BrokerId,
@@ -113,31 +114,34 @@ pub struct Voter {
     pub port: u16,
 }
 
-/// Where a controller is reached of which nothing else is known yet.
+/// The address of a controller whose node id is not known yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     pub host: String,
     pub port: u16,
 }
 
-/// What a broker needs to know to live with others.
+/// The settings for running in a cluster: roles, the metadata quorum, and replication.
 #[derive(Clone, Debug, Default)]
 pub struct Replication {
-    /// `process.roles`: it keeps partitions, and it may vote on the metadata.
+    /// `process.roles`: a broker stores partitions, and a controller may vote in the metadata
+    /// quorum.
     pub is_broker: bool,
     pub is_controller: bool,
-    /// `controller.quorum.voters`; empty: this node alone, or see `bootstrap`.
+    /// `controller.quorum.voters`. If empty, this node runs alone or finds the quorum through
+    /// `bootstrap`.
     pub voters: Vec<Voter>,
-    /// `controller.quorum.bootstrap.servers`, unless that is this node alone: whoever answers there
-    /// votes.
+    /// `controller.quorum.bootstrap.servers`, or empty if that lists only this node. The nodes at
+    /// these addresses are taken as the voters.
     pub bootstrap: Vec<Address>,
-    /// This node votes alone, and others may come to it.
+    /// This node is the only voter, and other nodes may join it.
     pub is_open: bool,
-    /// The one on which brokers follow each other.
+    /// The inter-broker listener, which replication uses.
     pub listener: Option<ListenerName>,
-    /// The one on which controllers are reached, also where this node does not bind it.
+    /// The listener for connecting to controllers, even if this node does not bind it.
     pub controller_listener: Option<(ListenerName, SecurityProtocol)>,
-    /// How long a broker may be silent before others lead in its place.
+    /// The time without heartbeats after which a broker is fenced and its partitions get new
+    /// leaders.
     pub session_timeout_ms: u64,
     pub leader_rebalance: bool,
     pub leader_check_interval_seconds: u64,
@@ -147,7 +151,7 @@ pub struct Replication {
     pub lag_time_max_ms: u64,
 }
 
-/// The keys `log.cleaner.*`.
+/// The `log.cleaner.*` keys.
 #[derive(Clone, Debug, Default)]
 pub struct CleanerConfig {
     pub enable: bool,
@@ -159,52 +163,53 @@ pub struct CleanerConfig {
     pub io_max_bytes_per_second: f64,
 }
 
-/// How many connections there may be.
+/// The limits on client connections.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectionLimits {
     pub in_all: u32,
     pub per_ip: u32,
     pub per_ip_overrides: BTreeMap<IpAddr, u32>,
-    /// New connections per second.
+    /// The maximum number of new connections per second.
     pub creation_rate: u32,
 }
 
-/// Metrics, traces, and the metrics of clients.
+/// The settings for metrics, traces and client metrics.
 #[derive(Clone, Debug, Default)]
 pub struct MonitoringConfig {
-    /// Above this many partitions, `/metrics` gives partition series only when asked for them.
+    /// The maximum number of groups that `/metrics` reports individually.
     pub metrics_group_limit: usize,
     pub metrics_partition_limit: usize,
     pub telemetry_max_bytes: i32,
-    /// Where spans are posted, path included.
+    /// The full URL to which spans are posted.
     pub traces_endpoint: Option<String>,
     pub traces_sample_ratio: f64,
 }
 
-/// How appends get to the disk of each log directory.
+/// The settings for writing appends to the disk of each log directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskWrites {
-    /// What may wait for the disk before producers are slowed; `None`: by the size of the memory.
+    /// The maximum unflushed bytes before producers are slowed down. `None` derives it from the
+    /// memory size.
     pub dirty_max_bytes: Option<u64>,
-    /// Of the write-ahead journal; 0: there is none.
+    /// The maximum size of the write-ahead journal. 0 disables the journal.
     pub journal_bytes: u64,
-    /// Between the starts of two commits to the journal, at least.
+    /// The minimum time between the starts of two journal commits.
     pub journal_interval_ms: u64,
 }
 
-/// Everything the broker reads from its configuration, typed. Fields carry the names of their keys;
-/// where Kafka says -1 for "no limit", the field is an `Option`.
+/// The broker's typed configuration. Fields are named after their keys. Where Kafka uses -1 for "no
+/// limit", the field is an `Option`.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node_id: i32,
-    /// The cluster id to form with; `None`: keep the one on disk, or make one up.
+    /// The id for a new cluster. `None` keeps the id on disk, or generates one.
     pub cluster_id: Option<String>,
     /// Addresses on which Kafka clients are served. A port of 0 lets the system choose.
     pub listeners: Vec<Listener>,
-    /// What Metadata tells clients, one per name in `listeners`. Port 0 stands for the bound port.
+    /// The addresses in Metadata responses, one per name in `listeners`. Port 0 stands for the
+    /// bound port.
     pub advertised_listeners: Vec<Listener>,
-    /// Listeners of the controller, named by `controller.listener.names`; with other voters the
-    /// first is for them.
+    /// The listeners named in `controller.listener.names`. Other voters connect to the first one.
     pub controller_listeners: Vec<Listener>,
     pub replication: Replication,
     pub tls: tls::TlsConfig,
@@ -215,11 +220,11 @@ pub struct Config {
     pub http_anonymous: bool,
     pub topics_file: Option<PathBuf>,
     pub log_dirs: Vec<PathBuf>,
-    /// Those of `log_dirs` that get no new partitions; `*`: all.
+    /// The entries of `log_dirs` that get no new partitions, or `*` for all.
     pub cordoned_log_dirs: Vec<String>,
-    /// Of all moves between log directories.
+    /// The total rate limit for replica moves between log directories.
     pub alter_log_dirs_bytes_per_second: u64,
-    /// Free bytes of a disk below which something happens.
+    /// The free disk space thresholds for warning and for rejecting records.
     pub disk_marks: DiskMarks,
     /// `metadata.log.dir`; `None`: the first of `log_dirs`.
     pub metadata_log_dir: Option<PathBuf>,
@@ -227,7 +232,7 @@ pub struct Config {
 
     pub num_partitions: i32,
     pub group_limits: GroupLimits,
-    /// Groups of the protocol of KIP-848 are served.
+    /// The consumer group protocol (KIP-848) is enabled.
     pub consumer_groups: bool,
     pub offsets_topic: InternalTopic,
     pub transactions: TransactionConfig,
@@ -237,14 +242,15 @@ pub struct Config {
     pub default_replication_factor: i32,
     pub auto_create_topics: bool,
     pub delete_topics: bool,
-    /// Refuse topic keys that Kafka 4 dropped, as Kafka 4 does, rather than accept them with a
-    /// warning.
+    /// Reject topic keys that were removed in Kafka 4, as Kafka 4 does, instead of accepting them
+    /// with a warning.
     pub strict_topic_keys: bool,
-    /// What a topic has for every key it does not set itself, before dynamic broker configs.
+    /// The defaults for the keys that a topic does not override, before dynamic broker configs are
+    /// applied.
     pub topic_defaults: TopicConfig,
 
     pub socket_request_max_bytes: u32,
-    /// `None`: the system's default.
+    /// `None` keeps the operating system's default.
     pub socket_send_buffer_bytes: Option<u32>,
     pub socket_receive_buffer_bytes: Option<u32>,
     pub socket_listen_backlog_size: u32,
@@ -253,7 +259,7 @@ pub struct Config {
     pub slow_sender_timeout_ms: u64,
     pub slow_reader_timeout_ms: u64,
     pub max_connections: ConnectionLimits,
-    /// Bytes of requests read but not answered, over all connections.
+    /// The limit on the bytes of requests that are still being received, over all connections.
     pub queued_max_request_bytes: Option<u64>,
     pub fetch_max_bytes: u32,
     pub fetch_session_cache_slots: usize,
@@ -267,13 +273,14 @@ pub struct Config {
     pub log_flush_start_offset_checkpoint_interval_ms: u64,
     pub high_watermark_checkpoint_interval_ms: u64,
 
-    /// Data-path threads; 0: as many as cores.
+    /// The number of data-path threads, or 0 for one per core.
     pub worker_threads: usize,
     /// Threads for fsync, cold reads and recovery.
     pub io_threads: usize,
-    /// Budget of the shared tails of recent batches, over all partitions.
+    /// The memory budget for caching recent batches, over all partitions.
     pub tail_memory_bytes: u64,
-    /// Budget of open segment files; 0: derived from the process's descriptor limit.
+    /// The maximum number of open segment files. 0 derives it from the process's file descriptor
+    /// limit.
     pub max_open_files: usize,
     pub disk_writes: DiskWrites,
     /// `ottla.decompression.max.bytes` and `.ratio`: how far a batch may expand.
@@ -281,7 +288,8 @@ pub struct Config {
     /// How long a write of durability class `interval` may stay unflushed.
     pub durability_interval_ms: u64,
     pub state_memory_bytes: usize,
-    /// Sealed data is read again once in so long; `None`: never.
+    /// The period within which all sealed segments are reread and verified. `None` disables
+    /// scrubbing.
     pub scrub_interval: Option<std::time::Duration>,
     pub scrub_max_bytes_per_second: f64,
 
@@ -291,12 +299,12 @@ pub struct Config {
     pub monitoring: MonitoringConfig,
     pub rights: rights::Rights,
 
-    /// What was set, by whom: the static layer of DescribeConfigs.
+    /// The static values with their origins, which DescribeConfigs reports as the static layer.
     pub static_values: StaticValues,
 }
 
 impl Config {
-    /// Where the metadata log is, and the images of internal topics.
+    /// Returns the directory of the metadata log and of the internal topics' state stores.
     pub fn metadata_dir(&self) -> Option<&PathBuf> {
         self.metadata_log_dir
             .as_ref()
@@ -308,14 +316,14 @@ impl Config {
         self.listeners.iter().find(|one| one.name == *name)
     }
 
-    /// Whether there are other nodes, or may be.
+    /// Returns true if the cluster has other nodes, or if other nodes may join.
     pub fn has_company(&self) -> bool {
         let own = BrokerId(self.node_id);
         let others = self.replication.voters.iter().any(|voter| voter.id != own);
         others || !self.replication.bootstrap.is_empty() || self.replication.is_open
     }
 
-    /// A configuration from overrides alone, for tests and embedding: built-in defaults otherwise.
+    /// Builds a configuration from overrides and the built-in defaults, for tests and embedding.
     pub fn from_pairs<'a>(
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Config, ConfigErrors> {
@@ -326,8 +334,8 @@ impl Config {
         build::build(values, &build::Surroundings::default()).map(|(config, _)| config)
     }
 
-    /// This configuration with the dynamic configs of the metadata log on top. Keys that cannot
-    /// change at run time and values that no longer parse keep their static value.
+    /// Returns this configuration with the dynamic configs of the metadata log applied. Read-only
+    /// keys, and keys whose dynamic value no longer parses, keep their static value.
     pub fn with_dynamic<K, V>(
         &self,
         broker_dynamic: &BTreeMap<K, V>,
@@ -349,20 +357,22 @@ impl Config {
         config
     }
 
-    /// The value a broker key has from the static layers, as text; `None` is Kafka's null.
+    /// Returns a broker key's value from the static layers as text. `None` is Kafka's null.
     pub fn static_text(&self, key: &Key) -> Option<&str> {
         self.static_values.text(key.name).or(key.default)
     }
 
-    /// The replicas that an internal topic gets, by the key that configures them: never more than
-    /// there are brokers, because Kafka's default of 3 would make every single node fail.
+    /// Returns the replication factor that `key` configures for an internal topic, limited to the
+    /// number of brokers. Without the limit, Kafka's default of 3 would fail on every single-node
+    /// cluster.
     pub fn internal_replication_factor(&self, key: &Key, brokers: usize) -> i32 {
         let wanted = Layers::static_only(&self.static_values).typed(key);
         clamp_to_brokers(wanted.map_or(1, |value| value.i32()), brokers)
     }
 
-    /// The smallest possible configuration, from which `build` starts; every field is then set by
-    /// its row, which `every_field_with_a_key_is_set_by_its_row` checks for the numbers.
+    /// Returns the placeholder configuration from which `build` starts. Each field is then set by
+    /// its key's row; the test `every_field_with_a_key_is_set_by_its_row` checks this for numeric
+    /// fields.
     fn blank() -> Config {
         Config {
             node_id: -1,

@@ -1,8 +1,8 @@
-//! The listener grammar: `NAME://host:port`, with the security protocol of a name taken from
-//! `listener.security.protocol.map`. Owns parsing and its errors; binding is the network's.
+//! Parses listeners of the form `NAME://host:port`, taking each name's security protocol from
+//! `listener.security.protocol.map`. The network layer binds them.
 //!
-//! An empty host means all interfaces for a listener that is bound; an advertised listener always
-//! has one.
+//! For a bound listener, an empty host means all interfaces. An advertised listener always has a
+//! host.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +13,7 @@ use super::Config;
 use super::key::split_list;
 use super::keys::LISTENER_PREFIX;
 
-/// A listener's name, upper case: connections carry it, so it is cheap to clone.
+/// A listener's name in upper case. It is cheap to clone, because every connection holds one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListenerName(pub Arc<str>);
 
@@ -26,7 +26,7 @@ impl ListenerName {
         &self.0
     }
 
-    /// The name under which `key` is set for this listener alone.
+    /// Returns the listener-specific name of `key`.
     pub fn key(&self, key: &str) -> String {
         format!("{LISTENER_PREFIX}{}.{key}", self.0.to_ascii_lowercase())
     }
@@ -76,18 +76,18 @@ impl SecurityProtocol {
     }
 }
 
-/// One address, to bind or to advertise.
+/// An address to bind or to advertise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     pub name: ListenerName,
     pub protocol: SecurityProtocol,
-    /// A name or an address, IPv6 without brackets; empty: all interfaces.
+    /// A host name or IP address (IPv6 without brackets). Empty means all interfaces.
     pub host: String,
     pub port: u16,
 }
 
 impl Listener {
-    /// The host to bind: an empty one means every interface.
+    /// Returns the host to bind. An empty host becomes the wildcard address.
     pub fn bind_host(&self) -> &str {
         if self.host.is_empty() {
             "0.0.0.0"
@@ -100,13 +100,13 @@ impl Listener {
         is_loopback(&self.host)
     }
 
-    /// Nobody gets in without a login or a certificate.
+    /// Returns true if clients must authenticate with SASL or a certificate.
     pub fn authenticates(&self, config: &Config) -> bool {
         self.protocol.has_sasl()
             || (self.protocol.has_tls() && config.tls.requires_certificates(&self.name))
     }
 
-    /// Bound to every interface, so not an address anybody can connect to.
+    /// Returns true if the host is a wildcard address, to which clients cannot connect.
     pub fn is_wildcard(&self) -> bool {
         self.host.is_empty()
             || self
@@ -159,7 +159,7 @@ impl fmt::Display for HttpListener {
     }
 }
 
-/// What is wrong with a listener.
+/// Why a listener is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListenerError {
     #[error("'{0}' is not of the form NAME://host:port")]
@@ -223,7 +223,7 @@ pub(super) fn parse_listeners(
     Ok(listeners)
 }
 
-/// Two bound listeners may not want the same address.
+/// Checks that no two listeners bind the same address and port.
 pub(super) fn check_ports(listeners: &[Listener]) -> Result<(), ListenerError> {
     for (at, listener) in listeners
         .iter()
@@ -256,7 +256,7 @@ fn parse_listener(entry: &str, protocols: &ProtocolMap) -> Result<Listener, List
         .parse()
         .map_err(|_| ListenerError::Port(entry.to_owned()))?;
     let name = ListenerName::new(name);
-    // A protocol's own name needs no entry in the map.
+    // A listener that is named after a security protocol needs no entry in the map.
     let protocol = protocols
         .get(&name)
         .copied()

@@ -1,9 +1,9 @@
-//! Loading: product defaults < file < environment < overrides, merged into one set of values that
-//! remember where each came from. The file is Kafka's `server.properties`; the environment follows
-//! the rule of Kafka's official image.
+//! Loads the configuration: product defaults < file < environment < overrides, merged into one set
+//! of values that each record their origin. The file is Kafka's `server.properties`, and
+//! environment variables follow the naming rule of Kafka's official Docker image.
 //!
-//! The only place of the configuration that touches the world ([`Sources::from_system`]);
-//! everything else works on what it is given.
+//! This is the only part of the crate that does I/O ([`Sources::from_system`]). Everything else
+//! works on its arguments.
 
 mod environment;
 mod placeholders;
@@ -24,27 +24,28 @@ use super::notice::Notice;
 use super::source::{Origin, StaticValues};
 use super::{Config, ConfigErrors, LogFormat, keys};
 
-/// No configuration is larger than this; a file that is was named by mistake.
+/// The maximum size of a configuration file. A larger file was almost certainly named by mistake.
 const MAX_FILE_BYTES: u64 = 4 << 20;
-/// So much of a key tells what kind of text it is from.
+/// How many characters of a key an error shows, which is enough to recognize the type of file.
 const KEY_SHOWN_CHARS: usize = 60;
 
-/// Everything a configuration is made of, lowest precedence first.
+/// All sources of a configuration, lowest precedence first.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
-    /// What this variant of the product (`ottla dev`, the image) sets; described as defaults.
+    /// The defaults of this variant of the product (`ottla dev`, the Docker image). DescribeConfigs
+    /// reports them as defaults.
     pub defaults: Vec<(String, String)>,
     /// Name and content of the file.
     pub file: Option<(String, Vec<u8>)>,
     pub environment: Vec<(String, String)>,
     /// `key=value`, from the command line.
     pub overrides: Vec<String>,
-    /// Unauthenticated listeners on any address are wanted.
+    /// Allows unauthenticated listeners on any address.
     pub insecure: bool,
     pub hostname: Option<String>,
 }
 
-/// A configuration and what there is to say about it.
+/// A loaded configuration with its notices.
 #[derive(Clone, Debug)]
 pub struct Loaded {
     pub config: Config,
@@ -82,14 +83,14 @@ pub enum LoadError {
 }
 
 impl LoadError {
-    /// There is no such file.
+    /// Returns true if the file does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, LoadError::Read { error, .. } if error.kind() == io::ErrorKind::NotFound)
     }
 }
 
 impl Sources {
-    /// The file, the process's environment and the host's name.
+    /// Reads the file, the process's environment and the host name.
     pub fn from_system(file: Option<&Path>, overrides: &[String]) -> Result<Sources, LoadError> {
         let file = match file {
             Some(path) => Some((path.display().to_string(), read_file(path)?)),
@@ -120,7 +121,7 @@ impl Sources {
         })
     }
 
-    /// In which format the log is wanted, also when nothing else of the configuration is any good.
+    /// Returns the configured log format, even if the rest of the configuration is invalid.
     pub fn log_format(&self) -> LogFormat {
         let without_file = || Sources {
             file: None,
@@ -144,8 +145,8 @@ impl Sources {
         }
     }
 
-    /// As [`Sources::load`], with notices also when there are errors, and with the values as they
-    /// are written.
+    /// Like [`Sources::load`], but returns the notices even if there are errors, and also the
+    /// values before placeholders are filled.
     pub(super) fn examine(self) -> Result<(Examined, StaticValues), LoadError> {
         let (surroundings, environment) = (self.surroundings(), self.environment.clone());
         let (written, mut notices) = self.merge()?;
@@ -214,7 +215,8 @@ fn entries_of_a_broker(name: &str, text: &[u8]) -> Result<Vec<Entry>, LoadError>
     }
     let entries = entries(name, text)?;
     if !entries.iter().any(|entry| keys::is_of_a_broker(&entry.key)) {
-        // A page of the web, JSON or what a word processor saved: no key of anybody looks so.
+        // These characters occur in no key. The file is probably HTML, JSON or a word processor's
+        // format.
         if entries
             .iter()
             .any(|entry| entry.key.contains(['{', '<', '"', '[']))
@@ -279,7 +281,7 @@ fn has_quotes_or_comment(value: &str) -> bool {
     is_quoted('"') || is_quoted('\'') || value.contains(" #") || value.contains("\t#")
 }
 
-/// The entries of any properties file, such as a client's.
+/// Reads the entries of any properties file, such as a client's.
 pub fn read_properties(path: &Path) -> Result<Vec<Entry>, LoadError> {
     entries(&path.display().to_string(), &read_file(path)?)
 }
@@ -294,7 +296,7 @@ fn entries(name: &str, text: &[u8]) -> Result<Vec<Entry>, LoadError> {
 /// Reads a configuration file.
 #[expect(
     clippy::disallowed_types,
-    reason = "the edge where configuration enters"
+    reason = "this is where the configuration is read from disk"
 )]
 pub fn read_file(path: &Path) -> Result<Vec<u8>, LoadError> {
     let failed = |error| LoadError::Read {

@@ -1,14 +1,13 @@
-//! What may be said about levels of log lines, as in `ottla.log.level`: a level, or levels for
-//! loggers, which are module paths of ours. Which are in force is kept by the broker's log.
+//! Parses log levels, as in `ottla.log.level`: a single level, or levels for loggers, which are
+//! Ottla's module paths. The broker's logging module keeps the levels in effect.
 
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 
-/// The logger that everything else inherits from, as Kafka calls it.
+/// Kafka's name for the logger from which all others inherit.
 pub const ROOT: &str = "root";
 
-/// Loggers that are always listed; others can be named if they lie below the first part of one of
-/// these.
+/// The loggers that are always listed. Any other module of the same crates can also be named.
 pub const LISTED: &[&str] = &[
     "ottla",
     "ottla_broker",
@@ -32,11 +31,12 @@ pub const LISTED: &[&str] = &[
     "raft",
 ];
 
-/// Modules that were once parts of the first crate and are in the second now: a level for the old
-/// name counts for the new one, too.
+/// Some modules have moved from the first crate to the second. A level set for the old name also
+/// applies to the new name.
 pub const MOVED: (&str, &str) = ("ottla_broker", "ottla_replica");
 
-/// Nobody needs more than a few; a bound keeps strangers from growing the list.
+/// The maximum number of loggers with their own level. A few are enough in practice, and the limit
+/// stops clients from growing the list without bound.
 pub const OWN_LEVELS_MAX: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,8 +53,8 @@ pub enum LevelError {
     TooMany,
 }
 
-/// The levels of a text as in `ottla.log.level`. A word that is neither a level nor a logger of
-/// ours is refused: on its own it would be taken for the name of a module that says nothing.
+/// Parses a value of `ottla.log.level`. A bare word that is neither a level nor one of Ottla's
+/// loggers is rejected: it would be taken as the name of a module that never logs.
 pub fn parse_levels(levels: &str) -> Result<Targets, LevelError> {
     let invalid = || LevelError::Levels {
         levels: levels.to_owned(),
@@ -64,7 +64,7 @@ pub fn parse_levels(levels: &str) -> Result<Targets, LevelError> {
             None if part.parse::<LevelFilter>().is_err() => {
                 known_logger(part).map_err(|_| invalid())?;
             }
-            // Modules of the crates we use have loggers, too.
+            // Other names are allowed, because dependencies have loggers too.
             Some((name, _)) if is_misspelt(name) => return Err(invalid()),
             _ => {}
         }
@@ -72,7 +72,7 @@ pub fn parse_levels(levels: &str) -> Result<Targets, LevelError> {
     levels.parse().map_err(|_| invalid())
 }
 
-/// Whether somebody who wrote `logger` most likely meant one of ours.
+/// Returns true if `logger` is probably a misspelling of one of Ottla's crates.
 fn is_misspelt(logger: &str) -> bool {
     let krate = logger.split("::").next().unwrap_or_default();
     let ours = || LISTED.iter().filter(|name| !name.contains("::"));
@@ -80,8 +80,8 @@ fn is_misspelt(logger: &str) -> bool {
         && ours().any(|name| strsim::damerau_levenshtein(krate, name) <= 2)
 }
 
-/// Module paths are also understood with dots. Anything else is refused: a typing error should not
-/// look as if it had worked.
+/// Validates a logger name and returns it as a module path. Dots are accepted in place of `::`.
+/// Unknown names are rejected, so that a typo does not appear to succeed.
 pub fn known_logger(name: &str) -> Result<String, LevelError> {
     if name.eq_ignore_ascii_case(ROOT) {
         return Ok(ROOT.to_owned());
@@ -103,7 +103,7 @@ pub fn known_logger(name: &str) -> Result<String, LevelError> {
 pub fn parse_level(level: &str) -> Result<LevelFilter, LevelError> {
     match level.trim().to_ascii_uppercase().as_str() {
         "OFF" => Ok(LevelFilter::OFF),
-        // Java's highest level; we have nothing above errors.
+        // FATAL is Java's highest level. Ottla has no level above ERROR.
         "FATAL" | "ERROR" => Ok(LevelFilter::ERROR),
         "WARN" => Ok(LevelFilter::WARN),
         "INFO" => Ok(LevelFilter::INFO),

@@ -1,6 +1,6 @@
-//! What a configuration makes us want to say without refusing it: unknown and removed keys, keys
-//! without effect here, Java class names, clamped replication factors, risky choices. The server
-//! logs them at start, `ottla config check` lists them per key.
+//! Non-fatal notices about a configuration: unknown and removed keys, keys without effect, Java
+//! class names, clamped replication factors, and risky settings. The server logs them at startup,
+//! and `ottla config check` lists them per key.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ pub enum Notice {
         origin: Origin,
         suggestion: Option<&'static str>,
     },
-    /// A key that Kafka 4 no longer has but that files still carry.
+    /// A key that was removed in Kafka 4 but still appears in configuration files.
     RemovedKey {
         key: String,
         origin: Origin,
@@ -24,14 +24,14 @@ pub enum Notice {
         origin: Origin,
         why: &'static str,
     },
-    /// The value names a Java class; `meaning` says what happens instead.
+    /// The value names a Java class. `meaning` explains what Ottla does instead.
     JavaClass {
         key: &'static str,
         origin: Origin,
         class: String,
         meaning: &'static str,
     },
-    /// The same key twice in one file; the later one counts, as in Kafka.
+    /// The key appears twice in one file. As in Kafka, the later value wins.
     SetTwice {
         key: String,
         origin: Origin,
@@ -39,14 +39,15 @@ pub enum Notice {
     },
     /// The line is not UTF-8.
     Latin1 { key: String, origin: Origin },
-    /// The value is in quotes, or has a comment behind it.
+    /// The value is quoted or is followed by a comment.
     Verbatim { key: String, origin: Origin },
     Clamped {
         key: &'static str,
         wanted: i32,
         brokers: usize,
     },
-    /// Anybody who reaches this address may read and write everything.
+    /// The listener has no authentication, so any client that can connect may read and write
+    /// everything.
     Unauthenticated {
         key: &'static str,
         listener: String,
@@ -75,7 +76,7 @@ impl Notice {
         }
     }
 
-    /// Worth a warning in the server's log; the others are information.
+    /// Returns true if the server logs this notice as a warning rather than as information.
     pub fn is_warning(&self) -> bool {
         !matches!(
             self,

@@ -1,4 +1,5 @@
-//! How long clients may run ahead of their quotas. The quotas themselves are metadata.
+//! The quota windows, which determine how long clients may burst above their quotas. The quotas
+//! themselves are stored in the metadata.
 
 use std::time::Duration;
 

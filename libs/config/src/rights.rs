@@ -1,4 +1,4 @@
-//! Whether ACLs are enforced, and where decisions are recorded.
+//! The authorization settings: whether ACLs are enforced, and where decisions are audited.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use ottla_security::acl::Policy;
 
 use crate::key::GrammarError;
 
-/// Kafka's own, with and without ZooKeeper.
+/// Kafka's built-in authorizers, for KRaft and for ZooKeeper.
 const CLASSES: [&str; 2] = [
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "kafka.security.authorizer.AclAuthorizer",
@@ -16,14 +16,14 @@ const CLASSES: [&str; 2] = [
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rights {
-    /// Without one everybody may do everything.
+    /// Without an authorizer, all operations are allowed.
     pub has_authorizer: bool,
     pub policy: Policy,
     pub audit_file: Option<PathBuf>,
     pub audit_topic: Option<String>,
 }
 
-/// To ignore another authorizer would open what it keeps closed.
+/// Rejects other authorizer classes. Ignoring one would allow the access that it is meant to deny.
 pub(crate) fn check_class(class: &str) -> Result<(), GrammarError> {
     let is_known = class.is_empty() || CLASSES.contains(&class);
     is_known.then_some(()).ok_or(GrammarError(

@@ -1,5 +1,6 @@
-//! Who may log in on each listener, and what this node logs in with at the others. What cannot be
-//! honoured refuses the start; without a SASL listener none of these keys is looked at.
+//! The SASL settings: the mechanisms and users of each listener, and this node's own credentials
+//! for other nodes. A setting that cannot be honored prevents startup. Without a SASL listener
+//! these keys are ignored.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -25,23 +26,24 @@ pub struct Sasl {
     pub between_brokers: Option<Login>,
     pub to_controllers: Option<Login>,
     pub failure_delay_ms: u64,
-    /// Of a request before the login.
+    /// The maximum size of a request before authentication.
     pub receive_bytes_max: u32,
 }
 
 impl Sasl {
-    /// A change at run time would look like a revoked password and revoke nothing.
+    /// Returns true if `key` must not be changed at run time. A change would appear to revoke a
+    /// password without doing so.
     pub(crate) fn is_fixed(&self, key: &str) -> bool {
         !self.offers.is_empty() && [JAAS, ENABLED, OF_BROKERS].contains(&key)
     }
 
-    /// `None`: the listener has no SASL.
+    /// Returns the listener's SASL settings, or `None` if it does not use SASL.
     pub fn offer(&self, listener: &ListenerName) -> Option<&Arc<Offer>> {
         self.offers.get(listener)
     }
 }
 
-/// The JAAS file that the options of Kafka's Java machine name.
+/// Extracts the path of the JAAS file from Kafka's JVM options in `KAFKA_OPTS`.
 pub(crate) fn file_in<'a>(variable: &str, options: &'a str) -> Option<&'a str> {
     let mut words = options.split_whitespace().rev();
     let path = words
@@ -80,7 +82,7 @@ pub(crate) fn resolve(values: &StaticValues, config: &mut Config) -> Result<(), 
     Ok(())
 }
 
-/// The keys as one listener sees them, or one of its mechanisms.
+/// Looks up keys for one listener, and optionally for one of its mechanisms.
 #[derive(Clone, Copy)]
 struct Keys<'a> {
     values: &'a StaticValues,
@@ -96,13 +98,15 @@ impl<'a> Keys<'a> {
         }
     }
 
-    /// The most specific name under which `key` is set; if none, the one to set it under.
+    /// Returns the most specific name under which `key` is set. If it is not set, returns the name
+    /// under which it should be set.
     fn name(self, key: &str) -> String {
         let of = |one: Mechanism| format!("{}.{key}", one.name().to_ascii_lowercase());
         let specific = self
             .listener
             .key(&self.mechanism.map_or_else(|| key.to_owned(), of));
-        // Kafka's brokers ignore it under other names: users there must not come to life here.
+        // Kafka's brokers ignore this key under less specific names, so users defined there must
+        // not be able to log in here either.
         if key == JAAS {
             return specific;
         }
@@ -151,7 +155,8 @@ impl<'a> Keys<'a> {
         Ok(offer)
     }
 
-    /// From the JAAS line, else from the file, else one without options.
+    /// Returns the login module from `sasl.jaas.config`, or else from the JAAS file, or else a
+    /// module without options.
     fn module(self, mechanism: Mechanism) -> Result<Module, SettingError> {
         let (keys, class) = (self.with(mechanism), mechanism.login_module());
         check_classes(&|key| keys.text(key)).map_err(|error| keys.refuse(&error.key, error.why))?;
@@ -168,7 +173,7 @@ impl<'a> Keys<'a> {
                 format!("must name Kafka's {class}: no other can be run here"),
             ));
         }
-        // Taken as it stands, the placeholder would be a password that anybody can guess.
+        // Used literally, the placeholder would be an easily guessed password.
         let is_placeholder = |value: &String| value.starts_with("${") && value.ends_with('}');
         if module.options.values().any(is_placeholder) {
             return Err(keys.refuse(JAAS, "${...} is not filled in here; write the value itself"));
@@ -243,8 +248,8 @@ impl<'a> Keys<'a> {
         Ok(rules)
     }
 
-    /// With the mechanism that `key` names, or the listener's first. `offer` is this node's own
-    /// end of that listener.
+    /// Builds this node's own credentials, for the mechanism that `key` names or else the
+    /// listener's first. `offer` is this node's server side of the same listener.
     fn own_login(self, key: &str, offer: Option<&mut Offer>) -> Result<Login, SettingError> {
         let mechanism = match self.text(key) {
             Some(name) => Some(Mechanism::of_setting(key, &name)?),

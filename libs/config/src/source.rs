@@ -1,8 +1,8 @@
-//! Where values come from: the static layers (file, environment, override) merged into one map that
-//! remembers each value's origin, and the dynamic layers of the metadata log above them.
+//! The sources of values: the static layers (file, environment, override), merged into one map that
+//! records each value's origin, and the dynamic layers of the metadata log above them.
 //!
-//! Invariant: looking a key up through [`Layers`] follows Kafka's precedence, this broker's dynamic
-//! config over the cluster's dynamic default over the static value over the built-in default.
+//! Invariant: a lookup through [`Layers`] follows Kafka's precedence: this broker's dynamic config,
+//! then the cluster-wide dynamic default, then the static value, then the built-in default.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -12,10 +12,11 @@ use std::sync::Arc;
 use super::key::{Key, Value};
 use super::listeners::ListenerName;
 
-/// Who set a static value. Ordered by precedence, lowest first.
+/// Where a static value was set. Ordered by precedence, lowest first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
-    /// A default of the product variant (`ottla dev`, the image), not of the key itself.
+    /// A default of the product variant (`ottla dev`, the Docker image), as opposed to the key's
+    /// built-in default.
     Default,
     File {
         name: Arc<str>,
@@ -52,7 +53,7 @@ pub struct StaticValues {
 }
 
 impl StaticValues {
-    /// Returns what was there before.
+    /// Sets a value and returns the previous one.
     pub fn set(
         &mut self,
         name: impl Into<String>,
@@ -72,17 +73,17 @@ impl StaticValues {
         self.values.get(name)
     }
 
-    /// The text of a key that somebody set, product defaults included.
+    /// Returns the value of a key that is set in any static layer, including the product defaults.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(|value| value.text.as_str())
     }
 
-    /// The text of `listener.name.LISTENER.KEY`, or else of the key itself.
+    /// Returns the value of `listener.name.LISTENER.KEY`, or else of the plain key.
     pub fn of_listener(&self, listener: &ListenerName, key: &str) -> Option<&str> {
         self.text(&listener.key(key)).or_else(|| self.text(key))
     }
 
-    /// The text of a key that the operator set himself.
+    /// Returns the value of a key that the operator set, excluding the product defaults.
     pub fn operator_text(&self, name: &str) -> Option<&str> {
         self.named_by_operator(name)
             .map(|value| value.text.as_str())
@@ -101,7 +102,7 @@ impl StaticValues {
     }
 }
 
-/// A lookup into one dynamic layer, whatever string types the metadata image keeps.
+/// A lookup into one dynamic layer, independent of the string types that the metadata image uses.
 type Lookup<'a> = Box<dyn Fn(&str) -> Option<&'a str> + 'a>;
 
 /// All layers that give a broker key its value.
@@ -148,8 +149,9 @@ impl<'a> Layers<'a> {
         self.static_values
     }
 
-    /// The typed value in force, unless it is the key's built-in default. A dynamic value was
-    /// checked when it was set; should a later version find it invalid, the layer below counts.
+    /// Returns the effective typed value, or `None` if only the built-in default applies. A dynamic
+    /// value was validated when it was set. If a later version finds it invalid, the next lower
+    /// layer applies.
     pub(super) fn explicit(&self, key: &Key) -> Option<Value> {
         [
             self.broker_dynamic(key.name),
@@ -161,7 +163,7 @@ impl<'a> Layers<'a> {
         .find_map(|text| key.parse(text).ok())
     }
 
-    /// The typed value in force; `None` when the key is null.
+    /// Returns the effective typed value, or `None` if it is null.
     pub(super) fn typed(&self, key: &Key) -> Option<Value> {
         self.explicit(key).or_else(|| match key.default_value() {
             Value::Null => None,

@@ -1,5 +1,5 @@
-//! Building configurations: every table row is usable, keys that work together do, errors name
-//! their key.
+//! Tests of building a configuration: every table row is usable, related keys are resolved
+//! together, and errors name their key.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,7 @@ fn every_synonym_is_a_broker_key_of_the_same_kind_and_default() {
     for key in TOPIC_KEYS.iter().chain(GROUP_KEYS) {
         for (name, factor) in key.synonyms {
             let broker = broker_key(name).unwrap_or_else(|| panic!("{name} is not a key"));
-            // A group's assignor is the first of the broker's.
+            // A group's assignor defaults to the first one in the broker's list.
             let picks_one = (broker.key_type, key.key_type) == (KeyType::List, KeyType::String);
             let same_kind = broker.key_type == key.key_type || picks_one;
             assert!(*factor > 1 || same_kind, "{name}");

@@ -1,29 +1,31 @@
-//! Text as people and their editors save it: UTF-8 with or without a byte-order mark, and UTF-16 as
-//! Windows writes it. Configuration and messages enter through it.
+//! Decodes text as editors save it: UTF-8 with or without a byte-order mark, and UTF-16 as written
+//! by Windows. Configuration files and message input are read through this module.
 //!
-//! Only a mark says that a text is in another encoding. Without one every byte passes unchanged,
-//! for a message need not be text; who wants text looks at it himself.
+//! Only a byte-order mark selects another encoding. Without one, all bytes pass through unchanged,
+//! because a message need not be text. A caller that needs text must validate it.
 
-/// How a text is written.
+/// The encoding of a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// UTF-8, or anything else.
+    /// UTF-8 or arbitrary bytes, which pass through unchanged.
     Bytes,
     Utf16Le,
     Utf16Be,
 }
 
-/// UTF-32, which is not read, or bytes that are not what the mark in front of them says.
+/// The input is UTF-32, which is not supported, or is invalid in the encoding that its byte-order
+/// mark declares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it cannot be read as {encoding}, which the text begins as")]
 pub struct Unreadable {
     pub encoding: &'static str,
-    /// Counted from 1.
+    /// The line number, counted from 1.
     pub line: u32,
 }
 
 impl Encoding {
-    /// What a byte-order mark at the beginning of a text says, and how long it is.
+    /// Detects the encoding from the byte-order mark at the start of a text. Also returns the
+    /// length of the mark.
     pub fn of(start: &[u8]) -> Result<(Encoding, usize), Unreadable> {
         let unreadable = |encoding| Err(Unreadable { encoding, line: 1 });
         match start {
@@ -36,7 +38,7 @@ impl Encoding {
         }
     }
 
-    /// A text of this encoding, without its mark, as UTF-8.
+    /// Converts a text in this encoding, without its byte-order mark, to UTF-8.
     pub fn decode(self, text: Vec<u8>) -> Result<Vec<u8>, Unreadable> {
         let (encoding, unit): (_, fn([u8; 2]) -> u16) = match self {
             Encoding::Bytes => return Ok(text),
@@ -54,7 +56,7 @@ impl Encoding {
     }
 }
 
-/// A whole text in UTF-8, if a mark says what it is in.
+/// Converts a whole text to UTF-8 according to its byte-order mark, if it has one.
 pub fn as_utf8(mut text: Vec<u8>) -> Result<Vec<u8>, Unreadable> {
     let (encoding, mark_bytes) = Encoding::of(&text)?;
     text.drain(..mark_bytes);

@@ -1,4 +1,4 @@
-//! Which keys `ssl.*` count for which listener.
+//! Resolves the `ssl.*` keys for each listener.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,10 +7,10 @@ use ottla_security::tls::{Material, Settings, TlsError};
 
 use crate::{Config, Layers, ListenerName, SecurityProtocol, broker_key, load, text};
 
-/// The listeners of HTTP go by this name in `listener.name.https.ssl.*`.
+/// The name of the HTTP listeners in `listener.name.https.ssl.*`.
 pub(crate) const HTTPS: &str = "HTTPS";
 
-/// The listeners that speak TLS.
+/// The TLS settings of each listener that uses TLS.
 #[derive(Clone, Debug, Default)]
 pub struct TlsConfig {
     pub listeners: BTreeMap<ListenerName, Settings>,
@@ -19,7 +19,7 @@ pub struct TlsConfig {
 impl TlsConfig {
     pub(crate) fn new(config: &Config, layers: &Layers<'_>) -> TlsConfig {
         let https = config.all_http_listeners().any(|one| one.tls);
-        // Its users log in, too.
+        // HTTPS is treated like SASL_SSL, because its users also log in.
         let https = https.then(|| (ListenerName::new(HTTPS), SecurityProtocol::SaslSsl));
         let bound = config.listeners.iter().chain(&config.controller_listeners);
         let listeners = https
@@ -39,14 +39,15 @@ impl TlsConfig {
 }
 
 fn settings(listener: &ListenerName, protocol: SecurityProtocol, layers: &Layers<'_>) -> Settings {
-    // As in Kafka, only the stores change while a listener is open.
+    // As in Kafka, only the key store and the trust store can change while a listener is open.
     let value = |name: &str, key: &str| {
         let is_of_a_store = key.starts_with("ssl.key") || key.starts_with("ssl.truststore.");
         let dynamic = layers.broker_dynamic(name).filter(|_| is_of_a_store);
         dynamic.or_else(|| layers.static_values().text(name))
     };
     let own = |key: &str| value(&listener.key(key), key);
-    // A listener's own store takes the place of the common one, whichever of them is a file.
+    // A listener's own store replaces the common one entirely, whether each is given as a file or
+    // inline.
     let stores: [&[&str]; 2] = [
         &[
             "ssl.keystore.location",
@@ -59,7 +60,8 @@ fn settings(listener: &ListenerName, protocol: SecurityProtocol, layers: &Layers
         let key = broker_key(key)?.name;
         let inherits = match stores.iter().find(|store| store.contains(&key)) {
             Some(store) => store.iter().all(|key| own(key).is_none()),
-            // Kafka asks those who log in for a certificate only where the listener's key says so.
+            // As in Kafka, a SASL listener requests client certificates only if its
+            // listener-specific key says so.
             None => key != "ssl.client.auth" || !protocol.has_sasl(),
         };
         own(key).or_else(|| value(key, key).filter(|_| inherits))

@@ -1,4 +1,4 @@
-//! Delegation tokens, as their rows set them.
+//! The delegation token settings.
 
 use ottla_security::Secret;
 

@@ -1,6 +1,6 @@
-//! What a topic is configured to do, typed. Each field is set by its row in `keys/topic.rs`;
-//! a topic's own override wins over the broker-wide value of the key's synonyms, which wins over
-//! the built-in default.
+//! The typed configuration of a topic. Each field is set by its row in `keys/topic.rs`. A topic's
+//! override takes precedence over the broker-wide value of the key's synonyms, which takes
+//! precedence over the built-in default.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use super::keys::{self, broker_key};
 use super::source::Layers;
 use super::{Config, TOPIC_KEYS};
 
-/// What happens to old records. Neither flag: records are kept for ever.
+/// `cleanup.policy`. If neither flag is set, records are kept forever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanupPolicy {
     pub delete: bool,
@@ -20,7 +20,7 @@ pub struct CleanupPolicy {
 /// The codec a topic's batches are stored with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// As the producer sent them.
+    /// Keeps the codec that the producer used.
     Producer,
     Uncompressed,
     Gzip,
@@ -38,24 +38,24 @@ pub enum TimestampType {
 /// When an acknowledged record is on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Before the acknowledgement; flushes are shared by all who wait (group commit).
+    /// Before the acknowledgement. All waiting producers share one flush (group commit).
     Commit,
-    /// At most `ottla.durability.interval.ms` after it.
+    /// At most `ottla.durability.interval.ms` after the acknowledgement.
     Interval,
-    /// When the system writes its page cache back, as in Kafka.
+    /// When the operating system writes back its page cache, as in Kafka.
     Memory,
 }
 
-/// How much of a batch is looked at before it is appended.
+/// How much of a batch is validated before it is appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Validation {
-    /// Its header and checksum.
+    /// The batch header and checksum.
     Header,
     /// Every record, as Kafka does.
     Strict,
 }
 
-/// Which subjects the schemas of a topic's records must be versions of.
+/// Determines the subject under which the schemas of a topic's records must be registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubjectStrategy {
     /// `TOPIC-key` or `TOPIC-value`.
@@ -77,9 +77,9 @@ pub struct TopicConfig {
     pub compression_zstd_level: i32,
     pub delete_retention_ms: i64,
     pub file_delete_delay_ms: i64,
-    /// Flush after this many records; `None`: not because of their number.
+    /// Flush after this many records. `None` disables flushing by record count.
     pub flush_messages: Option<u64>,
-    /// Flush when the oldest unflushed record is this old; `None`: not because of age.
+    /// Flush when the oldest unflushed record is this old. `None` disables flushing by age.
     pub flush_ms: Option<u64>,
     pub index_interval_bytes: u32,
     pub max_compaction_lag_ms: i64,
@@ -91,7 +91,7 @@ pub struct TopicConfig {
     pub min_compaction_lag_ms: i64,
     pub min_insync_replicas: i32,
     pub preallocate: bool,
-    /// Per partition; `None`: no limit.
+    /// The size limit per partition, or `None` for no limit.
     pub retention_bytes: Option<u64>,
     pub retention_ms: Option<u64>,
     pub segment_bytes: u32,
@@ -105,7 +105,7 @@ pub struct TopicConfig {
     pub value_schema_validation: bool,
     pub key_subject_strategy: SubjectStrategy,
     pub value_subject_strategy: SubjectStrategy,
-    /// Retention and compaction wait until the restore is over.
+    /// The topic is being restored. Retention and compaction are suspended until the restore ends.
     pub is_being_restored: bool,
     pub state_index: bool,
     pub state_snapshot_count: i32,
@@ -134,8 +134,8 @@ impl TopicConfig {
             TopicConfig::from_layers(&layers)
         };
         for (name, text) in topic_overrides {
-            // Unknown and invalid overrides were refused when they were set; a later version that
-            // knows better ignores them rather than lose the topic.
+            // Unknown and invalid overrides were rejected when they were set. If a later version is
+            // stricter, it ignores them rather than making the topic unavailable.
             let Some(key) = keys::topic_key(name.borrow()) else {
                 continue;
             };
@@ -146,7 +146,7 @@ impl TopicConfig {
         topic
     }
 
-    /// What topics without overrides have.
+    /// Returns the configuration of a topic without overrides.
     pub(super) fn from_layers(layers: &Layers<'_>) -> TopicConfig {
         let mut topic = TopicConfig::blank();
         for key in TOPIC_KEYS.iter() {
@@ -203,8 +203,8 @@ impl TopicConfig {
     }
 }
 
-/// The value a topic or group key inherits: of its synonyms the first that somebody set, else the
-/// first that has a default. `None` when no synonym has a value.
+/// Returns the value that a topic or group key inherits: from its first synonym that is set, or
+/// else from the first that has a default. Returns `None` if no synonym has a value.
 pub(super) fn broker_wide_value(key: &Key, layers: &Layers<'_>) -> Option<Value> {
     let explicit = key.synonyms.iter().find_map(|(name, factor)| {
         let broker = broker_key(name)?;
@@ -218,8 +218,8 @@ pub(super) fn broker_wide_value(key: &Key, layers: &Layers<'_>) -> Option<Value>
     })
 }
 
-/// Converts hours and minutes to the milliseconds of the inheriting key; negative means no limit.
-/// Of a list of names, a key for one name inherits the first.
+/// Converts an inherited value. Hours and minutes become milliseconds, and a negative value means
+/// no limit. A string key inherits the first item of a list.
 fn scaled(value: Value, factor: i64, key: &Key) -> Value {
     if let (Value::List(names), super::KeyType::String) = (&value, key.key_type) {
         return Value::Text(names.first().cloned().unwrap_or_default());

@@ -1,6 +1,6 @@
-//! Configurations as people bring them, as data files in `libs/config/tests/data/files`: what goes in,
-//! and below `---- result` what comes out. `UPDATE=1 cargo test -p ottla-config --test it files::`
-//! rewrites the results.
+//! Tests of realistic configurations. Each data file in `libs/config/tests/data/files` has the
+//! input and, below `---- result`, the expected output. `UPDATE=1 cargo test -p ottla-config --test
+//! it files::` rewrites the results.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -154,7 +154,7 @@ fn every_configuration_means_what_its_data_file_says() {
     assert!(failures.is_empty(), "{failures}");
 }
 
-/// A start with defaults, in an empty folder, is what a misread file would give.
+/// A misread file would start the broker with defaults, in an empty data directory.
 #[test]
 fn a_file_means_the_same_however_an_editor_saved_it() {
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -204,7 +204,7 @@ fn a_report_on_a_file_shows_no_secret_however_it_is_spelt() {
     assert!(!report.to_string().contains("s3cret"), "{report}");
 }
 
-/// Kafka's folder has such files beside `server.properties`.
+/// Kafka's config directory has such files next to `server.properties`.
 #[test]
 fn a_file_that_configures_something_else_starts_no_broker() {
     for (text, names) in [

@@ -1,6 +1,6 @@
-//! What we answer to DescribeConfigs against what Apache Kafka 4.4.0 itself answers, key by key.
-//! The facts in `libs/config/tests/data/kafka_4_4_configs.tsv` were measured on a freshly formatted
-//! single node; every wanted difference is named below with its reason.
+//! Compares Ottla's DescribeConfigs responses with those of Apache Kafka 4.4.0, key by key.
+//! `libs/config/tests/data/kafka_4_4_configs.tsv` was recorded from a freshly formatted single
+//! node. Every intended difference is listed below with its reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use ottla_config::{Config, KeyType};
 
 const FACTS: &str = include_str!("data/kafka_4_4_configs.tsv");
 
-/// What the measured node was started with.
+/// The configuration of the Kafka node from which the data was recorded.
 const MEASURED_NODE: &[(&str, &str)] = &[
     ("node.id", "1"),
     ("process.roles", "broker,controller"),
@@ -23,7 +23,7 @@ const MEASURED_NODE: &[(&str, &str)] = &[
     ("offsets.topic.replication.factor", "1"),
 ];
 
-/// Differences we want: resource, key, column, our value, why.
+/// The intended differences: resource, key, column, Ottla's value, and the reason.
 const WANTED: &[(&str, &str, &str, &str, &str)] = &[
     (
         "BROKER",
@@ -48,7 +48,7 @@ const WANTED: &[(&str, &str, &str, &str, &str)] = &[
     ),
 ];
 
-/// Keys that Apache Kafka lacks.
+/// Returns true for keys that Apache Kafka does not have.
 fn is_our_own(name: &str) -> bool {
     name.starts_with("ottla.") || name.starts_with("confluent.")
 }
@@ -95,7 +95,7 @@ fn columns(entry: &ConfigEntry) -> [String; 6] {
 fn our_answers() -> BTreeMap<(&'static str, String), ConfigEntry> {
     let config = Config::from_pairs(MEASURED_NODE.iter().copied()).expect("Kafka's file is valid");
     let none = BTreeMap::<String, String>::new();
-    // Eligible leader replicas make Kafka set this for the whole cluster.
+    // With eligible leader replicas enabled, Kafka sets this key cluster-wide.
     let cluster = BTreeMap::from([("min.insync.replicas".to_owned(), "1".to_owned())]);
     let answers = [
         (
@@ -274,7 +274,8 @@ fn secrets_and_unknown_keys_never_show_their_value() {
     assert_eq!(entry(&entries, "some.plugin.token").type_code(), 0);
 }
 
-/// What Apache Kafka 4.4.0 answers for keys that an admin client has set.
+/// The expected values are the responses of Apache Kafka 4.4.0 for keys that an admin client has
+/// set.
 #[test]
 fn keys_that_nobody_knows_and_those_of_one_listener_are_shown_as_kafka_shows_them() {
     let own = BTreeMap::from([

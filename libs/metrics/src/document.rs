@@ -1,5 +1,5 @@
-//! The reference page of the metrics, generated from `METRICS`: `docs/reference/metrics.md`. A test
-//! keeps page and table equal.
+//! Generates the metrics reference, `docs/reference/metrics.md`, from `METRICS`. A test checks that
+//! the page matches the table.
 
 use std::fmt::Write as _;
 
@@ -9,16 +9,16 @@ const INTRODUCTION: &str = "\
 # Metrics
 
 `GET /metrics` on an address of `ottla.http.listeners` answers in the text format of Prometheus, or
-as OpenMetrics if the request accepts that. Names that begin with `commitlog_` are this product's
-promise; `kafka_` names are those of kafka_exporter and of the usual JMX exporter configuration, so
-that existing dashboards and alerts work unchanged; `ottla_` names are our own. The same number
-under several names is always equal.
+as OpenMetrics if the request accepts that. Names that begin with `commitlog_` are guaranteed to be
+stable; `kafka_` names are those of kafka_exporter and of the usual JMX exporter configuration, so
+that existing dashboards and alerts work unchanged; `ottla_` names are specific to Ottla. A value that
+appears under several names is always the same under all of them.
 
 With more partitions than `ottla.metrics.partition.limit`, series with a `partition` label are left
-out, and where the table says so summed per topic; the same holds for the offsets of groups, which
-are counted for themselves. With more groups than `ottla.metrics.group.limit`, those without members
-are left out first. `GET /metrics?detail=partition` answers with all, and `ottla_metrics_left_out`
-says what an answer leaves out.
+out, or summed per topic where the table says so. The same limit applies separately to the number of
+group offsets. With more groups than `ottla.metrics.group.limit`, those without members
+are left out first. `GET /metrics?detail=partition` returns all series, and `ottla_metrics_left_out`
+counts what a response leaves out.
 
 This page is generated from the table in `libs/metrics/src/table.rs`.
 
@@ -26,7 +26,7 @@ This page is generated from the table in `libs/metrics/src/table.rs`.
 |---|---|---|---|---|
 ";
 
-/// The whole page.
+/// Returns the whole reference page as Markdown.
 pub fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
     for metric in METRICS {

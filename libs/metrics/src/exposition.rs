@@ -1,8 +1,8 @@
-//! From rows and numbers to the text that Prometheus reads: OpenMetrics, by `prometheus-client`,
-//! and its older format, in which the first line of a counter has the name of its samples.
+//! Renders the metrics as text for Prometheus: as OpenMetrics, using `prometheus-client`, or in the
+//! older Prometheus text format, in which a counter's header has the same name as its samples.
 //!
-//! Partition series are bounded: with more partitions than the limit, families that would have one
-//! series per partition leave them out (or sum them per topic), unless they are asked for.
+//! The number of partition series is bounded. With more partitions than the limit, per-partition
+//! series are omitted or summed per topic, unless the request explicitly asks for them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,17 +18,17 @@ use super::observation::{Observation, PartitionSample, ProcessSample};
 use super::table::{METRICS, Metric, MetricKind, sum_by_topic};
 use super::{MetricsSnapshot, PartitionCounts};
 
-/// In which of its formats Prometheus is answered.
+/// The exposition format of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TextFormat {
-    /// For who asks for it.
+    /// Used if the client asks for it.
     OpenMetrics,
-    /// For everybody else: every tool reads it.
+    /// The older Prometheus text format. It is the default, because every tool reads it.
     Plain,
 }
 
 impl TextFormat {
-    /// The one to answer a request that accepts these types.
+    /// Selects the format for a request's `Accept` header.
     pub fn accepted(accept: &str) -> TextFormat {
         match accept.contains("application/openmetrics-text") {
             true => TextFormat::OpenMetrics,
@@ -44,20 +44,20 @@ impl TextFormat {
     }
 }
 
-/// How much to tell.
+/// Which series a response includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
-    /// Partition series as long as there are at most this many partitions.
+    /// Includes partition series if there are at most this many partitions.
     UpTo(usize),
-    /// Partition series always.
+    /// Always includes partition series.
     Partition,
-    /// For strangers: no series that names a topic or a group.
+    /// For unauthenticated requests: omits every series that names a topic or a group.
     Nameless,
 }
 
 const NAMING_LABELS: [&str; 3] = ["topic", "group", "consumergroup"];
 
-/// Everything gathered for one answer; rows read from it.
+/// All data collected for one scrape. The rows of `METRICS` read their samples from it.
 pub(super) struct Gathered<'a> {
     pub(super) counters: &'a MetricsSnapshot,
     pub(super) observation: &'a Observation,
@@ -68,7 +68,7 @@ pub(super) struct Gathered<'a> {
 }
 
 impl Gathered<'_> {
-    /// The partitions to show one by one: all of them, or none.
+    /// Returns the partitions to report individually: all of them, or none.
     pub(super) fn partitions_in_detail(&self) -> &[PartitionSample] {
         if self.in_detail {
             &self.observation.partitions
@@ -106,8 +106,9 @@ impl Gathered<'_> {
         self.partitions_by_topic().filter(|_| !self.in_detail)
     }
 
-    /// Whether this node is the one that tells of a partition what all of them know, so that a sum
-    /// over the cluster has it once: its leader, and without one the active controller.
+    /// Returns true if this node reports the partition's cluster-wide metrics: if it is the leader,
+    /// or the active controller when there is no leader. A sum over all nodes then counts the
+    /// partition once.
     pub(super) fn speaks_for(&self, partition: &PartitionSample) -> bool {
         match partition.leader {
             ..0 => self.observation.is_active_controller,
@@ -115,7 +116,7 @@ impl Gathered<'_> {
         }
     }
 
-    /// Relies on the partitions being sorted by topic.
+    /// Groups the partitions by topic. They must be sorted by topic.
     pub(super) fn partitions_by_topic(&self) -> impl Iterator<Item = (&str, &[PartitionSample])> {
         let same_topic = |one: &PartitionSample, next: &PartitionSample| one.topic == next.topic;
         let groups = self.observation.partitions.chunk_by(same_topic);
@@ -146,7 +147,7 @@ impl Samples {
         self.push(labels, Sample::Number(value));
     }
 
-    /// A counter; exact beyond what a float holds.
+    /// Adds a counter sample as an integer, which stays exact beyond the precision of a float.
     pub(super) fn add_count(&mut self, labels: &[&str], value: u64) {
         self.push(labels, Sample::Count(value));
     }
@@ -162,7 +163,7 @@ impl Samples {
     }
 }
 
-/// The whole answer to `/metrics`, as OpenMetrics.
+/// Renders the whole `/metrics` response as OpenMetrics.
 pub fn render(
     counters: &MetricsSnapshot,
     observation: &Observation,
@@ -201,7 +202,7 @@ pub fn render(
     text
 }
 
-/// An answer in the older format.
+/// Converts an OpenMetrics response to the older Prometheus text format.
 pub fn plain(open_metrics: &str) -> String {
     let counters: BTreeMap<&str, &str> = METRICS
         .iter()
@@ -248,7 +249,7 @@ impl Collector for Families {
                 MetricKind::Histogram => MetricType::Histogram,
                 MetricKind::Untyped => MetricType::Unknown,
             };
-            // The encoder writes `_total` behind a counter's name by itself.
+            // The encoder appends `_total` to a counter's name.
             let name = metric.name.strip_suffix("_total").unwrap_or(metric.name);
             let mut family = encoder.encode_descriptor(name, metric.help, None, kind)?;
             for (values, sample) in &samples.0 {

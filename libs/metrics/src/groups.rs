@@ -1,8 +1,10 @@
-//! What is counted about groups as it happens: rebalances and removals by cause, commits, expired
-//! offsets, how long coordinators take to load; and when and why each group last rebalanced.
+//! Group metrics that are counted as events occur: rebalances and member removals by cause,
+//! commits, expired offsets, and coordinator load times. Also records when and why each group last
+//! rebalanced.
 //!
-//! Causes are a small fixed set, so these series are bounded; reasons name members, so they are
-//! kept for people only, for the groups that rebalanced last. Time is an argument.
+//! Causes are a small fixed set, so these series are bounded. Reasons contain member ids, so they
+//! are kept only for display, and only for the most recently rebalanced groups. The caller passes
+//! in the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,15 +17,15 @@ use parking_lot::Mutex;
 use super::histogram::{Histogram, HistogramSnapshot};
 use super::striped::Striped;
 
-/// Groups whose last rebalance is remembered.
+/// The maximum number of groups whose last rebalance is recorded.
 const REMEMBERED_MAX: usize = 10_000;
-/// Reasons come from clients.
+/// The maximum length of a stored reason. Reasons contain text from clients.
 const REASON_BYTES_MAX: usize = 1_024;
 
 /// When and why a group last rebalanced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastRebalance {
-    /// When it began, by the wall clock.
+    /// When the rebalance started, by the wall clock.
     pub at_ms: i64,
     pub cause: RebalanceCause,
     pub reason: String,
@@ -37,7 +39,7 @@ pub struct GroupCounters {
     expired: AtomicU64,
     loads: Histogram,
     remembered: Mutex<Remembered>,
-    /// How many partitions nobody reads, as it was last told, by group.
+    /// The last logged number of unassigned partitions, by group.
     unowned: Mutex<BTreeMap<String, usize>>,
 }
 
@@ -68,7 +70,7 @@ impl Remembered {
 }
 
 impl GroupCounters {
-    /// Something happened in a group.
+    /// Records a group event.
     pub fn note(&self, event: &GroupEvent, now_ms: i64) {
         match event {
             GroupEvent::RebalanceStarted {
@@ -94,23 +96,24 @@ impl GroupCounters {
         }
     }
 
-    /// So many offsets were committed.
+    /// Counts committed offsets.
     pub fn committed(&self, offsets: usize) {
         self.commits.add(offsets as u64);
     }
 
-    /// A coordinator was loaded.
+    /// Records how long a coordinator took to load.
     pub fn loaded(&self, took: Duration) {
         self.loads.record(took);
     }
 
-    /// A group was deleted: a new one of the name has not rebalanced.
+    /// Forgets a deleted group's last rebalance, so that a new group of the same name does not
+    /// inherit it.
     pub fn deleted(&self, group: &str) {
         self.remembered.lock().forget(group);
     }
 
-    /// So many partitions of what the group subscribes to have no reader in it; true when that is
-    /// news that somebody should read.
+    /// Records how many of a group's subscribed partitions are assigned to no member. Returns true
+    /// if the number is not zero and has changed, so that the caller should log it.
     pub fn note_unowned(&self, group: &str, partitions: usize) -> bool {
         let mut told = self.unowned.lock();
         if partitions == 0 {
@@ -140,7 +143,7 @@ impl GroupCounters {
     }
 }
 
-/// [`GroupCounters`] at one moment; causes in the order of their `ALL`.
+/// A snapshot of [`GroupCounters`]. The arrays are in the order of each cause type's `ALL`.
 #[derive(Clone, Debug, Default)]
 pub struct GroupCounts {
     pub rebalances: [u64; RebalanceCause::ALL.len()],

@@ -1,15 +1,15 @@
-//! A latency histogram of atomics: fixed buckets in steps of 1, 2 and 5 from 10 microseconds to 20
-//! seconds. Recording is two relaxed additions and a search over twenty limits.
+//! A lock-free latency histogram with fixed buckets in 1-2-5 steps from 10 microseconds to 20
+//! seconds. Recording a value costs two relaxed atomic additions and a search over twenty limits.
 //!
-//! Invariant: the count is the sum of the buckets, so count and buckets of one snapshot always
-//! agree.
+//! Invariant: the count is computed as the sum of the buckets, so the two always agree within a
+//! snapshot.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::striped::Striped;
 
-/// Upper limits of the buckets; whatever is longer falls into one more.
+/// The upper limits of the buckets. Longer durations go into one additional bucket.
 pub const LIMITS_MICROS: [u64; 20] = [
     10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 200_000,
     500_000, 1_000_000, 2_000_000, 5_000_000, 10_000_000, 20_000_000,
@@ -48,7 +48,7 @@ impl Histogram {
     }
 }
 
-/// A histogram at one moment.
+/// A snapshot of a histogram.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HistogramSnapshot {
     counts: [u64; BUCKETS],
@@ -71,7 +71,8 @@ impl HistogramSnapshot {
         self.sum_micros = self.sum_micros.saturating_sub(earlier.sum_micros);
     }
 
-    /// As if the values of each bucket were spread evenly over it. `None`: there are no values.
+    /// Estimates a quantile by linear interpolation within its bucket. Returns `None` if the
+    /// histogram is empty.
     pub(crate) fn quantile_ms(&self, quantile: f64) -> Option<f64> {
         let (mut rank, mut lower) = (quantile * self.count() as f64, 0.0);
         for (limit, count) in LIMITS_MICROS.into_iter().zip(self.counts) {
@@ -84,7 +85,7 @@ impl HistogramSnapshot {
         (self.count() > 0).then_some(lower)
     }
 
-    /// Upper limit in seconds and number of values of every bucket, not cumulated; the last is
+    /// Returns each bucket's upper limit in seconds and its non-cumulative count. The last limit is
     /// infinite.
     pub fn buckets(&self) -> Vec<(f64, u64)> {
         let limits = LIMITS_MICROS

@@ -1,11 +1,13 @@
-//! Metrics: `METRICS` has one row per family (name, unit, labels, help, where its samples come
-//! from), and `/metrics`, the reference page and the dashboards' check derive from it.
+//! The broker's metrics. `METRICS` has one row per metric family (name, unit, labels, help text,
+//! and the source of its samples). `/metrics`, the reference page and the check of the dashboards
+//! are derived from it.
 //!
-//! Owns the counters that the data path bumps: plain relaxed atomics, no lock, no lookup by label.
-//! Those of the whole broker that every request writes are kept per thread (`striped.rs`).
-//! Everything else (sizes, offsets, brokers) is looked at when somebody asks. A number that appears
-//! under several names (ours, kafka_exporter's, the JMX exporter's) is read once per answer, so the
-//! families always agree. Deliberately absent: clocks, sockets and HTTP; durations are arguments.
+//! This crate owns the counters that the data path increments. They are plain relaxed atomics,
+//! without locks or lookups by label. Broker-wide counters that every request updates are kept per
+//! thread (`striped.rs`). All other values (sizes, offsets, brokers) are read at scrape time. A
+//! value that appears under several names (Ottla's, kafka_exporter's, the JMX exporter's) is read
+//! once per scrape, so the families always agree. The crate has no clocks, sockets or HTTP: callers
+//! pass in durations.
 #![cfg_attr(
     test,
     allow(
@@ -44,7 +46,8 @@ use histogram::{Histogram, HistogramSnapshot};
 use recent::{Latencies, Recent};
 use striped::Striped;
 
-/// API keys are small numbers; a key beyond is counted with its connection's close reason only.
+/// The number of API keys that have a latency histogram. A request with a higher key is counted
+/// only through its connection's close reason.
 const API_KEYS_MAX: usize = 128;
 
 /// The values of the label `quota`.
@@ -56,12 +59,12 @@ const QUOTAS: [&str; 5] = [
     "connection_creation_rate",
 ];
 
-/// The broker's counters. Shared by everything that serves a request; bumping one costs a few
+/// The broker's counters, shared by all code that serves requests. An increment costs a few
 /// nanoseconds.
 #[derive(Debug)]
 pub struct Metrics {
     requests: Box<[Histogram]>,
-    /// By API key and error code; errors are rare, so a lock is cheap enough.
+    /// Error counts by API key and error code. Errors are rare, so a lock is cheap enough.
     request_errors: Mutex<BTreeMap<(i16, i16), u64>>,
     connections_opened: AtomicU64,
     connections_closed: Mutex<BTreeMap<&'static str, u64>>,
@@ -84,7 +87,7 @@ pub struct Metrics {
     audit_lost: AtomicU64,
     recent: Mutex<Recent>,
     pub groups: GroupCounters,
-    /// Segments and bytes that retention gave up, by reason.
+    /// The number of segments and bytes that retention deleted, by reason.
     expired: Mutex<BTreeMap<Reason, (u64, u64)>>,
 }
 
@@ -124,8 +127,8 @@ impl Metrics {
         Metrics::default()
     }
 
-    /// A request was answered, or needed no answer; `took` is from its last byte read to its answer
-    /// handed to the socket.
+    /// Records a completed request, including one without a response. `took` is the time from
+    /// reading its last byte to handing the response to the socket.
     pub fn request(&self, api_key: i16, took: Duration) {
         let index = usize::try_from(api_key).unwrap_or(usize::MAX);
         if let Some(histogram) = self.requests.get(index) {
@@ -133,7 +136,7 @@ impl Metrics {
         }
     }
 
-    /// A request, or a partition in it, was answered with an error code.
+    /// Counts an error code in the response to a request, or to one of its partitions.
     pub fn request_error(&self, api_key: i16, error_code: i16) {
         *self
             .request_errors
@@ -146,8 +149,8 @@ impl Metrics {
         self.connections_opened.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// `reason` is the label of a `CloseReason`. A connection that was refused counts as opened and
-    /// closed.
+    /// Counts a closed connection. `reason` is the label of a `CloseReason`. A rejected connection
+    /// counts as both opened and closed.
     pub fn connection_closed(&self, reason: &'static str) {
         *self.connections_closed.lock().entry(reason).or_default() += 1;
     }
@@ -160,7 +163,7 @@ impl Metrics {
         self.sent_bytes.add(bytes as u64);
     }
 
-    /// A log was synced, or failed to be.
+    /// Records a sync of a log, successful or not.
     pub fn flush(&self, took: Duration, succeeded: bool) {
         self.flushes.record(took);
         if !succeeded {
@@ -168,42 +171,42 @@ impl Metrics {
         }
     }
 
-    /// A request waited so long for a read by a thread that may wait for the disk; it found records
-    /// of so many bytes.
+    /// Records how long a request waited for a read on a disk I/O thread, and how many bytes of
+    /// records the read returned.
     pub fn cold_read(&self, waited: Duration, found_bytes: u64) {
         self.cold_reads.record(waited);
         self.cold_read_bytes
             .fetch_add(found_bytes, Ordering::Relaxed);
     }
 
-    /// A block was written to the journal of a log directory.
+    /// Counts a block that was written to a log directory's journal.
     pub fn wrote_journal(&self, bytes: u64) {
         self.journal_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Zeros were written ahead of small syncs.
+    /// Counts zeros that were written ahead of a log's data to make small syncs cheaper.
     pub fn wrote_zeros(&self, bytes: u64) {
         self.zeros_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// The records of a batch were checked or compressed anew, away from the data path.
+    /// Records the time spent validating or recompressing a batch outside the data path.
     pub fn opened(&self, took: Duration) {
         self.opened.record(took);
     }
 
-    /// A client was above the quota with this key.
+    /// Counts a client exceeding the quota with this key.
     pub fn throttled(&self, quota: &str) {
         if let Some(at) = QUOTAS.iter().position(|key| *key == quota) {
             self.throttled[at].fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// A batch is answered later because its disk's budget is spent.
+    /// Counts a batch whose acknowledgement is delayed because its disk has too many dirty bytes.
     pub fn slowed(&self) {
         self.slowed.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Segments of one log, each with its bytes, need not be kept any more.
+    /// Counts the expired segments of one log, each given with its reason and size.
     pub fn expired(&self, segments: &[(Reason, u64)]) {
         let mut expired = self.expired.lock();
         for (reason, size_bytes) in segments {
@@ -213,12 +216,12 @@ impl Metrics {
         }
     }
 
-    /// Batches were handed to a follower.
+    /// Counts bytes sent to a follower.
     pub fn replicated_bytes(&self, bytes: u64) {
         self.replicated_bytes.add(bytes);
     }
 
-    /// A partition that is led here has lost replicas in sync, or gained some.
+    /// Counts an ISR shrink or expansion of a partition that this broker leads.
     pub fn isr_changed(&self, shrank: bool, grew: bool) {
         add(&self.isr_shrinks, shrank.into());
         add(&self.isr_expands, grew.into());
@@ -236,20 +239,22 @@ impl Metrics {
         add(&self.audit_lost, count as u64);
     }
 
-    /// How long requests took lately.
+    /// Returns the request latencies of about the last minute.
     pub fn recent_requests(&self, now: Instant) -> Latencies {
         self.recent.lock().of(self.requests().collect(), now)
     }
 
-    /// By API key; only those that were asked.
+    /// Returns the latency histograms by API key, for the APIs that have received requests.
     fn requests(&self) -> impl Iterator<Item = (i16, HistogramSnapshot)> {
         let all = (0..).zip(self.requests.iter().map(Histogram::snapshot));
         all.filter(|(_, histogram)| histogram.count() > 0)
     }
 
-    /// All counters at one moment; what is shown under several names is read here once.
+    /// Takes a snapshot of all counters. A value that is exported under several names is read here
+    /// once.
     pub fn snapshot(&self) -> MetricsSnapshot {
-        // Closed before opened: a connection in between then counts as open, never as minus one.
+        // Read the closed connections before the opened ones, so that a concurrent connection
+        // counts as open and the difference is never negative.
         let connections_closed = self.connections_closed.lock().clone();
         MetricsSnapshot {
             requests: self.requests().collect(),
@@ -279,10 +284,10 @@ impl Metrics {
     }
 }
 
-/// What [`Metrics`] held at one moment.
+/// A snapshot of [`Metrics`].
 #[derive(Clone, Debug, Default)]
 pub struct MetricsSnapshot {
-    /// By API key; only those that were asked.
+    /// The latency histograms by API key, for the APIs that have received requests.
     pub requests: Vec<(i16, HistogramSnapshot)>,
     pub request_errors: BTreeMap<(i16, i16), u64>,
     pub connections_closed: BTreeMap<&'static str, u64>,
@@ -315,7 +320,7 @@ impl MetricsSnapshot {
     }
 }
 
-/// The counters of one partition; they live in the partition and go with it.
+/// The counters of one partition. They are stored in the partition and dropped with it.
 #[derive(Debug, Default)]
 pub struct PartitionCounters {
     messages_in: AtomicU64,
@@ -328,7 +333,7 @@ pub struct PartitionCounters {
     fetch_failures: AtomicU64,
 }
 
-/// [`PartitionCounters`] at one moment.
+/// A snapshot of [`PartitionCounters`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionCounts {
     pub messages_in: u64,
@@ -346,7 +351,8 @@ fn add(counter: &AtomicU64, amount: u64) {
 }
 
 impl PartitionCounters {
-    /// A batch was appended. A duplicate that was only acknowledged again has no records and bytes.
+    /// Counts an appended batch. A duplicate that was only acknowledged again has zero records and
+    /// bytes.
     pub fn produced(&self, records: u64, bytes: u64) {
         add(&self.produce_requests, 1);
         add(&self.messages_in, records);
@@ -358,7 +364,8 @@ impl PartitionCounters {
         add(&self.produce_failures, 1);
     }
 
-    /// A read was answered, with `records` offsets from the one asked for on; 0 at the log's end.
+    /// Counts a fetch that returned `records` offsets, starting at the requested one. It is 0 at
+    /// the end of the log.
     pub fn fetched(&self, records: u64, bytes: u64) {
         add(&self.fetch_requests, 1);
         add(&self.messages_out, records);

@@ -1,5 +1,6 @@
-//! What a broker looks like at one moment, for the metrics that are not counted but looked at: its
-//! partitions, the cluster's brokers, sessions. Plain data; whoever answers `/metrics` fills it in.
+//! A snapshot of a broker's state, for the metrics that are read at scrape time instead of counted:
+//! partitions, brokers, sessions and more. These are plain data types, which the `/metrics` handler
+//! fills in.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,32 +10,32 @@ use ottla_protocol::health::Problem;
 use super::PartitionCounts;
 use super::recent::Latencies;
 
-/// One partition as this broker knows it, hosted here or not.
+/// One partition in this broker's metadata, whether or not the broker hosts a replica.
 #[derive(Clone, Debug)]
 pub struct PartitionSample {
     pub topic: Arc<str>,
     pub partition: i32,
-    /// -1: none.
+    /// -1 if the partition has no leader.
     pub leader: i32,
-    /// The broker that leads when everything is well.
+    /// The broker id of the preferred replica.
     pub preferred_leader: i32,
     pub replicas: usize,
     pub in_sync_replicas: usize,
     pub min_insync_replicas: usize,
-    /// `None`: not hosted here, or its log is offline.
+    /// `None` if this broker has no replica, or its log is offline.
     pub log: Option<LogSample>,
-    /// Followers, if this broker leads, and for how many milliseconds each has been behind.
+    /// Each follower's broker id and lag in milliseconds. Empty unless this broker is the leader.
     pub followers: Vec<(i32, u64)>,
     pub counts: PartitionCounts,
 }
 
-/// The certificate in force on a listener.
+/// The certificate that a listener currently uses.
 #[derive(Clone, Debug)]
 pub struct CertificateSample {
     pub listener: Arc<str>,
-    /// In seconds since 1970.
+    /// The expiry time, in seconds since the Unix epoch.
     pub expires: i64,
-    /// Its files have changed into something that cannot be used.
+    /// The certificate files have changed, but the new contents cannot be loaded.
     pub is_stale: bool,
 }
 
@@ -47,7 +48,7 @@ pub struct LogSample {
     pub size_bytes: u64,
 }
 
-/// How many groups, and how many of their offsets, are shown one by one.
+/// The maximum numbers of groups and of group offsets that are reported individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupBounds {
     pub groups: usize,
@@ -57,13 +58,13 @@ pub struct GroupBounds {
 /// The groups that this broker coordinates.
 #[derive(Clone, Debug, Default)]
 pub struct GroupsSample {
-    /// By type and state.
+    /// The number of groups by type and state.
     pub by_state: BTreeMap<(&'static str, &'static str), usize>,
-    /// Those that are shown one by one.
+    /// The groups that are reported individually.
     pub shown: Vec<GroupSample>,
-    /// How many are only counted.
+    /// The number of groups that are only counted.
     pub left_out: usize,
-    /// Offsets are shown one by one; otherwise they are summed by topic.
+    /// Offsets are reported individually. Otherwise they are summed by topic.
     pub in_detail: bool,
 }
 
@@ -71,20 +72,21 @@ pub struct GroupsSample {
 pub struct GroupSample {
     pub group: String,
     pub members: usize,
-    /// Partitions of topics that it subscribes to and that none of its members reads.
+    /// The number of subscribed partitions that are assigned to no member.
     pub unowned: usize,
     /// Sorted by topic and partition.
     pub offsets: Vec<OffsetSample>,
 }
 
-/// A partition that a group has committed an offset for, or that one of its members reads.
+/// A partition for which a group has committed an offset, or that is assigned to one of its
+/// members.
 #[derive(Clone, Debug)]
 pub struct OffsetSample {
     pub topic: String,
     pub partition: i32,
-    /// -1: nothing is committed.
+    /// -1 if no offset is committed.
     pub committed: i64,
-    /// `None`: nothing is committed, or the partition's leader does not answer.
+    /// `None` if no offset is committed, or the partition's leader does not respond.
     pub lag: Option<i64>,
     pub lag_seconds: Option<f64>,
 }
@@ -95,11 +97,11 @@ pub struct LogDirSample {
     pub path: Arc<str>,
     /// `online`, `low`, `full`, `read-only`, `hung` or `offline`.
     pub state: &'static str,
-    /// Why it is offline.
+    /// The reason why the directory is offline.
     pub failure: Option<String>,
-    /// Partitions that are in it or on their way there.
+    /// The number of partitions in the directory, including those being moved into it.
     pub partitions: usize,
-    /// `None`: nobody has looked yet, or it is offline.
+    /// `None` if the free space has not been measured yet, or the directory is offline.
     pub free_bytes: Option<u64>,
     pub total_bytes: Option<u64>,
 }
@@ -113,21 +115,21 @@ impl LogDirSample {
 #[derive(Clone, Debug)]
 pub struct BrokerSample {
     pub id: i32,
-    /// host:port of its first listener.
+    /// The host:port of the broker's first listener.
     pub address: String,
     pub alive: bool,
 }
 
-/// This node's part in the metadata log.
+/// This node's state in the metadata quorum.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct QuorumSample {
     pub state: &'static str,
     pub term: u64,
-    /// Entries that are committed and not in force here.
+    /// The number of committed entries that this node has not applied yet.
     pub unapplied: i64,
 }
 
-/// What compaction has done so far.
+/// The log cleaner's cumulative statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CleanerSample {
     pub rounds: u64,
@@ -136,22 +138,22 @@ pub struct CleanerSample {
     pub written_bytes: u64,
     pub records_read: u64,
     pub records_kept: u64,
-    /// Batches that were copied because their records cannot be read.
+    /// The number of batches that were copied unchanged because their records cannot be decoded.
     pub unreadable: u64,
     pub last_round_ms: u64,
     pub uncleanable: u64,
-    /// Of the dirtiest log at the last look.
+    /// The dirty ratio of the dirtiest log at the last check, in percent.
     pub max_dirty_percent: u64,
 }
 
-/// What the scrub has done so far.
+/// The scrubber's cumulative statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ScrubSample {
     pub passes: u64,
     pub bytes: u64,
-    /// Damaged places, and segments that could not be read at all.
+    /// The number of damaged ranges found, plus segments that could not be read at all.
     pub errors: u64,
-    /// Places that are known to be damaged now.
+    /// The number of ranges that are currently known to be damaged.
     pub damaged: u64,
 }
 
@@ -164,21 +166,21 @@ pub struct LinkSample {
     pub lag_ms: i64,
 }
 
-/// Everything looked at for one answer.
+/// All state that is read for one scrape.
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
     pub node_id: i32,
-    /// This broker takes requests.
+    /// This broker accepts requests.
     pub ready: bool,
     /// Sorted by topic and partition.
     pub partitions: Vec<PartitionSample>,
     pub certificates: Vec<CertificateSample>,
     pub log_dirs: Vec<LogDirSample>,
     pub brokers: Vec<BrokerSample>,
-    /// The cluster has an active controller, and it is this node.
+    /// This node is the active controller.
     pub is_active_controller: bool,
     pub quorum: QuorumSample,
-    /// Connections by the name and the version of their software.
+    /// The number of connections by client software name and version.
     pub software: BTreeMap<(String, String), usize>,
     pub recent_requests: Latencies,
     pub fetch_sessions: usize,
@@ -187,23 +189,23 @@ pub struct Observation {
     pub groups: GroupsSample,
     /// Bytes of recent batches held in memory.
     pub tail_bytes: u64,
-    /// Written and waiting for the disk, of each log directory.
+    /// The bytes that are written but not yet on disk, for each log directory.
     pub dirty: Vec<(Arc<str>, u64)>,
-    /// Transactions that are open, of the ids that this broker coordinates.
+    /// The number of open transactions that this broker coordinates.
     pub open_transactions: usize,
-    /// For how long the oldest of them is.
+    /// The age of the oldest open transaction.
     pub oldest_transaction_ms: i64,
-    /// Committed records of groups that are not in their images.
+    /// The number of committed group records that are not in the state store yet.
     pub image_lag_records: u64,
     pub image_failures: u64,
     pub cleaner: CleanerSample,
     pub scrub: ScrubSample,
     pub archive: ArchiveSample,
-    /// What `/health` reports.
+    /// The problems that `/health` reports.
     pub problems: Vec<Problem>,
 }
 
-/// This process at one moment, as the system sees it.
+/// The operating system's statistics for this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ProcessSample {
     pub cpu_seconds: f64,
@@ -214,7 +216,7 @@ pub struct ProcessSample {
     pub max_fds: u64,
 }
 
-/// Continuous archiving; all zero without an archive.
+/// The statistics of continuous archiving. All zero without an archive.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ArchiveSample {
     pub copied_bytes: u64,

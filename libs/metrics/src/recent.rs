@@ -1,5 +1,5 @@
-//! The requests of the last minute or so. The JMX exporter tells quantiles, and those of everything
-//! since the start would hardly move.
+//! Request latencies of about the last minute. The JMX exporter's metrics are quantiles, and
+//! quantiles over all requests since startup would barely change.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,10 +8,10 @@ use crate::histogram::HistogramSnapshot;
 
 const WINDOW: Duration = Duration::from_secs(30);
 
-/// By API key.
+/// Latency histograms by API key.
 pub(crate) type Latencies = BTreeMap<i16, HistogramSnapshot>;
 
-/// The histograms as two earlier looks found them, a window or more apart.
+/// Two earlier snapshots of the histograms, taken at least one window apart.
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
     older: Latencies,
@@ -20,7 +20,8 @@ pub(crate) struct Recent {
 }
 
 impl Recent {
-    /// What has come since the older look.
+    /// Returns the requests recorded since the older snapshot, and rotates the snapshots if a
+    /// window has passed.
     pub(crate) fn of(&mut self, mut all: Latencies, now: Instant) -> Latencies {
         if self.newer_at.is_none_or(|at| now >= at + WINDOW) {
             self.older = std::mem::replace(&mut self.newer, all.clone());

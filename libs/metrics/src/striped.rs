@@ -1,8 +1,8 @@
-//! Counters that every request writes, kept once per thread and summed when somebody reads them:
-//! a cache line that two cores write in turn costs far more than the addition.
+//! Counters that every request updates, kept per thread and summed when they are read. Contention
+//! for a cache line between cores costs far more than the addition itself.
 //!
-//! Memory is bounded: threads take stripes in turn, and beyond [`STRIPES`] they share them, which
-//! is slower and as exact.
+//! Memory is bounded: stripes are assigned to threads round-robin. With more than [`STRIPES`]
+//! threads some share a stripe, which is slower but still exact.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -15,12 +15,12 @@ thread_local! {
     static STRIPE: usize = THREADS_SEEN.fetch_add(1, Ordering::Relaxed) % STRIPES;
 }
 
-/// Two cache lines, because processors fetch them in pairs.
+/// Aligned to two cache lines, because processors prefetch them in pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Padded<T>(T);
 
-/// Made at the first write: most APIs are never asked.
+/// One value per stripe, allocated at the first write because most APIs are never called.
 #[derive(Debug, Default)]
 pub(crate) struct Striped<T>(OnceLock<Box<[Padded<T>]>>);
 
@@ -61,7 +61,7 @@ mod tests {
             }
         });
         assert_eq!(counter.sum(), 600 * STRIPES as u64);
-        // The threads of other tests take their turns in between.
+        // Threads of other tests are assigned stripes in between.
         let used = counter.all().filter(|one| one.load(Ordering::Relaxed) > 0);
         assert!(used.count() > STRIPES / 2);
     }

@@ -1,9 +1,9 @@
-//! `METRICS`: one row per metric family. A row says what a family is called, counts and means, and
-//! how its samples are read from what was gathered for one answer.
+//! `METRICS`: one row per metric family, with its name, unit, labels and description, and the
+//! function that reads its samples from the data collected for a scrape.
 //!
-//! Three groups: the names this product promises (`commitlog_`), those of kafka_exporter and of the
-//! JMX exporter (so that existing dashboards and alerts work without a sidecar), and our own
-//! (`ottla_`).
+//! There are three groups of names: those that this product guarantees (`commitlog_`), those of
+//! kafka_exporter and the JMX exporter (so that existing dashboards and alerts work without a
+//! sidecar), and Ottla's own (`ottla_`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use super::{GroupSample, LogDirSample, LogSample, OffsetSample, PartitionCounts,
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {
-    /// Only ever grows; the name ends in `_total`.
+    /// A value that only increases. The name ends in `_total`.
     Counter,
     Gauge,
-    /// Shown as `_bucket`, `_sum` and `_count`.
+    /// Exported as `_bucket`, `_sum` and `_count`.
     Histogram,
-    /// A gauge that other exporters have given a name which ends like part of a histogram. Such a
-    /// name has to stay, and says nothing wrong only of a family without a type.
+    /// A gauge whose name, taken from another exporter, ends like a part of a histogram. The name
+    /// must be kept, and such a suffix is valid only for an untyped family.
     Untyped,
 }
 
@@ -39,7 +39,7 @@ impl MetricKind {
     }
 }
 
-/// One row.
+/// The definition of one metric family.
 pub struct Metric {
     pub name: &'static str,
     pub kind: MetricKind,
@@ -80,7 +80,7 @@ const EXPORTER_GROUP_TOPIC: &[&str] = &["consumergroup", "topic"];
 const EXPORTER_GROUP_OFFSET: &[&str] = &["consumergroup", "topic", "partition"];
 const CAUSE: &[&str] = &["cause"];
 
-/// One sample per offset of a group, as long as there are not too many.
+/// Adds one sample per group offset, unless there are too many offsets.
 fn per_offset(
     gathered: &Gathered<'_>,
     samples: &mut Samples,
@@ -97,7 +97,8 @@ fn per_offset(
     }
 }
 
-/// One sample per group and topic, from the offsets that are committed; `more` are further labels.
+/// Adds one sample per group and topic, computed from the committed offsets. `more` holds
+/// additional labels.
 fn per_group_topic(
     gathered: &Gathered<'_>,
     samples: &mut Samples,
@@ -118,14 +119,15 @@ fn per_group_topic(
     }
 }
 
-/// `None` while one partition's lag is unknown: a part would look like a group that catches up.
+/// Sums the lag. Returns `None` if any partition's lag is unknown, because a partial sum would look
+/// like a group that is catching up.
 fn lag_sum(offsets: &[&OffsetSample]) -> Option<f64> {
     offsets
         .iter()
         .try_fold(0.0, |sum, one| Some(sum + one.lag? as f64))
 }
 
-/// One sample per offset, or one per topic when there are too many.
+/// Adds one sample per offset, or one per topic if there are too many offsets.
 fn per_offset_or_topic(
     gathered: &Gathered<'_>,
     samples: &mut Samples,
@@ -156,7 +158,7 @@ fn per_group(gathered: &Gathered<'_>, samples: &mut Samples, value: fn(&GroupSam
     }
 }
 
-/// One sample per partition, or one per topic when there are too many.
+/// Adds one sample per partition, unless there are too many partitions.
 fn per_partition(
     gathered: &Gathered<'_>,
     samples: &mut Samples,
@@ -169,7 +171,7 @@ fn per_partition(
     }
 }
 
-/// The same, from one node of the cluster only.
+/// Like `per_partition`, but only one node of the cluster reports each partition.
 fn per_led_partition(
     gathered: &Gathered<'_>,
     samples: &mut Samples,
@@ -210,7 +212,7 @@ fn per_request(gathered: &Gathered<'_>, mut add: impl FnMut(&'static str, &Histo
 }
 
 pub const METRICS: &[Metric] = &[
-    // What this product promises.
+    // The names that this product guarantees.
     row(
         Counter,
         "commitlog_messages_produced_total",
@@ -233,7 +235,8 @@ pub const METRICS: &[Metric] = &[
         "commitlog_messages_consumed_total",
         "records",
         &["topic", "group"],
-        "Records handed to consumers, by offsets. The group is empty: a Fetch does not name one.",
+        "Records sent to consumers, counted by offsets. The group label is empty, because a Fetch \
+         request does not name a group.",
         |gathered, samples| {
             for (topic, counts) in gathered.counts_by_topic() {
                 samples.add_count(&[topic, ""], counts.messages_out);
@@ -261,8 +264,8 @@ pub const METRICS: &[Metric] = &[
         "commitlog_consumer_lag",
         "records",
         GROUP_OFFSET,
-        "Records between what a group has committed and the high watermark. With many offsets, \
-        summed per topic under partition \"all\".",
+        "Records between a group's committed offset and the high watermark. With many offsets, \
+         summed per topic under partition \"all\".",
         |gathered, samples| {
             per_offset_or_topic(gathered, samples, |one| Some(one.lag? as f64), lag_sum)
         },
@@ -289,7 +292,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_broker_info",
         "",
         &["id", "address"],
-        "Always 1: a broker and its address.",
+        "Always 1. The labels give a broker's id and address.",
         |gathered, samples| {
             for broker in &gathered.observation.brokers {
                 samples.add(&[&broker.id.to_string(), &broker.address], 1.0);
@@ -337,7 +340,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_topic_partition_in_sync_replica",
         "replicas",
         PARTITION,
-        "Replicas in sync.",
+        "Number of in-sync replicas of a partition.",
         |gathered, samples| {
             per_led_partition(gathered, samples, |sample| {
                 Some(sample.in_sync_replicas as f64)
@@ -395,8 +398,8 @@ pub const METRICS: &[Metric] = &[
         "commitlog_replication_lag_ms",
         "ms",
         &["topic", "partition", "broker"],
-        "For how long a follower has not had everything that this broker, the leader, has. With \
-        many partitions, the largest per topic under partition \"all\".",
+        "Time for which a follower has been behind this broker, the leader. With many partitions, \
+         the maximum per topic under partition \"all\".",
         |gathered, samples| {
             for sample in gathered.partitions_in_detail() {
                 let partition = sample.partition.to_string();
@@ -422,7 +425,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_consumergroup_current_offset",
         "offset",
         EXPORTER_GROUP_OFFSET,
-        "What a group has committed; -1 for nothing in a partition that it reads.",
+        "A group's committed offset; -1 for an assigned partition without a committed offset.",
         |gathered, samples| per_offset(gathered, samples, |one| Some(one.committed as f64)),
     ),
     row(
@@ -430,8 +433,8 @@ pub const METRICS: &[Metric] = &[
         "kafka_consumergroup_lag",
         "records",
         EXPORTER_GROUP_OFFSET,
-        "Records between what a group has committed and the high watermark; -1 where nothing is \
-        committed.",
+        "Records between a group's committed offset and the high watermark; -1 if no offset is \
+         committed.",
         |gathered, samples| {
             per_offset(gathered, samples, |one| {
                 let uncommitted = (one.committed < 0).then_some(-1.0);
@@ -444,7 +447,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_consumergroup_current_offset_sum",
         "offset",
         EXPORTER_GROUP_TOPIC,
-        "Sum of what a group has committed in a topic.",
+        "Sum of a group's committed offsets in a topic.",
         |gathered, samples| {
             per_group_topic(gathered, samples, NONE, |all| {
                 Some(all.iter().fold(0.0, |sum, one| sum + one.committed as f64))
@@ -489,7 +492,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_server_brokertopicmetrics_bytesout_total",
         "bytes",
         TOPIC,
-        "Bytes of batches handed to consumers.",
+        "Bytes of batches sent to consumers.",
         |gathered, samples| per_topic(gathered, samples, |counts| counts.bytes_out),
     ),
     row(
@@ -497,7 +500,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_server_brokertopicmetrics_totalproducerequests_total",
         "requests",
         TOPIC,
-        "Appends asked for, one per partition of a Produce request.",
+        "Produce requests, counted once per partition in the request.",
         |gathered, samples| per_topic(gathered, samples, |counts| counts.produce_requests),
     ),
     row(
@@ -505,7 +508,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_server_brokertopicmetrics_failedproducerequests_total",
         "requests",
         TOPIC,
-        "Appends that failed.",
+        "Failed Produce requests, counted once per partition.",
         |gathered, samples| per_topic(gathered, samples, |counts| counts.produce_failures),
     ),
     row(
@@ -513,7 +516,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_server_brokertopicmetrics_totalfetchrequests_total",
         "requests",
         TOPIC,
-        "Reads asked for, one per partition of a Fetch request.",
+        "Fetch requests, counted once per partition in the request.",
         |gathered, samples| per_topic(gathered, samples, |counts| counts.fetch_requests),
     ),
     row(
@@ -521,7 +524,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_server_brokertopicmetrics_failedfetchrequests_total",
         "requests",
         TOPIC,
-        "Reads that failed.",
+        "Failed Fetch requests, counted once per partition.",
         |gathered, samples| per_topic(gathered, samples, |counts| counts.fetch_failures),
     ),
     row(
@@ -564,7 +567,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_server_replicamanager_underminisrpartitioncount",
         "partitions",
         NONE,
-        "Partitions led by this broker with fewer replicas in sync than min.insync.replicas.",
+        "Partitions led by this broker with fewer in-sync replicas than min.insync.replicas.",
         |gathered, samples| {
             let under = |one: &PartitionSample| {
                 gathered.speaks_for(one) && one.in_sync_replicas < one.min_insync_replicas
@@ -618,7 +621,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_controller_kafkacontroller_fencedbrokercount",
         "brokers",
         NONE,
-        "Registered brokers that are not alive.",
+        "Registered brokers that are fenced.",
         |gathered, samples| {
             let fenced = gathered
                 .observation
@@ -653,7 +656,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_network_requestmetrics_errors_total",
         "errors",
         &["request", "error"],
-        "Error codes answered, one per partition or resource.",
+        "Error codes in responses, one per partition or resource.",
         |gathered, samples| {
             for ((key, code), count) in &gathered.counters.request_errors {
                 let api = super::exposition::api_name(*key);
@@ -677,7 +680,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_log_logmanager_logdirectoryoffline",
         "",
         LOG_DIR,
-        "1: the log directory has failed.",
+        "1 if the log directory has failed and is offline.",
         |gathered, samples| {
             per_log_dir(gathered, samples, |dir| {
                 Some(f64::from(u8::from(!dir.is_online())))
@@ -689,7 +692,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_log_directory_hung",
         "",
         LOG_DIR,
-        "1: the disk of the log directory does not answer; its requests are refused until it does.",
+        "1 if the log directory's disk is not responding. Requests to it are rejected until it \
+         responds.",
         |gathered, samples| {
             per_log_dir(gathered, samples, |dir| {
                 Some(f64::from(u8::from(dir.state == "hung")))
@@ -701,7 +705,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_log_directory_partitions",
         "partitions",
         LOG_DIR,
-        "Partitions in a log directory or on their way there.",
+        "Partitions in a log directory, including those being moved into it.",
         |gathered, samples| per_log_dir(gathered, samples, |dir| Some(dir.partitions as f64)),
     ),
     row(
@@ -709,7 +713,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_log_directory_free_bytes",
         "bytes",
         LOG_DIR,
-        "Free bytes on the disk of a log directory, as of the last look.",
+        "Free bytes on the disk of a log directory, as last measured.",
         |gathered, samples| {
             per_log_dir(gathered, samples, |dir| {
                 dir.free_bytes.map(|bytes| bytes as f64)
@@ -733,8 +737,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_health_problems",
         "",
         &["problem"],
-        "For each kind of problem that /health reports: how many partitions, brokers or files it \
-        affects, as this node sees it; 0 while it is absent.",
+        "For each kind of problem that /health reports: the number of partitions, brokers or \
+         files affected, as seen by this node; 0 if the problem is absent.",
         |gathered, samples| {
             for kind in NODE_KINDS {
                 let problems = gathered.observation.problems.iter();
@@ -748,8 +752,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_log_directory_state",
         "",
         &["log_dir", "state"],
-        "Always 1: the state of a log directory: online, low (below the warning mark), full (records \
-        are refused), read-only, hung or offline.",
+        "Always 1. The label gives the state of a log directory: online, low (free space is below \
+         the warning threshold), full (records are rejected), read-only, hung or offline.",
         |gathered, samples| {
             for dir in &gathered.observation.log_dirs {
                 samples.add(&[&dir.path, dir.state], 1.0);
@@ -785,7 +789,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_log_log_logendoffset",
         "offset",
         PARTITION,
-        "Offset that the next record of a partition's log gets.",
+        "Log end offset of a partition: the offset of the next record to be appended.",
         |gathered, samples| {
             per_partition(gathered, samples, |sample| {
                 log_value(sample, |log| log.log_end_offset)
@@ -797,7 +801,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_server_brokertopicmetrics_replicationbytesout_total",
         "bytes",
         NONE,
-        "Bytes of batches handed to followers.",
+        "Bytes of batches sent to followers.",
         |gathered, samples| samples.add_count(&[], gathered.counters.replicated_bytes),
     ),
     row(
@@ -805,7 +809,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_server_replicamanager_isrshrinks_total",
         "changes",
         NONE,
-        "Times that a partition led by this broker lost replicas in sync.",
+        "ISR shrinks of partitions led by this broker.",
         |gathered, samples| samples.add_count(&[], gathered.counters.isr_shrinks),
     ),
     row(
@@ -813,7 +817,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_server_replicamanager_isrexpands_total",
         "changes",
         NONE,
-        "Times that a partition led by this broker gained replicas in sync.",
+        "ISR expansions of partitions led by this broker.",
         |gathered, samples| samples.add_count(&[], gathered.counters.isr_expands),
     ),
     row(
@@ -837,7 +841,8 @@ pub const METRICS: &[Metric] = &[
         "kafka_server_raft_metrics_current_state_info",
         "",
         &["state"],
-        "Always 1: what this node is to the metadata: leader, follower, observer or unattached.",
+        "Always 1. The label gives this node's state in the metadata quorum: leader, follower, \
+         observer or unattached.",
         |gathered, samples| samples.add(&[gathered.observation.quorum.state], 1.0),
     ),
     row(
@@ -845,16 +850,16 @@ pub const METRICS: &[Metric] = &[
         "kafka_server_raft_metrics_current_epoch",
         "term",
         NONE,
-        "Term of the metadata log; every election raises it.",
+        "Current term (epoch) of the metadata quorum. Every election increases it.",
         |gathered, samples| samples.add(&[], gathered.observation.quorum.term as f64),
     ),
-    // Our own.
+    // Ottla's own names.
     row(
         Gauge,
         "ottla_metadata_lag_records",
         "records",
         NONE,
-        "Changes of the metadata that are committed and not in force on this node yet.",
+        "Committed metadata records that this node has not applied yet.",
         |gathered, samples| samples.add(&[], gathered.observation.quorum.unapplied as f64),
     ),
     row(
@@ -862,7 +867,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_client_connections",
         "connections",
         &["software", "version"],
-        "Open connections by what clients call their software: the 32 most common, then other.",
+        "Open connections by client software name and version. The 32 most common are listed, and \
+         the rest are counted as other.",
         |gathered, samples| {
             for ((name, version), count) in &gathered.observation.software {
                 samples.add(&[name, version], *count as f64);
@@ -874,7 +880,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_audit_lost_events_total",
         "events",
         &[],
-        "Events that are missing from the file or the topic of the audit log.",
+        "Audit events that were not written to the audit file or topic.",
         |gathered, samples| samples.add_count(&[], gathered.counters.audit_lost),
     ),
     row(
@@ -882,7 +888,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_trace_spans_total",
         "spans",
         &["outcome"],
-        "Spans that were sent to the collector, or dropped because it was slow or gone.",
+        "Spans that were sent to the collector, or dropped because it was slow or unreachable.",
         |gathered, samples| {
             samples.add_count(&["sent"], gathered.counters.spans_sent);
             samples.add_count(&["dropped"], gathered.counters.spans_dropped);
@@ -893,7 +899,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_build_info",
         "",
         &["version"],
-        "Always 1: the version that runs.",
+        "Always 1. The label gives the running version.",
         |_, samples| samples.add(&[env!("CARGO_PKG_VERSION")], 1.0),
     ),
     row(
@@ -911,7 +917,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_scrape_incomplete",
         "",
         NONE,
-        "1 if this answer lacks the series of topics and groups, because it had no login.",
+        "1 if this response omits the series of topics and groups because the request was not \
+         authenticated.",
         |gathered, samples| samples.add(&[], f64::from(u8::from(gathered.is_nameless))),
     ),
     row(
@@ -919,7 +926,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_request_latency_seconds",
         "seconds",
         REQUEST,
-        "Time from a request's last byte to its answer, waiting for commits and records included.",
+        "Time from a request's last byte to its response, including waiting for commits and for \
+         records.",
         |gathered, samples| {
             per_request(gathered, |api, histogram| {
                 samples.add_histogram(&[api], histogram)
@@ -947,7 +955,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_connections_closed_total",
         "connections",
         &["reason"],
-        "Connections that ended, and why: by the client, by limits, because of malformed requests.",
+        "Closed connections by reason, such as closed by the client, a limit, or a malformed \
+         request.",
         |gathered, samples| {
             for (reason, count) in &gathered.counters.connections_closed {
                 samples.add_count(&[reason], *count);
@@ -975,7 +984,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_flush_latency_seconds",
         "seconds",
         NONE,
-        "Time that syncing a log to disk takes.",
+        "Time taken to sync a log to disk.",
         |gathered, samples| samples.add_histogram(&[], &gathered.counters.flushes),
     ),
     row(
@@ -983,8 +992,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_cold_read_seconds",
         "seconds",
         NONE,
-        "Time that requests waited for what was not in memory: reads of Fetch, and searches of \
-         ListOffsets by time. Its count is the number of such reads.",
+        "Time that requests waited for data that was not in memory: Fetch reads, and ListOffsets \
+         searches by timestamp. The count is the number of such reads.",
         |gathered, samples| samples.add_histogram(&[], &gathered.counters.cold_reads),
     ),
     row(
@@ -992,7 +1001,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_cold_read_bytes_total",
         "bytes",
         NONE,
-        "Bytes of records that reads of Fetch have found by waiting for the disk.",
+        "Bytes of records that Fetch requests had to read from disk.",
         |gathered, samples| samples.add_count(&[], gathered.counters.cold_read_bytes),
     ),
     row(
@@ -1008,7 +1017,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_flush_zeros_written_bytes_total",
         "bytes",
         NONE,
-        "Zeros written behind the data of logs whose syncs are small, so that those cost less.",
+        "Bytes of zeros written after the end of logs with small syncs, to make those syncs \
+         cheaper.",
         |gathered, samples| samples.add_count(&[], gathered.counters.zeros_bytes),
     ),
     row(
@@ -1024,8 +1034,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_dirty_bytes",
         "bytes",
         &["log_dir"],
-        "Bytes written to a log directory that are neither synced nor written back; beyond \
-        ottla.dirty.max.bytes producers are slowed.",
+        "Bytes written to a log directory that are not yet synced or written back. Above \
+         ottla.dirty.max.bytes, producers are slowed down.",
         |gathered, samples| {
             for (dir, bytes) in &gathered.observation.dirty {
                 samples.add(&[dir], *bytes as f64);
@@ -1037,7 +1047,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_produce_slowed_total",
         "batches",
         NONE,
-        "Batches whose answer waited for the disk because its budget was spent.",
+        "Batches whose acknowledgement waited for the disk because ottla.dirty.max.bytes was \
+         exceeded.",
         |gathered, samples| samples.add_count(&[], gathered.counters.slowed),
     ),
     row(
@@ -1045,7 +1056,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_throttled_total",
         "requests",
         &["quota"],
-        "Requests and new connections that found their client above a quota.",
+        "Requests and new connections that were throttled because their client exceeded a quota.",
         |gathered, samples| {
             for (quota, count) in crate::QUOTAS.iter().zip(gathered.counters.throttled) {
                 samples.add_count(&[quota], count);
@@ -1057,8 +1068,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_record_work_seconds",
         "seconds",
         NONE,
-        "Time that opening a compressed or very large batch, to check its records or to \
-         compress them anew, takes away from the data path.",
+        "Time spent outside the data path on validating or recompressing a compressed or very \
+         large batch.",
         |gathered, samples| samples.add_histogram(&[], &gathered.counters.opened),
     ),
     row(
@@ -1066,8 +1077,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_retention_segments_total",
         "segments",
         &["reason"],
-        "Segments that retention gave up: because of their age, of the log's size, or of a log start \
-        behind them.",
+        "Segments deleted by retention, by reason: their age, the size of the log, or a log start \
+         offset beyond their end.",
         |gathered, samples| {
             for reason in Reason::ALL {
                 let expired = gathered.counters.expired.get(&reason);
@@ -1083,7 +1094,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_retention_bytes_total",
         "bytes",
         &["reason"],
-        "Bytes of those segments.",
+        "Bytes of the segments deleted by retention, by reason.",
         |gathered, samples| {
             for reason in Reason::ALL {
                 let expired = gathered.counters.expired.get(&reason);
@@ -1096,7 +1107,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_scrub_passes_total",
         "passes",
         NONE,
-        "Times that all sealed data of a log directory was read again and checked.",
+        "Completed scrub passes, each of which rereads and verifies all sealed segments of a log \
+         directory.",
         |gathered, samples| samples.add_count(&[], gathered.observation.scrub.passes),
     ),
     row(
@@ -1104,7 +1116,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_scrub_bytes_total",
         "bytes",
         NONE,
-        "Bytes of sealed segments that were read again and checked.",
+        "Bytes of sealed segments that the scrubber has reread and verified.",
         |gathered, samples| samples.add_count(&[], gathered.observation.scrub.bytes),
     ),
     row(
@@ -1112,7 +1124,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_scrub_errors_total",
         "places",
         NONE,
-        "Damaged places that the scrub found, and segments that it could not read.",
+        "Damaged ranges that the scrubber found, plus segments that it could not read.",
         |gathered, samples| samples.add_count(&[], gathered.observation.scrub.errors),
     ),
     row(
@@ -1120,7 +1132,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_scrub_damaged_places",
         "places",
         NONE,
-        "Places in segments that are known to be damaged now; /health names them.",
+        "Ranges in segments that are currently known to be damaged. /health lists them.",
         |gathered, samples| samples.add(&[], gathered.observation.scrub.damaged as f64),
     ),
     row(
@@ -1136,7 +1148,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_archive_failures_total",
         "attempts",
         NONE,
-        "Attempts to copy records, or to write or read a backup, that failed.",
+        "Failed attempts to copy records, or to write or read a backup.",
         |gathered, samples| samples.add_count(&[], gathered.observation.archive.failures),
     ),
     row(
@@ -1144,8 +1156,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_archive_overruns_total",
         "removals",
         NONE,
-        "Times that retention or compaction removed records which no backup was known to have, \
-         because the disk was short of room.",
+        "Times that low disk space made retention or compaction remove records that were not \
+         known to be in a backup.",
         |gathered, samples| samples.add_count(&[], gathered.observation.archive.overruns),
     ),
     row(
@@ -1153,7 +1165,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_archive_lag_records",
         "records",
         NONE,
-        "Offsets of the archived partitions led here that no backup is known to have.",
+        "Offsets that are not known to be in a backup, over the archived partitions led by this \
+         broker.",
         |gathered, samples| samples.add(&[], gathered.observation.archive.lag_records as f64),
     ),
     row(
@@ -1161,8 +1174,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_archive_backup_age_seconds",
         "seconds",
         NONE,
-        "Age of the newest backup of the topic that is furthest behind; while none is known, the \
-         time since the topic was created or the broker started.",
+        "Age of the newest backup of the topic that is furthest behind. If no backup is known, \
+         the time since the topic was created or the broker started.",
         |gathered, samples| samples.add(&[], gathered.observation.archive.age_ms as f64 / 1e3),
     ),
     row(
@@ -1170,7 +1183,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_archive_interval_seconds",
         "seconds",
         NONE,
-        "How often a backup is due; 0 without an archive.",
+        "Configured interval between backups; 0 without an archive.",
         |gathered, samples| samples.add(&[], gathered.observation.archive.interval.as_secs_f64()),
     ),
     row(
@@ -1178,7 +1191,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_compaction_rounds_total",
         "rounds",
         NONE,
-        "Rounds of compaction that came to their end.",
+        "Completed rounds of compaction.",
         |gathered, samples| samples.add_count(&[], gathered.observation.cleaner.rounds),
     ),
     row(
@@ -1210,7 +1223,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_compaction_records_read_total",
         "records",
         NONE,
-        "Records that compaction looked at while it wrote segments anew.",
+        "Records that compaction read while rewriting segments.",
         |gathered, samples| samples.add_count(&[], gathered.observation.cleaner.records_read),
     ),
     row(
@@ -1218,7 +1231,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_compaction_records_kept_total",
         "records",
         NONE,
-        "Records of those that stayed.",
+        "Records that compaction kept while rewriting segments.",
         |gathered, samples| samples.add_count(&[], gathered.observation.cleaner.records_kept),
     ),
     row(
@@ -1226,7 +1239,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_compaction_unreadable_batches_total",
         "batches",
         NONE,
-        "Batches that compaction kept as they are because their records cannot be read.",
+        "Batches that compaction kept unchanged because their records cannot be decoded.",
         |gathered, samples| samples.add_count(&[], gathered.observation.cleaner.unreadable),
     ),
     row(
@@ -1234,7 +1247,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_compaction_uncleanable_partitions",
         "partitions",
         NONE,
-        "Logs that compaction leaves alone because their bytes contradict themselves.",
+        "Logs that compaction skips because their data is corrupt.",
         |gathered, samples| samples.add(&[], gathered.observation.cleaner.uncleanable as f64),
     ),
     row(
@@ -1242,7 +1255,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_log_logcleanermanager_uncleanable_partitions_count",
         "partitions",
         NONE,
-        "The same under the name of the JMX exporter.",
+        "The value of ottla_compaction_uncleanable_partitions, under the JMX exporter's name.",
         |gathered, samples| samples.add(&[], gathered.observation.cleaner.uncleanable as f64),
     ),
     row(
@@ -1250,7 +1263,7 @@ pub const METRICS: &[Metric] = &[
         "kafka_log_logcleanermanager_max_dirty_percent",
         "percent",
         NONE,
-        "Share of bytes that are not compacted, of the log where it is largest.",
+        "Highest percentage of uncompacted bytes in any log.",
         |gathered, samples| {
             let percent = gathered.observation.cleaner.max_dirty_percent;
             samples.add(&[], percent as f64);
@@ -1272,7 +1285,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_fetch_sessions",
         "sessions",
         NONE,
-        "Fetch sessions remembered.",
+        "Cached fetch sessions.",
         |gathered, samples| samples.add(&[], gathered.observation.fetch_sessions as f64),
     ),
     row(
@@ -1280,7 +1293,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_state_requests",
         "requests",
         NONE,
-        "Requests for states that wait or are worked on.",
+        "State requests that are queued or in progress.",
         |gathered, samples| samples.add(&[], gathered.observation.state_jobs as f64),
     ),
     row(
@@ -1288,7 +1301,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_link_lag_records",
         "records",
         &["link", "topic"],
-        "Offsets that the source was last seen to have beyond the partitions led here.",
+        "Offsets by which the partitions led by this broker are behind the link's source, as last \
+         seen.",
         |gathered, samples| {
             for one in &gathered.observation.links {
                 samples.add(&[&one.link, &one.topic], one.lag_records as f64);
@@ -1300,8 +1314,9 @@ pub const METRICS: &[Metric] = &[
         "ottla_link_lag_seconds",
         "seconds",
         &["link", "topic"],
-        "How old the copy is, the largest of the partitions led here. It also grows while the \
-        source does not answer, and for a topic that is stopped.",
+        "How far the copy is behind the source in time: the maximum over the partitions led by \
+         this broker. It also grows while the source does not respond, and while the topic \
+         is stopped.",
         |gathered, samples| {
             for one in &gathered.observation.links {
                 samples.add(&[&one.link, &one.topic], one.lag_ms as f64 / 1000.0);
@@ -1313,8 +1328,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_consumer_lag_seconds",
         "seconds",
         GROUP_OFFSET,
-        "Age of the oldest batch that a group has not read all of; 0 when it has read everything. \
-        With many offsets, the largest per topic under partition \"all\".",
+        "Age of the oldest batch that a group has not fully consumed; 0 if it has consumed \
+         everything. With many offsets, the maximum per topic under partition \"all\".",
         |gathered, samples| {
             per_offset_or_topic(
                 gathered,
@@ -1345,8 +1360,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_group_unowned_partitions",
         "partitions",
         &["group"],
-        "Partitions of topics that a stable group subscribes to by name and that none of its members \
-        reads. What is new here is also a line in the log.",
+        "Partitions of topics that a stable group subscribes to by name, but that are assigned to \
+         none of its members. A new value is also logged.",
         |gathered, samples| per_group(gathered, samples, |group| group.unowned),
     ),
     row(
@@ -1354,7 +1369,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_group_rebalances_total",
         "rebalances",
         CAUSE,
-        "Rebalances of groups that began, by cause.",
+        "Group rebalances started, by cause.",
         |gathered, samples| {
             let counts = gathered.counters.groups.rebalances;
             for (cause, count) in RebalanceCause::ALL.iter().zip(counts) {
@@ -1367,7 +1382,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_group_members_removed_total",
         "members",
         CAUSE,
-        "Members that were removed from groups without having left, by cause.",
+        "Members that the coordinator removed from groups although they had not left, by cause.",
         |gathered, samples| {
             let counts = gathered.counters.groups.removals;
             for (cause, count) in RemovalCause::ALL.iter().zip(counts) {
@@ -1388,7 +1403,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_group_offsets_expired_total",
         "offsets",
         NONE,
-        "Committed offsets that were dropped after their retention.",
+        "Committed offsets that expired after their retention time.",
         |gathered, samples| samples.add_count(&[], gathered.counters.groups.expired),
     ),
     row(
@@ -1396,7 +1411,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_group_coordinator_load_seconds",
         "seconds",
         NONE,
-        "Time that building a coordinator from its partition takes.",
+        "Time taken to load a coordinator from its partition.",
         |gathered, samples| samples.add_histogram(&[], &gathered.counters.groups.loads),
     ),
     row(
@@ -1404,7 +1419,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_metrics_left_out",
         "",
         &["what"],
-        "What there is too much of to be shown one by one: partitions, groups, offsets of groups.",
+        "Number of partitions, groups and group offsets that are not reported individually \
+         because there are too many.",
         |gathered, samples| {
             let groups = &gathered.observation.groups;
             let offsets = groups.shown.iter().map(|group| group.offsets.len());
@@ -1419,7 +1435,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_tail_memory_bytes",
         "bytes",
         NONE,
-        "Memory of the newest batches, from which consumers at the end of a log are served.",
+        "Memory used to cache the newest batches, from which consumers at the end of a log are \
+         served.",
         |gathered, samples| samples.add(&[], gathered.observation.tail_bytes as f64),
     ),
     row(
@@ -1427,7 +1444,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_transactions_open",
         "transactions",
         NONE,
-        "Transactions that are open, of the transactional ids that this broker coordinates.",
+        "Open transactions that this broker coordinates.",
         |gathered, samples| samples.add(&[], gathered.observation.open_transactions as f64),
     ),
     row(
@@ -1435,7 +1452,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_transaction_oldest_seconds",
         "seconds",
         NONE,
-        "For how long the oldest of them is open: readers of committed records wait behind it.",
+        "Age of the oldest open transaction that this broker coordinates. Consumers with \
+         read_committed cannot read past it.",
         |gathered, samples| {
             let oldest_ms = gathered.observation.oldest_transaction_ms as f64;
             samples.add(&[], oldest_ms / 1e3);
@@ -1446,7 +1464,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_image_lag_records",
         "records",
         NONE,
-        "Committed records of groups that are not in their images: what a start would replay.",
+        "Committed group records that are not in the state store yet, and that a restart would \
+         replay.",
         |gathered, samples| samples.add(&[], gathered.observation.image_lag_records as f64),
     ),
     row(
@@ -1454,10 +1473,10 @@ pub const METRICS: &[Metric] = &[
         "ottla_image_failures_total",
         "failures",
         NONE,
-        "Times that the store of images failed; groups go on, a start would take longer.",
+        "Failures of the state store. Groups keep working, but a restart would take longer.",
         |gathered, samples| samples.add_count(&[], gathered.observation.image_failures),
     ),
-    // Prometheus' names for any process.
+    // Prometheus' standard process metrics.
     row(
         Counter,
         "process_cpu_seconds_total",
@@ -1521,7 +1540,7 @@ pub const METRICS: &[Metric] = &[
         "ottla_tls_certificate_expiry_timestamp_seconds",
         "seconds",
         &["listener"],
-        "When the certificate of a listener ends, or one of its issuers' if that is earlier.",
+        "Expiry time of a listener's certificate, or of one of its issuers if that is earlier.",
         |gathered, samples| {
             for one in &gathered.observation.certificates {
                 samples.add(&[&one.listener], one.expires as f64);
@@ -1533,7 +1552,8 @@ pub const METRICS: &[Metric] = &[
         "ottla_tls_reload_failed",
         "",
         &["listener"],
-        "1 while the stores of a listener cannot be used, and older ones stay in force.",
+        "1 while a listener's key store or trust store cannot be reloaded, and the previous ones \
+         remain in use.",
         |gathered, samples| {
             for one in &gathered.observation.certificates {
                 samples.add(&[&one.listener], f64::from(one.is_stale));
@@ -1542,7 +1562,7 @@ pub const METRICS: &[Metric] = &[
     ),
 ];
 
-/// Counters of all partitions of each topic.
+/// Sums the partition counters by topic.
 pub(super) fn sum_by_topic(partitions: &[PartitionSample]) -> BTreeMap<Arc<str>, PartitionCounts> {
     let mut sums = BTreeMap::<Arc<str>, PartitionCounts>::new();
     for sample in partitions {

@@ -1,4 +1,5 @@
-//! The table is well formed, the text is what Prometheus reads, and numbers agree under all names.
+//! Tests that the table is well formed, that Prometheus can read the text, and that a value is the
+//! same under all its names.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -246,7 +247,8 @@ fn rows_have_unique_names_in_the_format_of_prometheus() {
     }
 }
 
-/// Other tools than Prometheus know the older format only, and take what differs for errors.
+/// Tools other than Prometheus know only the older format, and treat OpenMetrics' differences as
+/// errors.
 #[test]
 fn the_older_format_has_the_same_samples_below_their_own_names() {
     let open = answer(Detail::Partition);

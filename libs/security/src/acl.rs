@@ -1,4 +1,4 @@
-//! Access control lists, with Kafka's names and the numbers of its protocol.
+//! Access control lists, with Kafka's names and protocol codes.
 
 mod decision;
 
@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::Principal;
 pub use decision::{Decision, Policy};
 
-/// As a literal name every resource of its type; as a host every host.
+/// As a literal resource name, matches every resource of its type. As a host, matches every host.
 const WILDCARD: &str = "*";
-/// The one resource of its type.
+/// The name of the only resource of type `Cluster`.
 pub const CLUSTER: &str = "kafka-cluster";
 
 macro_rules! coded {
@@ -26,12 +26,12 @@ macro_rules! coded {
         impl $name {
             pub const ALL: &[$name] = &[$($name::$variant),*];
 
-            /// As Kafka's tools print it: `DESCRIBE_CONFIGS`.
+            /// Returns the name as Kafka's tools print it: `DESCRIBE_CONFIGS`.
             pub fn name(self) -> String {
                 in_capitals(&format!("{self:?}"))
             }
 
-            /// In any case, with or without `_` and `-`.
+            /// Parses a name, ignoring case, `_` and `-`.
             pub fn from_name(name: &str) -> Option<$name> {
                 let name = name.replace(['_', '-'], "");
                 let is_meant = |one: &$name| format!("{one:?}").eq_ignore_ascii_case(&name);
@@ -78,11 +78,11 @@ pub struct Acl {
     pub permission: Permission,
 }
 
-/// All of a cluster's.
+/// All ACLs of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acls(BTreeMap<(ResourceType, PatternType), ByName>);
 
-/// Neither the map nor a set is ever empty.
+/// ACLs by resource name. Neither the map nor any of its sets is ever empty.
 type ByName = BTreeMap<Arc<str>, BTreeSet<Acl>>;
 
 impl Acls {
@@ -116,7 +116,7 @@ impl Acls {
         self.0.values().flat_map(BTreeMap::values).flatten()
     }
 
-    /// Those whose pattern matches a resource.
+    /// Returns the ACLs whose pattern matches a resource.
     pub fn of<'a>(
         &'a self,
         resource_type: ResourceType,
@@ -126,7 +126,8 @@ impl Acls {
         let literal = [name, WILDCARD].map(|name| literal?.get(name));
         let prefixed = self.0.get(&(resource_type, PatternType::Prefixed));
         let mut end = Bound::Included(name);
-        // A name that is no prefix lets us skip to what it has in common with the resource's.
+        // Search the prefixes backwards. On an entry that is not a prefix of the resource name,
+        // skip to the prefix that the two have in common.
         let prefixed = std::iter::from_fn(move || {
             loop {
                 let (found, acls) = prefixed?

@@ -1,4 +1,4 @@
-//! What the cluster keeps so that users can log in.
+//! The credentials that the cluster stores: SCRAM credentials and delegation tokens.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -25,7 +25,8 @@ pub struct ScramCredential {
     pub server_key: Secret,
 }
 
-/// Its password is not kept: that is the HMAC of its id under `delegation.token.secret.key`.
+/// A delegation token. Its password is not stored: it is the HMAC of the token id under
+/// `delegation.token.secret.key`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DelegationToken {
     pub owner: Principal,
@@ -38,13 +39,13 @@ pub struct DelegationToken {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credentials {
-    /// By the name of the user.
+    /// The SCRAM credentials by user name.
     pub scram: BTreeMap<Arc<str>, BTreeMap<ScramMechanism, ScramCredential>>,
-    /// By their ids.
+    /// The delegation tokens by token id.
     pub tokens: BTreeMap<Arc<str>, DelegationToken>,
 }
 
-/// What Kafka accepts.
+/// The range of SCRAM iteration counts that Kafka accepts.
 pub const ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
 
 impl ScramMechanism {
@@ -76,7 +77,7 @@ impl ScramMechanism {
         Secret::new(digest::digest(self.algorithms().0.digest_algorithm(), bytes).as_ref())
     }
 
-    /// Slow on purpose: milliseconds.
+    /// Derives the salted password with PBKDF2. This is deliberately slow and takes milliseconds.
     pub fn salted(self, password: &Secret, salt: &[u8], iterations: u32) -> Secret {
         let (hmac, pbkdf2) = self.algorithms();
         let mut salted = vec![0; hmac.digest_algorithm().output_len()];
@@ -92,7 +93,8 @@ impl ScramCredential {
         Self::from_salted(mechanism, salted.expose(), salt, iterations)
     }
 
-    /// The salted password is enough to log in, so it is not kept.
+    /// Builds a credential from the salted password. That password is sufficient to log in, so it
+    /// is not stored.
     pub fn from_salted(
         mechanism: ScramMechanism,
         salted: &[u8],
@@ -107,7 +109,7 @@ impl ScramCredential {
         }
     }
 
-    /// Stored key, server key and salt, one after another.
+    /// Returns the stored key, the server key and the salt, concatenated.
     pub fn keys(&self) -> Vec<u8> {
         [
             self.stored_key.expose(),
@@ -135,18 +137,19 @@ impl DelegationToken {
         self.expiry_ms.min(self.max_ms) < now_ms
     }
 
-    /// Who may renew and end it. As in Kafka, having asked for it is not enough.
+    /// Returns true if `principal` may renew and expire the token. As in Kafka, being its requester
+    /// is not sufficient.
     pub fn is_managed_by(&self, principal: &Principal) -> bool {
         self.owner == *principal || self.renewers.contains(principal)
     }
 }
 
-/// As Kafka makes it, so that adopted tokens stay valid.
+/// Computes a token's HMAC as Kafka does, so that tokens adopted from Kafka stay valid.
 pub fn token_hmac(secret_key: &Secret, id: &str) -> Secret {
     ScramMechanism::Sha512.hmac(secret_key.expose(), id.as_bytes())
 }
 
-/// What a client gives to SCRAM with the token's id.
+/// Returns the SCRAM password that a client uses with the token id.
 pub fn token_password(secret_key: &Secret, id: &str) -> Secret {
     Secret::new(BASE64_STANDARD.encode(token_hmac(secret_key, id).expose()))
 }

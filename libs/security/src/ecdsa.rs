@@ -1,4 +1,4 @@
-//! Verification of the ECDSA signatures that ring lacks: on P-521, or with SHA-512.
+//! Verifies the ECDSA signatures that ring does not support: on P-521, or with SHA-512.
 
 use p256::ecdsa::signature::hazmat::PrehashVerifier as _;
 
@@ -10,7 +10,7 @@ pub(crate) enum Curve {
 }
 
 impl Curve {
-    /// Bytes of a coordinate.
+    /// Returns the size of a coordinate in bytes.
     pub(crate) fn size(self) -> usize {
         match self {
             Curve::P256 => 32,
@@ -19,7 +19,8 @@ impl Curve {
         }
     }
 
-    /// `key` is a point as SEC 1 encodes it; `r` and `s` are unsigned and big-endian.
+    /// Verifies a signature. `key` is a SEC 1 encoded point, and `r` and `s` are unsigned and
+    /// big-endian.
     pub(crate) fn verify(self, key: &[u8], digest: &[u8], (r, s): (&[u8], &[u8])) -> bool {
         let padded = |number: &[u8]| {
             let zeros = number.iter().take_while(|byte| **byte == 0).count();

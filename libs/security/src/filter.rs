@@ -1,5 +1,5 @@
-//! Which ACLs a listing or a deletion means. Unlike a decision, a filter takes `User:*` and `All`
-//! as the words they are.
+//! ACL filters for DescribeAcls and DeleteAcls. Unlike an authorization decision, a filter treats
+//! `User:*` and `All` as literal values.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,20 +9,20 @@ use serde::{Deserialize, Serialize};
 use crate::Principal;
 use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
-/// The protocol's number for a part of a filter that is left open.
+/// The protocol code for a filter field that matches anything.
 pub const ANY: i8 = 1;
-/// The protocol's number for [`Patterns::Covering`].
+/// The protocol code for [`Patterns::Covering`].
 pub const MATCH: i8 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Patterns {
     Any,
     Only(PatternType),
-    /// All that apply to the name: itself, its prefixes and `*`.
+    /// All patterns that apply to the name: the name itself, its prefixes, and `*`.
     Covering,
 }
 
-/// `None` matches anything.
+/// A filter for ACLs. A field that is `None` matches anything.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclFilter {
     pub resource_type: Option<ResourceType>,
@@ -56,7 +56,8 @@ impl AclFilter {
     }
 }
 
-/// Whether the host of an ACL can match anybody: `*`, an address, or a network as `10.0.0.0/8`.
+/// Returns true if an ACL's host is in a form that can match a client: `*`, an address, or a
+/// network such as `10.0.0.0/8`.
 pub fn can_match(host: &str) -> bool {
     let (address, bits) = host.split_once('/').unwrap_or((host, "0"));
     let parsed: (Result<IpAddr, _>, Result<u8, _>) = (address.parse(), bits.parse());

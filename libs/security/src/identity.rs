@@ -1,4 +1,4 @@
-//! Who asks, and what must not be shown.
+//! Principals, client identities, and secrets.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 
-/// As Kafka writes it: `User:alice`.
+/// A principal in Kafka's format: `User:alice`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Principal(pub Arc<str>);
 
@@ -20,7 +20,7 @@ impl Principal {
         Principal::user("ANONYMOUS")
     }
 
-    /// Without its type.
+    /// Returns the name without the principal type.
     pub fn name(&self) -> &str {
         self.0.split_once(':').map_or(&self.0, |(_, name)| name)
     }
@@ -32,12 +32,12 @@ impl fmt::Display for Principal {
     }
 }
 
-/// On whose behalf requests come, and from where.
+/// The principal and the address from which requests come.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Identity {
     pub principal: Principal,
     pub host: IpAddr,
-    /// Who logged in with a delegation token gets no other.
+    /// The client logged in with a delegation token, so it may not create another one.
     pub by_token: bool,
 }
 
@@ -51,7 +51,7 @@ impl Identity {
     }
 }
 
-/// Bytes that no log line shows, compared in constant time.
+/// Secret bytes, which are hidden in debug output and compared in constant time.
 #[derive(Clone, Default, Eq, Serialize, Deserialize)]
 pub struct Secret(Vec<u8>);
 
@@ -66,7 +66,7 @@ impl Secret {
 }
 
 impl PartialEq for Secret {
-    /// By their hashes, so that not even the length shows.
+    /// Compares the hashes, so that the comparison does not leak the length either.
     fn eq(&self, other: &Secret) -> bool {
         let hash = |secret: &Secret| ring::digest::digest(&ring::digest::SHA256, &secret.0);
         hash(self).as_ref().ct_eq(hash(other).as_ref()).into()

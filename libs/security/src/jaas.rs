@@ -1,14 +1,15 @@
-//! Java's login configuration: `class flag name="value" ...;`, as the value of `sasl.jaas.config`
-//! or in the sections of a file. Any word of it may be a password, so no error repeats one.
+//! Parses JAAS login configuration, `class flag name="value" ...;`, from the value of
+//! `sasl.jaas.config` or from the sections of a file. Any token may be a password, so errors never
+//! quote the input.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// One entry.
+/// One login module entry.
 #[derive(Clone, Default)]
 pub struct Module {
-    /// Without its package.
+    /// The class name without its package.
     pub class: String,
     pub options: BTreeMap<String, String>,
 }
@@ -25,7 +26,7 @@ enum Token {
 
 const SIGNS: [char; 4] = ['=', ';', '{', '}'];
 
-/// The one entry of `sasl.jaas.config`.
+/// Parses the single entry of `sasl.jaas.config`.
 pub fn line(text: &str) -> Result<Module, Missing> {
     let mut tokens = Tokens::of(text)?;
     let module = tokens.module()?;
@@ -35,7 +36,7 @@ pub fn line(text: &str) -> Result<Module, Missing> {
     }
 }
 
-/// The entries of a file, by the names of their sections.
+/// Parses a JAAS file. Returns the entries by section name.
 pub fn file(text: &str) -> Result<BTreeMap<String, Vec<Module>>, Missing> {
     let mut tokens = Tokens::of(text)?;
     let mut sections = BTreeMap::new();
@@ -117,7 +118,7 @@ impl Tokens {
     }
 }
 
-/// A Java class without its package.
+/// Returns a Java class name without its package.
 pub fn simple_name(class: &str) -> &str {
     class.rsplit('.').next().unwrap_or(class)
 }
@@ -133,7 +134,8 @@ fn quoted(chars: &mut Chars<'_>, quote: char) -> Option<String> {
     }
 }
 
-/// As Java reads it, or a password with a backslash would be another one here than in a client.
+/// Decodes an escape sequence as Java does. Otherwise a password with a backslash would differ
+/// between the broker and a Java client.
 fn escaped(chars: &mut Chars<'_>) -> Option<char> {
     let rest = chars.as_str();
     if rest.starts_with(|one: char| one.is_digit(8)) {

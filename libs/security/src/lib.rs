@@ -1,4 +1,4 @@
-//! Who somebody is and what they may do: TLS, SASL, access control lists and quotas, without
+//! Authentication and authorization: TLS, SASL, access control lists and quotas. This crate has no
 //! sockets or clocks.
 
 pub mod acl;

@@ -1,5 +1,5 @@
-//! Quotas as they are set, and which of them holds for a client. What clients have used is counted
-//! in `quota/buckets.rs`.
+//! Quota definitions, and the lookup of the quota that applies to a client. `quota/buckets.rs`
+//! tracks usage.
 
 mod buckets;
 
@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 pub use buckets::{BUCKETS_MAX, Buckets};
 
-/// Kafka's names of the parts of an [`Entity`], in the order of its fields.
+/// Kafka's entity type names, in the order of the fields of [`Entity`].
 pub const ENTITY_TYPES: [&str; 3] = ["user", "client-id", "ip"];
-/// Client ids that agree in so many bytes are counted together.
+/// Client ids that are equal in this many leading bytes share a quota.
 const CLIENT_ID_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -34,12 +34,13 @@ pub enum QuotaError {
     NotWhole(&'static str, i64),
 }
 
-/// What is limited. The numbers are stored.
+/// The type of a quota. The numeric values are persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Kind {
     Produce = 1,
     Fetch = 2,
-    /// Counted in hundredths of a second, which makes a percentage a rate like the others.
+    /// Counted in hundredths of a second, so that a percentage is a rate per second like the other
+    /// quotas.
     RequestTime = 3,
     Mutations = 4,
     Connections = 5,
@@ -84,7 +85,7 @@ impl Kind {
     }
 }
 
-/// A finite number above 0, kept as its bits so that it compares and travels exactly.
+/// A finite number above 0, stored as its bits so that it is compared and serialized exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rate(u64);
 
@@ -96,15 +97,15 @@ impl Rate {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Part {
-    /// Makes no difference: all share the quota.
+    /// This part is not distinguished: all names share one quota.
     #[default]
     Absent,
-    /// Each that has no quota of its own gets so much.
+    /// The default: each name without its own quota gets a separate quota of this size.
     Default,
     Named(Arc<str>),
 }
 
-/// Whom a quota is for.
+/// The entity to which a quota applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Entity {
     pub user: Part,
@@ -113,7 +114,7 @@ pub struct Entity {
 }
 
 impl Entity {
-    /// From pairs of a type and a name, where no name is the default.
+    /// Parses pairs of entity type and name. A missing name means the default entity.
     pub fn parse<'a>(
         pairs: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     ) -> Result<Entity, QuotaError> {
@@ -145,7 +146,7 @@ impl Entity {
         })
     }
 
-    /// What [`Entity::parse`] reads.
+    /// Returns the pairs that [`Entity::parse`] accepts.
     pub fn pairs(&self) -> impl Iterator<Item = (&'static str, Option<&str>)> {
         let parts = ENTITY_TYPES
             .into_iter()
@@ -157,7 +158,7 @@ impl Entity {
         })
     }
 
-    /// What it can have.
+    /// Returns the quota types that this entity can have.
     pub fn kinds(&self) -> impl Iterator<Item = Kind> {
         let fits = |kind: &Kind| (*kind == Kind::Connections) == (self.ip != Part::Absent);
         Kind::ALL.into_iter().filter(fits)
@@ -179,7 +180,7 @@ fn shortened(name: &str) -> &str {
     &name[..name.floor_char_boundary(CLIENT_ID_BYTES_MAX)]
 }
 
-/// The quota that holds for a client.
+/// The quota that applies to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limit {
     pub kind: Kind,
@@ -187,7 +188,7 @@ pub struct Limit {
     pub shared_by: Entity,
 }
 
-/// All of a cluster's.
+/// All quotas of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quotas(BTreeMap<Entity, BTreeMap<Kind, Rate>>);
 
@@ -215,7 +216,8 @@ impl Quotas {
         self.0.iter()
     }
 
-    /// Kafka's precedence: a name before the default before nothing, and the user decides first.
+    /// Looks up a client's quota with Kafka's precedence: a specific name, then the default, then
+    /// absent, with the user ranking above the client id.
     pub fn of_client(&self, kind: Kind, user: &str, client_id: &str) -> Option<Limit> {
         let choices = |name: &str| [Part::Named(name.into()), Part::Default, Part::Absent];
         let own = |part: &Part, name: &str| match part {

@@ -1,6 +1,6 @@
-//! Logging in. Both sides are machines, a message in and a message out: [`Attempt`] is the
-//! client's, [`Exchange`] the server's. Deliberately absent: Kerberos, channel binding, and
-//! SASLprep, which Kafka does not apply either.
+//! SASL authentication. Both sides are state machines that take a message and return a message:
+//! [`Attempt`] is the client side and [`Exchange`] the server side. Kerberos and channel binding
+//! are not supported. SASLprep is not applied, as in Kafka.
 
 mod attempt;
 mod bearer;
@@ -47,7 +47,7 @@ impl Mechanism {
         all.find(|one| one.name().eq_ignore_ascii_case(name))
     }
 
-    /// The one that the value of `key` names.
+    /// Parses the mechanism `name`, which is the value of the setting `key`.
     pub fn of_setting(key: &str, name: &str) -> Result<Mechanism, SettingError> {
         Mechanism::named(name.trim()).ok_or_else(|| {
             let served = Mechanism::ALL.map(Mechanism::name).join(", ");
@@ -55,7 +55,7 @@ impl Mechanism {
         })
     }
 
-    /// The class that stands for it in JAAS.
+    /// Returns the name of the mechanism's JAAS login module class.
     pub fn login_module(self) -> &'static str {
         match self {
             Mechanism::Plain => "PlainLoginModule",

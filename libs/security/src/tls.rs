@@ -1,5 +1,5 @@
-//! TLS as Kafka's keys `ssl.*` describe it: from their values and the content of the files that
-//! they name to the configurations of rustls. Whoever calls reads the files.
+//! Builds rustls configurations from Kafka's `ssl.*` keys and the contents of the files that they
+//! name. The caller reads the files.
 
 mod algorithms;
 mod der;
@@ -27,7 +27,7 @@ pub use names::{MappingRules, subject};
 pub use settings::{KEYS, Settings};
 use trust::{Clients, Servers};
 
-/// A key whose value, or whose file, is of no use. The text never has a secret.
+/// A key whose value or file is unusable. The message never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {why}")]
 pub struct TlsError {
@@ -42,18 +42,19 @@ impl TlsError {
     }
 }
 
-/// Settings with the content of their files: while it is equal, nothing has to be loaded again.
+/// TLS settings together with the contents of their files. As long as it compares equal, nothing
+/// needs to be reloaded.
 #[derive(PartialEq, Eq)]
 pub struct Material {
     settings: Settings,
     files: BTreeMap<&'static str, Vec<u8>>,
 }
 
-/// The accepting side of a listener.
+/// The server-side TLS configuration of a listener.
 pub struct Server {
     pub config: Arc<ServerConfig>,
     pub rules: MappingRules,
-    /// When the first certificate of its chain ends, in seconds since 1970.
+    /// The earliest expiry time in the certificate chain, in seconds since the Unix epoch.
     pub expires: i64,
 }
 
@@ -69,7 +70,8 @@ impl Material {
         let builder = match self.settings.client_auth()? {
             None => builder.with_no_client_auth(),
             Some(required) => {
-                // The authorities of the system would vouch for anybody who owns a domain.
+                // Do not fall back to the system's CAs: they issue certificates to any domain
+                // owner.
                 let why = "is not set, and ssl.client.auth needs to know whom to trust";
                 let missing = || TlsError::new("ssl.truststore.location", why);
                 let trusted = self.trusted()?.ok_or_else(missing)?;
@@ -77,7 +79,8 @@ impl Material {
             }
         };
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
-        // Connections last long, and a resumed session would skip the look at a certificate.
+        // Session resumption is disabled: connections are long-lived, and a resumed session would
+        // skip certificate validation.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         config.ignore_client_order = true;
@@ -92,7 +95,8 @@ impl Material {
         self.connecting(false)
     }
 
-    /// A broker knows its own certificate at any address: it reaches itself over loopback.
+    /// Like `client`, but also accepts this broker's own certificate at any address, because a
+    /// broker connects to itself over loopback.
     pub fn broker_as_client(&self) -> Result<Arc<ClientConfig>, TlsError> {
         self.connecting(true)
     }
@@ -119,7 +123,7 @@ impl Material {
     }
 }
 
-/// The cryptography behind all TLS.
+/// Returns the crypto provider that all TLS connections use.
 #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
 pub fn provider() -> rustls::crypto::CryptoProvider {
     rustls::crypto::CryptoProvider {

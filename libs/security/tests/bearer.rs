@@ -1,4 +1,5 @@
-//! The keys of identity providers as they publish them, with tokens that openssl has signed.
+//! Tests with signing keys in the forms that identity providers publish, and with tokens signed by
+//! openssl.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE, URL_SAFE_NO_PAD as BARE};
@@ -12,7 +13,7 @@ use crate::openssl::Folder;
 
 struct Provider {
     folder: Folder,
-    /// RSA's modulus, or a curve's point without its first byte.
+    /// The RSA modulus, or the curve point without its first byte.
     public: Vec<u8>,
     algorithm: &'static str,
 }

@@ -1,4 +1,4 @@
-//! Which certificates of private authorities are accepted, and what is said of the others.
+//! Tests which certificates of private CAs are accepted, and the error messages for the others.
 
 use std::sync::Arc;
 
@@ -22,7 +22,8 @@ const ROOTS: &str = "
     make good ca -addext subjectAltName=DNS:host";
 const TRUST: &str = "truststore.location=trusted client.auth=required";
 
-/// Each script makes `it`, which is shown by a client and then by a server.
+/// Runs a script that creates the certificate `it`, which is then presented by a client and by a
+/// server.
 fn outcomes(folder: &Folder, script: &str) -> [Result<(), String>; 2] {
     folder.run(script);
     let side = |name| {
@@ -150,7 +151,7 @@ fn the_common_name_is_a_host_name_where_there_is_no_other() {
     }
 }
 
-/// This includes the parts that are removed before rustls sees the certificate.
+/// This includes bytes in the parts that are removed before rustls sees the certificate.
 #[test]
 fn no_chain_survives_a_changed_byte() {
     require!(OPENSSL);

@@ -1,4 +1,4 @@
-//! The decision over indexed ACLs against one that reads them all.
+//! Compares the decisions over indexed ACLs with a naive implementation that scans all ACLs.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use ottla_security::acl::{Acl, Acls, Operation, PatternType, Permission, Policy,
 use ottla_security::{Identity, Principal};
 use rand::prelude::*;
 
-/// As an ACL writes hosts, and those of [`CLIENTS`] that it means.
+/// ACL host patterns, each with the indexes of the [`CLIENTS`] that it matches.
 const HOSTS: [(&str, &[usize]); 6] = [
     ("*", &[0, 1, 2]),
     ("10.0.0.1", &[0]),
@@ -35,7 +35,7 @@ fn acl(rng: &mut StdRng) -> Acl {
     }
 }
 
-/// `None`: the topic has no ACL.
+/// Decides by scanning all ACLs. Returns `None` if the topic has no ACL.
 fn naive(all: &BTreeSet<Acl>, client: usize, asked: Operation, topic: &str) -> Option<bool> {
     use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     let mut found = Vec::from_iter(

@@ -1,4 +1,5 @@
-//! A folder in which openssl and keytool make keys, and handshakes between what they made.
+//! Test helpers: a directory in which openssl and keytool create keys, and handshakes that use
+//! those keys.
 
 use std::process::Command;
 
@@ -50,7 +51,8 @@ impl Folder {
         std::fs::read(self.0.path().join(name)).unwrap()
     }
 
-    /// `words` are `KEY=VALUE` without `ssl.`; the last of a key counts.
+    /// Loads settings from `words`, which are `KEY=VALUE` without the `ssl.` prefix. The last value
+    /// of a key wins.
     pub(crate) fn material(&self, words: &str) -> Material {
         let read = |name: &str| Ok(self.read(name));
         settings(words).with_files(read).unwrap()
@@ -67,7 +69,7 @@ pub(crate) fn settings(words: &str) -> Settings {
     })
 }
 
-/// The error is that of the side that refuses.
+/// Performs a handshake. On failure, returns the error of the side that rejected it.
 pub(crate) fn connect(client: &Material, host: &str, server: &Material) -> Result<(), String> {
     let host = host.to_owned().try_into().unwrap();
     let client = ClientConnection::new(client.client().unwrap(), host).unwrap();

@@ -1,4 +1,4 @@
-//! Which quota holds for whom, and what buckets make of a client's use.
+//! Tests of quota precedence, and of how buckets track a client's usage.
 
 use std::time::{Duration, Instant};
 

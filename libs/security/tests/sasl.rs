@@ -1,4 +1,5 @@
-//! Both sides of a login against each other, with messages changed on the way; and JAAS.
+//! Tests of the SASL client against the server, with messages modified in transit, and tests of the
+//! JAAS parser.
 
 use ottla_security::credential::ScramMechanism::Sha256;
 use ottla_security::credential::{Credentials, DelegationToken, ScramCredential, token_password};
@@ -20,7 +21,8 @@ fn offer() -> Offer {
     offer
 }
 
-/// `change` gets each message with its number, the server's too. `None`: the client gave up.
+/// Runs a login. `change` can modify each message of either side, and receives its number. An error
+/// of `None` means that the client aborted.
 fn converse(
     login: &Login,
     known: &Known<'_>,
@@ -60,7 +62,7 @@ fn no_login_survives_a_changed_byte_or_a_replay() {
                 _ => {}
             }
         });
-        // What the client sent is for the server to refuse.
+        // The server must be the side that rejects a modified client message.
         assert!(
             outcome.is_err_and(|why| why.is_some() || round % 4 != 2),
             "{round}"

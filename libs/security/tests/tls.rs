@@ -1,4 +1,4 @@
-//! Names of certificates, the rules that map them, and stores that are damaged.
+//! Tests of certificate subjects, principal mapping rules, and damaged stores.
 
 use ottla_testkit::require;
 use std::process::Command;
@@ -26,7 +26,7 @@ fn self_signed(name: &str, output: &str) -> Vec<u8> {
     made.stdout
 }
 
-/// The right sides are what `X500Principal.getName` returns.
+/// The expected values are the results of `X500Principal.getName`.
 #[test]
 fn subjects_are_written_as_java_writes_them() {
     require!(OPENSSL);
@@ -77,7 +77,7 @@ fn the_first_rule_that_fits_the_whole_subject_names_the_user() {
     }
 }
 
-/// The names are those that Kafka's `SslPrincipalMapper` gives.
+/// The expected names are the results of Kafka's `SslPrincipalMapper`.
 #[test]
 fn patterns_are_read_as_java_reads_them() {
     for (pattern, user) in [

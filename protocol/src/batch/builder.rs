@@ -1,6 +1,6 @@
-//! Builds a batch from records: for our own client, the internal logs, compaction and tests.
+//! Builds a batch from records, for Ottla's own client, the internal logs, compaction and tests.
 //!
-//! The produce path never builds a batch; it keeps the client's bytes.
+//! The produce path never builds a batch: it keeps the client's bytes.
 
 use bytes::{BufMut, BytesMut};
 
@@ -25,10 +25,10 @@ pub struct BatchBuilder {
     base_sequence: i32,
     base_timestamp: Option<i64>,
     max_timestamp: i64,
-    /// In the header instead of the largest that was appended.
+    /// If set, written to the header instead of the largest appended timestamp.
     max_timestamp_given: Option<i64>,
     last_offset_delta: i32,
-    /// In the header instead of that of the last record.
+    /// If set, written to the header instead of the last record's offset delta.
     last_offset_delta_given: Option<i32>,
     record_count: i32,
     records: BytesMut,
@@ -41,7 +41,8 @@ impl Default for BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// A batch as a client without idempotence sends it: offset 0, no epoch, no producer.
+    /// Starts a batch as a non-idempotent client sends it: offset 0, no leader epoch, no producer
+    /// id.
     pub fn new() -> BatchBuilder {
         BatchBuilder {
             base_offset: Offset::ZERO,
@@ -61,8 +62,8 @@ impl BatchBuilder {
         }
     }
 
-    /// A batch in the place of another, without its records so far: the same offsets, base
-    /// timestamp, attributes, codec and producer.
+    /// Starts an empty batch that replaces another one, with the same offsets, base timestamp,
+    /// attributes, codec and producer.
     pub fn like(header: &BatchHeader) -> Result<BatchBuilder, BatchError> {
         Ok(BatchBuilder {
             base_offset: header.base_offset,
@@ -78,8 +79,8 @@ impl BatchBuilder {
         })
     }
 
-    /// The time from which compaction drops the tombstones; the records' times become relative to
-    /// it. Before the first record.
+    /// Sets the time after which compaction drops the tombstones. Record timestamps become relative
+    /// to it, so this must be called before the first record is appended.
     #[must_use]
     pub fn delete_horizon(mut self, horizon_ms: i64) -> Self {
         assert!(self.is_empty(), "timestamps would change");
@@ -88,21 +89,21 @@ impl BatchBuilder {
         self
     }
 
-    /// What the header says, wherever the last record is: for a batch that lost records.
+    /// Overrides the header's last offset delta, for a batch from which records were removed.
     #[must_use]
     pub fn last_offset_delta(mut self, last_offset_delta: i32) -> Self {
         self.last_offset_delta_given = Some(last_offset_delta);
         self
     }
 
-    /// What the header says, whatever the records' times are.
+    /// Overrides the header's maximum timestamp.
     #[must_use]
     pub fn max_timestamp(mut self, max_timestamp: i64) -> Self {
         self.max_timestamp_given = Some(max_timestamp);
         self
     }
 
-    /// Stored plain, and without a delete horizon: for a batch that is left without records.
+    /// Removes the compression and the delete horizon, for a batch that has no records left.
     #[must_use]
     pub fn uncompressed(mut self) -> Self {
         self.compression = Compression::None;
@@ -176,8 +177,8 @@ impl BatchBuilder {
         self.append_at(self.last_offset_delta + 1, timestamp, key, value, headers)
     }
 
-    /// Adds a record at a given distance from the base offset, further than the record before:
-    /// a compacted batch has gaps.
+    /// Adds a record with the given offset delta, which must be greater than the previous record's.
+    /// Compacted batches have gaps.
     pub fn append_at(
         &mut self,
         offset_delta: i32,
@@ -204,14 +205,14 @@ impl BatchBuilder {
         self
     }
 
-    /// The same for a record of any other batch, with its timestamp.
+    /// Like `append_at`, but copies a record from another batch, with its timestamp.
     pub fn append_copy(&mut self, offset_delta: i32, record: &RecordRef<'_>) -> &mut Self {
         self.begin_record(offset_delta, record.timestamp, record.fields().len());
         self.records.extend_from_slice(record.fields());
         self
     }
 
-    /// Writes what stands before the key.
+    /// Writes the record fields that precede the key.
     fn begin_record(&mut self, offset_delta: i32, timestamp: i64, fields_bytes: usize) {
         assert!(
             offset_delta > self.last_offset_delta,
@@ -230,7 +231,7 @@ impl BatchBuilder {
         self.record_count += 1;
     }
 
-    /// Adds a record as it was encoded in a batch with the same base timestamp and offset.
+    /// Adds an already encoded record from a batch with the same base timestamp and base offset.
     pub fn append_encoded(&mut self, offset_delta: i32, timestamp: i64, body: &[u8]) -> &mut Self {
         assert!(
             offset_delta > self.last_offset_delta,
@@ -258,7 +259,7 @@ impl BatchBuilder {
         BATCH_HEADER_BYTES + self.records.len()
     }
 
-    /// Compresses, writes the header and its CRC.
+    /// Compresses the records, and writes the header with its CRC.
     pub fn build(&self) -> Result<RecordBatch, BatchError> {
         let mut bytes = BytesMut::with_capacity(self.size_bytes());
         bytes.put_bytes(0, BATCH_HEADER_BYTES);
@@ -273,8 +274,8 @@ impl BatchBuilder {
         self.seal(bytes)
     }
 
-    /// For records that somebody else has encoded in the form of `compression`: what the header
-    /// says about them.
+    /// Sets the header's record count and timestamps, for records that the caller has already
+    /// encoded and compressed with `compression`.
     pub(crate) fn describe(
         &mut self,
         record_count: i32,
@@ -287,7 +288,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Writes the header in front of the records, for which `bytes` has room.
+    /// Writes the header into the space that `bytes` reserves for it in front of the records.
     pub(crate) fn seal(&self, mut bytes: BytesMut) -> Result<RecordBatch, BatchError> {
         let batch_length = i32::try_from(bytes.len() - BATCH_PREFIX_BYTES)
             .ok()

@@ -1,9 +1,9 @@
-//! The CRC-32C of a batch, by whichever library is the quicker one on this processor.
+//! Computes the CRC-32C of a batch, using the library that is faster on this processor.
 
-/// Below this, to begin with wide registers takes longer than they save.
+/// For shorter inputs, setting up the wide SIMD registers costs more time than it saves.
 const WIDE_BYTES_MIN: usize = 256;
 
-/// Of any bytes.
+/// Returns the CRC-32C of `bytes`.
 pub fn checksum(bytes: &[u8]) -> u32 {
     match bytes.len() >= WIDE_BYTES_MIN && multiplies_wide() {
         true => crc_fast::crc32_iscsi(bytes),

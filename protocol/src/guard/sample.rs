@@ -1,7 +1,7 @@
-//! Well-formed random messages of every API and version, made from the shapes.
+//! Generates well-formed random messages of every API and version from the shapes.
 //!
-//! They seed the fuzz corpus and the tests of everything that reads messages. Values mean
-//! nothing; what varies is the structure: null or not, empty or not, known and unknown tags.
+//! They seed the fuzz corpus and the tests of all code that reads messages. The values are
+//! meaningless. Only the structure varies: null or not, empty or not, known and unknown tags.
 
 use bytes::{BufMut, BytesMut};
 
@@ -9,12 +9,12 @@ use super::shape::{Array, Field, Item, Kind, Message};
 use super::{find, shapes};
 use crate::wire::{put_array_len, put_null_array, put_string, put_unsigned_varint};
 
-/// The body of a request; `choose(n)` returns a number below `n`.
+/// Generates the body of a request. `choose(n)` must return a number below `n`.
 pub fn request(key: i16, version: i16, choose: &mut dyn FnMut(u32) -> u32) -> Option<BytesMut> {
     find(shapes::REQUESTS, key).map(|message| write(message, version, choose))
 }
 
-/// The body of a response.
+/// Generates the body of a response.
 pub fn response(key: i16, version: i16, choose: &mut dyn FnMut(u32) -> u32) -> Option<BytesMut> {
     find(shapes::RESPONSES, key).map(|message| write(message, version, choose))
 }
@@ -38,7 +38,7 @@ struct Sample<'c> {
     choose: &'c mut dyn FnMut(u32) -> u32,
 }
 
-/// Tags no schema uses.
+/// The first of the tag numbers that no schema uses.
 const UNKNOWN_TAGS: u32 = 60;
 
 impl Sample<'_> {

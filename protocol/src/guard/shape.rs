@@ -1,7 +1,7 @@
-//! How the shape of a message is written down: the vocabulary of the generated table.
+//! The types that describe the shape of a message in the generated table.
 //!
-//! One shape serves all versions of a message; each field carries its own range. What a value means
-//! is of no interest here, only how many bytes it takes and what it becomes in memory.
+//! One shape covers all versions of a message, and each field has its own version range. A shape
+//! does not describe the meaning of a value, only its size on the wire and in memory.
 
 /// One request or response.
 pub(super) struct Message {
@@ -12,11 +12,11 @@ pub(super) struct Message {
 
 /// One field of a struct.
 pub(super) struct Field {
-    /// The versions that have it.
+    /// The versions that have the field.
     pub(super) versions: Versions,
-    /// The versions in which it may be null.
+    /// The versions in which the field may be null.
     pub(super) nullable: Versions,
-    /// Set if it is written among the tagged fields.
+    /// The tag number, if this is a tagged field.
     pub(super) tag: Option<u8>,
     pub(super) kind: Kind,
 }
@@ -33,9 +33,9 @@ impl Versions {
     }
 }
 
-/// What a field is made of.
+/// The wire type of a field.
 pub(super) enum Kind {
-    /// So many bytes.
+    /// A value of this many bytes.
     Fixed(u8),
     String,
     /// Bytes or records.
@@ -46,13 +46,13 @@ pub(super) enum Kind {
 
 pub(super) struct Array {
     pub(super) item: Item,
-    /// The size of one decoded element, without what it owns elsewhere.
+    /// The size of one decoded element, excluding its own heap allocations.
     pub(super) element_memory_bytes: u16,
-    /// The smallest element in any version.
+    /// The minimum encoded size of an element in any version.
     pub(super) element_min_bytes: u16,
 }
 
-/// What an array is made of.
+/// The wire type of an array's elements.
 pub(super) enum Item {
     Fixed(u8),
     String,
@@ -90,7 +90,7 @@ impl Field {
     }
 }
 
-/// An array whose elements become `T`.
+/// An array whose elements are decoded to `T`.
 pub(super) const fn array<T>(element_min_bytes: u16, item: Item) -> Kind {
     let element_memory_bytes = size_of::<T>() as u16;
     assert!(element_memory_bytes as usize == size_of::<T>() && element_min_bytes > 0);

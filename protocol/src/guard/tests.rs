@@ -1,4 +1,5 @@
-//! What the guard refuses, by example; `protocol/tests/wire/guard.rs` has the properties.
+//! Examples of messages that the guard rejects. The property tests are in
+//! `protocol/tests/wire/guard.rs`.
 
 use bytes::{BufMut, BytesMut};
 
@@ -202,7 +203,8 @@ fn text_that_is_not_utf8_is_read_with_replacement_characters() {
         expected
     );
     assert_eq!(groups(2, b"\x04\x04f\xfcr\x02g\x02\xff\0"), expected);
-    // Three bytes for each would not fit the length of a string.
+    // With three replacement bytes for each invalid byte, the string would exceed the maximum
+    // length.
     let long = [&b"\0\0\0\x01\x40\0"[..], &[0xff; 0x4000]].concat();
     assert_eq!(groups(1, &long), Err(DecodeError::InvalidUtf8));
 }

@@ -1,6 +1,6 @@
-//! Requests with text that is not UTF-8. Clients in C send whatever bytes their application gave
-//! them, and Kafka reads each invalid sequence as U+FFFD. The codec refuses such text, so the
-//! request is copied with the same replacement.
+//! Handles requests with strings that are not valid UTF-8. C clients send any bytes that the
+//! application gave them, and Kafka reads each invalid sequence as U+FFFD. The codec rejects such
+//! strings, so the request is copied with the same replacement.
 
 use std::ops::Range;
 
@@ -15,13 +15,14 @@ const REPLACEMENT: &str = "\u{fffd}";
 /// A copy of a body, made while the guard walks it.
 pub(super) struct Rewrite<'a> {
     body: &'a [u8],
-    /// The end of the part of `body` that `copy` stands for.
+    /// How many bytes of `body` have been transferred to `copy`.
     copied: usize,
     copy: BytesMut,
 }
 
 impl Rewrite<'_> {
-    /// `field` is where `text` lies in the body, with its length in front.
+    /// Writes `text` with its invalid sequences replaced. `field` is its position in the body,
+    /// including the length prefix.
     pub(super) fn replace(
         &mut self,
         field: Range<usize>,
@@ -47,8 +48,8 @@ impl Rewrite<'_> {
     }
 }
 
-/// A copy of a request's body that has only valid text, and that the guard accepts. The copy counts
-/// against the budget of the original.
+/// Returns a copy of a request's body in which all strings are valid UTF-8, and which the guard
+/// accepts. The copy counts against the memory budget of the original.
 pub(crate) fn with_valid_text(
     key: i16,
     version: i16,

@@ -1,10 +1,10 @@
-//! The compression codecs of record batches, each as a stream that cannot grow without bound.
+//! The compression codecs of record batches, as streams with bounded output.
 //!
-//! A [`Decompressor`] yields at most its limit and then fails; it never allocates the size a header
-//! claims for the data. The codecs' own buffers are bounded too: a few LZ4 blocks of at most 4 MiB,
-//! and for zstd a window of at most 128 MiB of which only what is written becomes resident.
-//! Framing is Kafka's: a gzip stream, an LZ4 frame, a zstd frame whose window is at most
-//! 128 MiB, and for snappy either the framing of the xerial library (Java) or one raw block.
+//! A [`Decompressor`] yields at most its limit and then fails. It never allocates the size that a
+//! header claims for the data. The codecs' own buffers are bounded too: a few LZ4 blocks of at most
+//! 4 MiB, and a zstd window of at most 128 MiB, of which only the written part becomes resident.
+//! The framing is Kafka's: a gzip stream, an LZ4 frame, a zstd frame with a window of at most 128
+//! MiB, and for snappy either the framing of the xerial library (Java) or one raw block.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 
@@ -13,43 +13,44 @@ use bytes::{BufMut, BytesMut};
 use super::RecordLimits;
 use crate::batch::Compression;
 
-/// zstd frames may ask for a window of 2^27 bytes, as the highest level of its encoder does.
+/// The largest accepted zstd window is 2^27 bytes, which the encoder's highest level uses.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
-/// Up to this window, which levels up to 19 stay within, a stream may expand as far as any other;
-/// beyond, the whole window could become resident.
+/// A zstd stream with at most this window, which covers levels up to 19, has the normal
+/// decompression limit. A larger window could become fully resident, so it gets a lower limit.
 const ZSTD_PLAIN_WINDOW_LOG_MAX: u32 = 23;
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
-/// What we write has a window of 2 MiB at most: an encoder of the highest levels would otherwise
-/// take a gigabyte for a batch that is rarely larger than one.
+/// Ottla writes zstd with a window of at most 2 MiB. The highest levels would otherwise allocate a
+/// gigabyte, although a batch is rarely larger than the window.
 const ZSTD_WRITE_WINDOW_LOG_MAX: u32 = 21;
-/// From this level on, zstd's own choice of a window is larger.
+/// From this level on, zstd's default window is larger than 2 MiB.
 const ZSTD_WIDE_LEVEL: i32 = 6;
-/// The block of xerial's writer.
+/// The block size of the xerial library's writer.
 const SNAPPY_BLOCK_BYTES: usize = 32 * 1024;
 const XERIAL_MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const XERIAL_HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
-/// A snappy element of three bytes copies at most 64: a block cannot claim more than this ratio.
+/// A snappy element of three bytes copies at most 64 bytes, so no valid block expands by more than
+/// this ratio.
 const SNAPPY_RATIO_MAX: usize = 22;
 const BUFFER_BYTES: usize = 16 * 1024;
-/// In the flags of an LZ4 frame: each block can be read by itself.
+/// The LZ4 frame flag that marks the blocks as independent of each other.
 const LZ4_INDEPENDENT: u8 = 1 << 5;
 
-/// A codec and how hard it tries, as `compression.type` and the keys of its level say.
+/// A codec and its level, as set by `compression.type` and the level keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Codec {
     pub compression: Compression,
-    /// In the codec's own terms; of no meaning for those that have none.
+    /// The codec's own compression level. It is ignored for codecs without levels.
     pub level: i32,
 }
 
 impl Codec {
     pub const GZIP_LEVEL: i32 = -1;
-    /// Kafka's default, which stands for LZ4's fast compressor; any other level is one of the
-    /// slower compressor.
+    /// Kafka's default level, which selects LZ4's fast compressor. Any other level selects the
+    /// slower high-compression one.
     pub const LZ4_LEVEL: i32 = 9;
     pub const ZSTD_LEVEL: i32 = 3;
 
-    /// With the level that Kafka's clients use when none is configured.
+    /// Returns the codec with the default level of Kafka's clients.
     pub fn of(compression: Compression) -> Codec {
         let level = match compression {
             Compression::Gzip => Codec::GZIP_LEVEL,
@@ -61,15 +62,15 @@ impl Codec {
     }
 }
 
-/// Whether Kafka's consumers can read a block that we can: they know no LZ4 frame whose blocks
-/// refer to each other.
+/// Returns true if Kafka's consumers can read this compressed block too. They do not support LZ4
+/// frames with dependent blocks.
 pub fn is_common(codec: Compression, block: &[u8]) -> bool {
-    // After the magic number.
+    // The flags follow the magic number.
     let flags = block.get(4).copied().unwrap_or(0);
     codec != Compression::Lz4 || flags & LZ4_INDEPENDENT != 0
 }
 
-/// A batch that grows at its end, up to a limit.
+/// A writer that appends to a batch, up to a size limit.
 pub(crate) struct Output<'o> {
     bytes: &'o mut BytesMut,
     limit: usize,
@@ -85,7 +86,7 @@ impl<'o> Output<'o> {
         }
     }
 
-    /// True if writing failed because there was no room.
+    /// Returns true if a write failed because of the size limit.
     pub(crate) fn exceeded(&self) -> bool {
         self.exceeded
     }
@@ -106,7 +107,7 @@ impl Write for Output<'_> {
     }
 }
 
-/// Writes what it is given, compressed.
+/// A writer that compresses its input.
 pub(crate) enum Compressor<W: Write> {
     Plain(W),
     Gzip(flate2::write::GzEncoder<W>),
@@ -141,7 +142,7 @@ impl<W: Write> Compressor<W> {
                     .block_size(lz4::BlockSize::Max64KB)
                     .block_mode(lz4::BlockMode::Independent)
                     .checksum(lz4::ContentChecksum::NoChecksum)
-                    // Below, a frame would be written by the fast compressor.
+                    // Levels below 3 would select the fast compressor.
                     .level(u32::try_from(codec.level).unwrap_or(0).clamp(3, 12))
                     .build(out)?,
             ),
@@ -155,7 +156,7 @@ impl<W: Write> Compressor<W> {
         })
     }
 
-    /// Writes what is still held back, and the end of the stream.
+    /// Writes the buffered data and the end of the stream.
     pub(crate) fn finish(self) -> io::Result<()> {
         match self {
             Compressor::Plain(_) => {}
@@ -181,7 +182,7 @@ impl<W: Write> Write for Compressor<W> {
         }
     }
 
-    /// Nothing: a block is written when it is full, or at the end.
+    /// Does nothing: a block is written when it is full, or by `finish`.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -241,14 +242,14 @@ impl<W: Write> Write for SnappyWriter<W> {
     }
 }
 
-/// The plain bytes of a block, up to a limit.
+/// Reads the decompressed bytes of a batch's records, up to a limit.
 pub(crate) struct Decompressor<'a> {
     limit_bytes: u64,
     reader: Input<'a>,
 }
 
 enum Input<'a> {
-    /// Never compressed: all of it is at hand, and none of it is copied.
+    /// Uncompressed input, which is read in place without copying.
     Plain(&'a [u8]),
     Compressed(BufReader<Limited<Box<dyn Read + Send + 'a>>>),
 }
@@ -296,8 +297,8 @@ impl<'a> Decompressor<'a> {
             }
             Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
             Compression::Snappy => Box::new(SnappyReader::new(input)),
-            // lz4_flex fills a whole block with zeros first, and those of Go's clients are of 4
-            // MiB: that took longer than all else that is done with a small batch.
+            // Not lz4_flex: it first zeroes a whole block, and Go clients use blocks of 4 MiB. That
+            // takes longer than all other work on a small batch.
             Compression::Lz4 => Box::new(lz4::Decoder::new(Unended(input))?),
             Compression::Zstd => {
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(input)?;
@@ -322,12 +323,12 @@ impl<'a> Decompressor<'a> {
         })
     }
 
-    /// What it yields at most.
+    /// Returns the maximum number of bytes that this decompressor yields.
     pub(crate) fn limit_bytes(&self) -> u64 {
         self.limit_bytes
     }
 
-    /// True if reading failed because there was more than the limit.
+    /// Returns true if a read failed because the limit was exceeded.
     pub(crate) fn exceeded(&self) -> bool {
         match &self.reader {
             Input::Plain(_) => false,
@@ -344,17 +345,18 @@ impl<'a> Decompressor<'a> {
         Ok(byte)
     }
 
-    /// What is at hand of the plain bytes; empty at the end.
+    /// Returns the currently buffered decompressed bytes. Empty at the end of the stream.
     pub(crate) fn chunk(&mut self) -> io::Result<&[u8]> {
         self.reader.fill_buf()
     }
 
-    /// So many bytes of the chunk are read.
+    /// Marks `len` bytes of the current chunk as read.
     pub(crate) fn consume(&mut self, len: usize) {
         self.reader.consume(len);
     }
 
-    /// Replaces `into` by the next `len` bytes. The buffer grows as they arrive.
+    /// Replaces the contents of `into` with the next `len` bytes. The buffer grows only as bytes
+    /// arrive.
     pub(crate) fn fill(&mut self, len: usize, into: &mut Vec<u8>) -> io::Result<()> {
         into.clear();
         let read = (&mut self.reader).take(len as u64).read_to_end(into)?;
@@ -366,7 +368,7 @@ impl<'a> Decompressor<'a> {
     }
 }
 
-/// The window that the first frame asks for, as a power of two; 0 when there is no frame.
+/// Returns the base-2 logarithm of the first frame's window size, or 0 if there is no frame.
 fn zstd_window_log(input: &[u8]) -> u32 {
     let Some((descriptor, rest)) = input
         .strip_prefix(&ZSTD_MAGIC)
@@ -379,7 +381,8 @@ fn zstd_window_log(input: &[u8]) -> u32 {
         let window = u32::from(rest.first().copied().unwrap_or(0));
         return 10 + (window >> 3) + u32::from(window & 7 != 0);
     }
-    // The window is the content itself; its size follows the id of a dictionary.
+    // In a single-segment frame the window size is the content size, which follows the dictionary
+    // id.
     let dictionary = [0, 1, 2, 4][usize::from(descriptor & 3)];
     let size_bytes = 1usize << (descriptor >> 6);
     let size = rest.get(dictionary..dictionary + size_bytes).unwrap_or(&[]);
@@ -390,8 +393,9 @@ fn zstd_window_log(input: &[u8]) -> u32 {
     64 - size.saturating_add(256).leading_zeros()
 }
 
-/// The input of a decoder that takes its end for the end of the stream. A decoder that has seen the
-/// end of the stream reads no further, so whoever asks for more than there is lacks something.
+/// Turns the end of the input into an error, for a decoder that would treat it as the end of the
+/// stream. A decoder stops reading at the real end of the stream, so a read past the input means
+/// that the stream is truncated.
 struct Unended<'a>(&'a [u8]);
 
 impl Read for Unended<'_> {
@@ -403,7 +407,7 @@ impl Read for Unended<'_> {
     }
 }
 
-/// Fails as soon as the reader inside has yielded more than allowed.
+/// A reader that fails as soon as the inner reader has yielded more than the limit.
 struct Limited<R> {
     inner: R,
     left: u64,
@@ -424,7 +428,8 @@ impl<R: Read> Read for Limited<R> {
     }
 }
 
-/// Snappy blocks, one at a time: a block is at most 64 times the bytes it was read from.
+/// Decompresses snappy blocks one at a time. A block's size is limited to `SNAPPY_RATIO_MAX` times
+/// its compressed size.
 struct SnappyReader<'a> {
     input: &'a [u8],
     framed: bool,

@@ -1,14 +1,14 @@
-//! One pass over the records of a batch, in which no record is ever held whole: to look at each,
-//! and to store them in another codec.
+//! A single streaming pass over the records of a batch, to validate them or to recompress them with
+//! another codec. No record is ever buffered whole.
 //!
-//! Whoever only looks reads the records that lie whole in memory in place, at the speed of memory:
-//! all of a plain batch, most of a compressed one. The others, and those with something wrong, are
-//! read byte by byte.
+//! Validation alone has a fast path that parses a record in place if it is contiguous in memory:
+//! all records of an uncompressed batch, and most of a compressed one. The other records, and
+//! malformed ones, are read byte by byte.
 //!
 //! Keys, values and headers stream from the decompressor to the compressor in pieces of a few
-//! kilobytes, so what a batch takes in memory is what its codecs take, however far it expands. The
-//! records come out as Kafka's broker writes them: deltas dense and relative to the first record,
-//! the attributes of each zero, keys, values and headers byte for byte.
+//! kilobytes. Memory use is therefore that of the codecs, however far the batch expands. The
+//! records are written as Kafka's broker writes them: with consecutive offset deltas, deltas
+//! relative to the first record, zero attributes, and unchanged keys, values and headers.
 
 use std::io::{BufWriter, Write};
 
@@ -27,17 +27,17 @@ use crate::wire::{Reader, put_varint, put_varlong, varint_size, varlong_size};
 const VARINT_BYTES_MAX: usize = 5;
 const VARLONG_BYTES_MAX: usize = 10;
 
-/// What comes before a record's key.
+/// The fields of a record that precede its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHead {
-    /// The place in the batch.
+    /// The record's index in the batch.
     pub index: u32,
     pub offset_delta: i32,
     pub timestamp: i64,
     pub has_key: bool,
 }
 
-/// Why a batch was not read or rewritten.
+/// Why a batch could not be read or rewritten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RewriteError {
     #[error("record {index}: {error}")]
@@ -48,7 +48,7 @@ pub enum RewriteError {
     Batch(#[from] BatchError),
 }
 
-/// Shows the head of every record and checks that the batch is well formed to its end.
+/// Calls `each` with the head of every record, and checks that the whole batch is well formed.
 pub fn inspect(
     view: RecordBatchView<'_>,
     limits: RecordLimits,
@@ -58,8 +58,8 @@ pub fn inspect(
     pass.all(each, &mut Discard)
 }
 
-/// The same records in another codec: a batch from a client, not yet stamped, of at most
-/// `max_bytes`.
+/// Recompresses a client's batch with another codec, before offsets are assigned. Fails if the
+/// result would exceed `max_bytes`.
 pub fn rewrite(
     view: RecordBatchView<'_>,
     limits: RecordLimits,
@@ -107,12 +107,13 @@ pub fn rewrite(
     Ok(builder.seal(bytes)?)
 }
 
-/// Where the records of a pass go.
+/// The destination of the records in a pass.
 trait Sink {
-    /// Nothing is wanted but the heads.
+    /// True if the sink ignores the record data, so that only the heads are needed.
     const DISCARDS: bool = false;
 
-    /// A record begins; `rest` bytes follow the length of its key. False: no more is wanted.
+    /// Starts a record, in which `rest` bytes follow the key length. Returns false to stop the
+    /// pass.
     fn begin(&mut self, head: &RecordHead, key_len: i32, rest: usize) -> bool;
     fn piece(&mut self, bytes: &[u8]);
 }
@@ -129,7 +130,7 @@ impl Sink for Discard {
     fn piece(&mut self, _: &[u8]) {}
 }
 
-/// Encodes records anew, relative to the first one.
+/// Re-encodes records relative to the first one.
 struct Encoder<W: Write> {
     out: BufWriter<Compressor<W>>,
     head: BytesMut,
@@ -139,7 +140,7 @@ struct Encoder<W: Write> {
 }
 
 impl<W: Write> Encoder<W> {
-    /// False when something could not be written.
+    /// Finishes the stream. Returns false if any write failed.
     fn finish(self) -> bool {
         let failed = self.failed;
         let finished = self.out.into_inner().map(Compressor::finish);
@@ -184,7 +185,7 @@ struct Pass<'a> {
     header: BatchHeader,
     codec: Compression,
     stream: Decompressor<'a>,
-    /// Bytes of the present record that are not read yet.
+    /// The number of unread bytes in the current record.
     left: usize,
 }
 
@@ -240,8 +241,9 @@ impl<'a> Pass<'a> {
         })
     }
 
-    /// Shows the records that lie whole in what is at hand; answers the place of the first that
-    /// does not, or that is malformed: [`Pass::record`] says what is wrong with it.
+    /// The fast path: visits the records that are completely in the current chunk. Returns the
+    /// index of the first record that is incomplete or malformed, which [`Pass::record`] then reads
+    /// or diagnoses.
     fn whole_records(
         &mut self,
         from: u32,
@@ -250,7 +252,7 @@ impl<'a> Pass<'a> {
         let header = self.header;
         let count = header.record_count as u32;
         let Ok(bytes) = self.stream.chunk() else {
-            // A codec tells it once, and may go on as if nothing had been.
+            // A codec may report an error only once and then continue, so fail now.
             return Err(self.failure());
         };
         let mut reader = Reader::new(bytes);
@@ -271,14 +273,14 @@ impl<'a> Pass<'a> {
         Ok(index)
     }
 
-    /// False when the sink wants no more.
+    /// Reads one record. Returns false if the sink stops the pass.
     fn record(
         &mut self,
         index: u32,
         each: &mut impl FnMut(&RecordHead),
         sink: &mut impl Sink,
     ) -> Result<bool, RecordError> {
-        // The length is not part of what it counts.
+        // The length prefix does not count towards the record's length.
         self.left = usize::MAX;
         self.left = length(self.varint()?)?;
         let _attributes = self.number::<1, _>(|reader| reader.i8())?;
@@ -322,7 +324,7 @@ impl<'a> Pass<'a> {
         self.number::<VARINT_BYTES_MAX, _>(|reader| reader.varint())
     }
 
-    /// A number inside the record, which goes on as it is.
+    /// Reads a varint within the record, and copies its bytes unchanged to the sink.
     fn copied_varint(&mut self, sink: &mut impl Sink) -> Result<i32, RecordError> {
         let (bytes, len) = self.number_bytes::<VARINT_BYTES_MAX>()?;
         sink.piece(&bytes[..len]);
@@ -337,7 +339,7 @@ impl<'a> Pass<'a> {
         Ok(parse(&mut Reader::new(&bytes[..len]))?)
     }
 
-    /// Bytes up to the first without the bit that says that more follow.
+    /// Reads the bytes of a varint, up to the first byte without the continuation bit.
     fn number_bytes<const MAX: usize>(&mut self) -> Result<([u8; MAX], usize), RecordError> {
         let mut bytes = [0; MAX];
         for len in 0..MAX {
@@ -355,7 +357,7 @@ impl<'a> Pass<'a> {
         Err(DecodeError::VarintTooLong.into())
     }
 
-    /// A field of so many bytes, or null.
+    /// Copies a field of `len` bytes, or nothing for null (-1).
     fn field(&mut self, len: i32, sink: &mut impl Sink) -> Result<(), RecordError> {
         match len {
             -1 => Ok(()),
@@ -389,7 +391,7 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// The batch ends inside a record.
+    /// Returns the error for a batch that ends within a record.
     fn cut_off(&self) -> RecordError {
         match self.codec {
             Compression::None => DecodeError::Truncated {
@@ -411,8 +413,8 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// Time, place in the batch and whether there is a key, of a record that is there and well formed
-/// to its end.
+/// Parses a record that is complete and well formed. Returns its timestamp delta, its offset delta,
+/// and whether it has a key.
 #[inline(always)]
 fn whole_record(reader: &mut Reader<'_>) -> Option<(i64, i32, bool)> {
     let len = usize::try_from(reader.varint().ok()?).ok()?;
@@ -422,7 +424,7 @@ fn whole_record(reader: &mut Reader<'_>) -> Option<(i64, i32, bool)> {
     let offset_delta = reader.varint().ok().filter(|delta| *delta >= 0)?;
     let has_key = skip_field(reader)?;
     skip_field(reader)?;
-    // Each takes two bytes at least, so that a count without headers ends soon.
+    // Each header takes at least two bytes, so a false header count fails quickly.
     for _ in 0..usize::try_from(reader.varint().ok()?).ok()? {
         skip_field(reader).filter(|has_key| *has_key)?;
         skip_field(reader)?;
@@ -430,7 +432,7 @@ fn whole_record(reader: &mut Reader<'_>) -> Option<(i64, i32, bool)> {
     (reader.position() == end).then_some((timestamp_delta, offset_delta, has_key))
 }
 
-/// False if it is null.
+/// Skips a field. Returns false if it is null.
 #[inline(always)]
 fn skip_field(reader: &mut Reader<'_>) -> Option<bool> {
     match reader.varint().ok()? {

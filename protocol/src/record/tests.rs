@@ -1,4 +1,5 @@
-//! Records survive every codec; bombs, cuts and garbage do not get through.
+//! Tests that records round-trip through every codec, and that decompression bombs, truncated
+//! batches and garbage are rejected.
 
 use std::io::Write;
 
@@ -288,7 +289,7 @@ proptest! {
     }
 }
 
-/// Consumers read on behind the last record, and stand still where that fails.
+/// Consumers read past the last record, and get stuck if that read fails.
 #[test]
 fn a_stream_without_its_end_is_damaged_though_all_records_are_there() {
     for (attributes, codec) in (0..).zip(Compression::ALL).skip(1) {

@@ -1,4 +1,4 @@
-//! Varints and lengths at their edges.
+//! Tests of the edge cases of varints and lengths.
 #![allow(clippy::unwrap_used)]
 
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! An allocator that counts, per thread.
+//! An allocator that counts the allocated bytes per thread.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -13,7 +13,8 @@ fn add(bytes: usize) {
     ALLOCATED.with(|allocated| allocated.set(allocated.get() + bytes as u64));
 }
 
-// SAFETY: every call goes to the system allocator as it came; counting allocates nothing.
+// SAFETY: every call is forwarded unchanged to the system allocator, and counting does not
+// allocate.
 #[allow(unsafe_code)]
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -34,7 +35,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-/// All bytes ever allocated by `work`, even those freed again.
+/// Runs `work` and returns the total bytes that it allocated, including those freed again.
 pub(crate) fn allocated<T>(work: impl FnOnce() -> T) -> (T, u64) {
     let before = ALLOCATED.with(Cell::get);
     let result = work();

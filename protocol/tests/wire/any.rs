@@ -1,6 +1,6 @@
-//! Decodes a message known only by its API key.
+//! Decodes a message whose type is given only by its API key.
 //!
-//! Not part of the crate: the code of 174 message types belongs into no broker.
+//! This is test code so that the decoders of all 174 message types are not linked into the broker.
 
 use std::fmt::Debug;
 
@@ -12,7 +12,7 @@ use ottla_protocol::messages::*;
 
 /// A decoded message of any type.
 pub(crate) trait AnyMessage: Debug {
-    /// The body in the given version.
+    /// Encodes the body in the given version.
     fn encode_body(&self, key: i16, version: i16) -> Option<Bytes>;
 }
 

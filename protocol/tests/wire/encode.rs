@@ -1,4 +1,5 @@
-//! Every message type encodes at every version: a response that cannot be written is a dead client.
+//! Tests that every message type encodes at every version. A response that cannot be encoded would
+//! break the client.
 
 use std::fmt::Debug;
 

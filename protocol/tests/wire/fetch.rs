@@ -1,4 +1,4 @@
-//! The hand-written Fetch codec against kafka-protocol, every version.
+//! Compares the hand-written Fetch codec with kafka-protocol at every version.
 
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::{
@@ -28,7 +28,7 @@ use uuid::Uuid;
 use crate::allocation::allocated;
 use crate::guard::damage;
 
-/// Both refuse, or both read the same.
+/// Asserts that both parsers reject the body, or that both read the same values.
 fn compare(version: i16, body: &[u8]) -> bool {
     let theirs = decode_request::<TheirRequest>(Bytes::copy_from_slice(body), version);
     let (ours, bytes) = allocated(|| FetchRequest::parse(body, version));

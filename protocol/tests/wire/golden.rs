@@ -1,7 +1,9 @@
-//! Bytes written by Apache Kafka's own serializer, for each API and version the broker serves.
+//! Tests with bytes written by Apache Kafka's own serializer, for each API and version that the
+//! broker serves.
 //!
-//! The files are made by `gen/golden.sh`. Every field holds a number computed from its name, so a
-//! field read from the wrong place is noticed, and what we encode must be the same bytes again.
+//! `gen/golden.sh` generates the files. Every field holds a number computed from its name, so a
+//! field that is read from the wrong position is detected. Encoding the message again must give the
+//! same bytes.
 
 use std::path::Path;
 
@@ -70,7 +72,8 @@ fn parse(line: &str) -> Golden {
     }
 }
 
-/// The bodies of all golden messages our codec has the version of: also seeds for fuzzing.
+/// Returns the bodies of all golden messages whose version the codec supports. They are also used
+/// as fuzzing seeds.
 pub(crate) fn bodies() -> Vec<(i16, bool, i16, Bytes)> {
     let mut bodies = Vec::new();
     for file in files() {
@@ -88,7 +91,7 @@ fn hash(name: &str) -> i64 {
     i64::from(name.bytes().fold(0x811c_9dc5, fnv))
 }
 
-/// Whether a printed value is what Kafka was told to write under that name.
+/// Returns true if a printed value is the one that the generator wrote for that field name.
 fn is_value_of(name: &str, value: &str) -> bool {
     let hash = hash(name);
     (0..2).any(|index| {
@@ -168,7 +171,7 @@ fn what_kafka_writes_is_read_field_by_field_and_written_again() {
             checked += 1;
         }
     }
-    // InitProducerId 6, twice and both sides.
+    // InitProducerId version 6: two requests and two responses.
     assert_eq!(newer, 4);
     assert!(checked > 400, "{checked}");
 }

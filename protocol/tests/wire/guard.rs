@@ -1,8 +1,10 @@
-//! Over every request and response type at every version: what the guard accepts, the codec decodes
-//! without panic or abort, and within the memory the guard computed and the budget allows.
+//! Property test over every request and response type at every version: the codec decodes every
+//! message that the guard accepts, without a panic or abort, and within both the memory that the
+//! guard computed and the budget.
 //!
-//! Well-formed random messages come from the shapes; the damaged ones are those with bytes changed,
-//! cut, doubled or overwritten with the numbers that hurt. A counting allocator measures.
+//! Well-formed random messages are generated from the shapes. Damaged messages are derived from
+//! them by changing, truncating or duplicating bytes, or overwriting them with extreme numbers. A
+//! counting allocator measures the memory.
 
 use bytes::{Bytes, BytesMut};
 use ottla_protocol::DecodeError;
@@ -15,7 +17,7 @@ use crate::allocation::allocated;
 use crate::any::{AnyMessage, decode_any_request, decode_any_response};
 use crate::golden::{hex, lines_of};
 
-/// The message's own struct in its box, the reference count of the body.
+/// An allowance for the boxed message struct and the body's reference count.
 const STRUCT_BYTES: u64 = 2048;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -53,7 +55,7 @@ impl Side {
     }
 }
 
-/// The property. Tells whether the body was accepted.
+/// Checks the property for one body. Returns true if the guard accepted it.
 pub(crate) fn hold(side: Side, facts: &ApiFacts, version: i16, body: &[u8]) -> bool {
     let what = || format!("{side:?} {} {version}: {body:02x?}", facts.name);
     let (cost, by_guard) = allocated(|| side.measure(facts.key, version, body));
@@ -150,7 +152,7 @@ pub(crate) fn damage(body: &mut Vec<u8>, rng: &mut StdRng) {
     }
 }
 
-/// How often each version is damaged, unless `OTTLA_FUZZ_ROUNDS` says otherwise.
+/// The number of damaged messages per version. `OTTLA_FUZZ_ROUNDS` overrides it.
 fn rounds() -> u32 {
     let rounds = std::env::var("OTTLA_FUZZ_ROUNDS");
     rounds.map_or(300, |rounds| {
@@ -187,7 +189,7 @@ fn damaged_messages_are_refused_or_decoded_within_the_budget() {
             }
         }
     });
-    // Both happen often, or the damage is too gentle or too rough to find anything.
+    // Both outcomes must be frequent. Otherwise the damage is too light or too heavy to find bugs.
     assert!(
         accepted > 10_000 && refused > 10_000,
         "{accepted} accepted, {refused} refused"
@@ -216,7 +218,7 @@ fn damaged_golden_messages_are_refused_or_decoded_within_the_budget() {
 #[test]
 fn large_frames_of_tiny_elements_stay_within_the_budget() {
     for_each_version(|side, facts, version, _| {
-        // Every array is as long as it can be made with so many bytes of one value.
+        // Make each array as long as a body of this size, filled with one byte value, allows.
         for fill in [0u8, 1, 2] {
             for count in [1_000u32, 20_000] {
                 let mut body = vec![fill; 40_000];

@@ -1,4 +1,5 @@
-//! Tests over every message type, in one binary: they share the code of 174 message types.
+//! Tests over every message type. They are one binary so that the code of the 174 message types is
+//! compiled once.
 #![allow(clippy::unwrap_used)]
 
 mod allocation;

@@ -1,4 +1,4 @@
-//! The hand-written Produce codec against kafka-protocol, every version.
+//! Compares the hand-written Produce codec with kafka-protocol at every version.
 
 use bytes::Bytes;
 use kafka_protocol::messages::produce_response::{
@@ -25,7 +25,7 @@ use uuid::Uuid;
 use crate::allocation::allocated;
 use crate::guard::damage;
 
-/// Both refuse, or both read the same.
+/// Asserts that both parsers reject the body, or that both read the same values.
 fn compare(version: i16, body: &[u8]) -> bool {
     let theirs = decode_request::<ProduceRequest>(Bytes::copy_from_slice(body), version);
     let (ours, bytes) = allocated(|| ProduceView::parse(body, version));
@@ -120,7 +120,7 @@ fn a_thousand_partitions_fit_and_a_million_empty_topics_stay_within_the_limit() 
         }
         few.extend_from_slice(if flexible { &[0] } else { &[] });
         assert!(compare(version, &few), "{version}");
-        // As many topics as an array may have, each as small as can be.
+        // The maximum number of topics in an array, each of the minimum size.
         let mut many = body;
         many.extend_from_slice(if flexible {
             &[0xc0, 0x84, 0x3d]

@@ -1,4 +1,4 @@
-//! Records that are passed over or copied, beside those that are read one by one.
+//! Compares skipping and copying records with reading them one by one.
 
 use ottla_protocol::batch::{BatchBuilder, Compression, RecordBatchView};
 use ottla_protocol::record::{Record, RecordLimits, Records};

@@ -1,8 +1,8 @@
-//! The requests of every API the broker serves: the corpus that fuzzing left is replayed, and
-//! mutated for as long as `OTTLA_FUZZ_SECONDS` says.
+//! Fuzzes the requests of every API that the broker serves. The saved corpus is replayed, and then
+//! mutated for `OTTLA_FUZZ_SECONDS`.
 //!
-//! `testing/fuzz/apis.txt` is the list of targets. It is generated from the broker's table of
-//! APIs, and a test of the broker keeps the two equal.
+//! `testing/fuzz/apis.txt` lists the targets. It is generated from the broker's table of APIs, and
+//! a broker test checks that the two match.
 
 use std::time::{Duration, Instant};
 
@@ -19,9 +19,9 @@ use crate::allocation::allocated;
 use crate::golden::{self, hex, lines_of};
 use crate::guard::{Side, damage, hold};
 
-/// Fuzzed in every run of the suite, all targets together.
+/// The default fuzzing time in a normal test run, for all targets together.
 const SECONDS: f64 = 2.0;
-/// Mutations kept as seeds of further ones, per target.
+/// The maximum number of mutations per target that are kept as seeds for further mutations.
 const KEPT_MAX: usize = 4_000;
 const BODY_BYTES_MAX: usize = 16 * 1024;
 
@@ -82,7 +82,8 @@ impl Target {
         (self.min..=self.max).contains(&version)
     }
 
-    /// The property of the guard, and that our own codecs agree with it. True if accepted.
+    /// Checks the guard's property, and that the hand-written codecs agree with the guard. Returns
+    /// true if the body is accepted.
     fn check(&self, version: i16, body: &[u8]) -> bool {
         let guarded = hold(Side::Request, self.facts, version, body);
         let ours = match self.facts.key {
@@ -91,7 +92,8 @@ impl Target {
             3 => metadata_agrees(version, body),
             _ => guarded,
         };
-        // They count memory differently, so only large bodies may tell them apart.
+        // The guard and the hand-written codecs count memory differently, so they may disagree on
+        // large bodies.
         assert!(
             guarded == ours || body.len() > 1024,
             "{version} {body:02x?}"
@@ -99,7 +101,8 @@ impl Target {
         guarded
     }
 
-    /// Mutates seeds until `until`; what is accepted becomes a seed. Returns how many were tried.
+    /// Mutates seeds until `until`, and keeps accepted mutations as new seeds. Returns the number
+    /// of attempts.
     #[expect(
         clippy::disallowed_methods,
         reason = "fuzzing lasts as long as it is told"
@@ -122,7 +125,8 @@ impl Target {
     }
 }
 
-/// The view of a Metadata request says what the codec says; it refuses less, as it needs no memory.
+/// Checks that the Metadata view reads the same values as the codec. The view rejects fewer
+/// requests, because it has no memory limit.
 fn metadata_agrees(version: i16, body: &[u8]) -> bool {
     let decoded = decode_request::<MetadataRequest>(Bytes::copy_from_slice(body), version);
     let (view, by_view) = allocated(|| MetadataView::parse(body, version));
@@ -179,7 +183,7 @@ fn the_corpus_of_every_served_api_holds() {
 fn mutations_of_every_served_request_hold() {
     let seconds = std::env::var("OTTLA_FUZZ_SECONDS").ok();
     let seconds: f64 = seconds.map_or(SECONDS, |text| text.parse().expect("a number"));
-    // The suite repeats itself; whoever fuzzes wants something new.
+    // A normal test run is deterministic. A longer fuzzing run uses a random seed.
     let seed = match seconds > SECONDS {
         true => StdRng::from_os_rng().random(),
         false => 0,

@@ -1,9 +1,9 @@
-//! The logs of a new topic: where each goes, and its first steps on the disk.
+//! Creates the logs of a new topic: chooses a log directory for each and creates it on disk.
 //!
-//! A directory makes all of its logs of a topic in one errand. One that hangs makes none: its
-//! share goes elsewhere. An errand that was begun and comes back too late takes back what it made.
-//! Whatever touches the logs of a directory is an errand of it, so that this cannot meet logs that
-//! were made there meanwhile.
+//! Each directory creates all of its logs of a topic in one disk task. If a directory is stalled,
+//! its logs are placed elsewhere. A task that had started but finishes after the timeout removes
+//! the logs it created. All changes to a directory's logs run on its disk task queue, so this
+//! cleanup cannot hit logs that were created there in the meantime.
 
 use std::sync::Arc;
 
@@ -17,17 +17,18 @@ use super::{log_config, new_log, set_aside};
 use crate::log_dirs::{LogDir, Seat};
 use crate::manager::ReplicaManager;
 
-/// A log, or why there is none, and its place.
+/// A log, or the error from creating it, and its directory assignment.
 type Placed = (Result<Log, LogError>, Seat);
 
-/// The names of a topic's logs that one directory looks at, and those of them that it makes.
+/// One directory's part of a topic creation. It checks `all` names for stray folders and creates
+/// the logs in `here`.
 struct Share {
     topic: Told,
     all: Vec<TopicPartition>,
     here: Vec<TopicPartition>,
 }
 
-/// What a log is told of its topic.
+/// The topic properties that are needed to create a log.
 #[derive(Clone)]
 struct Told {
     id: ottla_protocol::types::TopicId,
@@ -35,8 +36,8 @@ struct Told {
     config: ottla_storage::log::LogConfig,
 }
 
-/// Logs for partitions that have none, each where the fewest are. A directory in the way of one
-/// belongs to nobody: it is moved.
+/// Creates logs for partitions that have none, each in the directory with the fewest partitions. An
+/// existing folder of the same name is a stray and is renamed.
 pub(super) fn logs(
     replicas: &Arc<ReplicaManager>,
     topic: &TopicImage,
@@ -50,7 +51,8 @@ pub(super) fn logs(
         config: log_config(replicas, config),
     };
     let mut made = Vec::new();
-    // Whatever is left after a round was for a directory that is known to hang since.
+    // The partitions left after a round were placed on a directory that has since been found
+    // stalled.
     for _ in 0..replicas.log_dirs.iter().len() {
         let all: Vec<_> = left.iter().map(name).collect();
         let mut placed = place(replicas, std::mem::take(&mut left), &mut made);
@@ -77,7 +79,7 @@ pub(super) fn logs(
             return made;
         }
     }
-    // Every directory hangs: there is nothing else to do than to wait.
+    // Every directory is stalled, so the only option is to wait.
     for (index, seat) in place(replicas, left, &mut made) {
         let share = Share {
             topic: parts.clone(),
@@ -113,7 +115,7 @@ fn place(
 }
 
 impl Share {
-    /// `None`: the directory hangs.
+    /// Creates the logs on the directory's thread. Returns `None` if the directory is stalled.
     fn make(
         self,
         replicas: &Arc<ReplicaManager>,
@@ -152,13 +154,13 @@ impl Share {
     }
 }
 
-/// Nobody waits for these any more: they were made elsewhere.
+/// Removes logs whose creation timed out. They have been created in another directory instead.
 fn take_back(place: &LogDir, logs: Vec<Result<Log, LogError>>) {
     for log in logs.into_iter().flatten() {
         let dir = log.dir().to_owned();
         drop(log);
         if let Err(error) = place.disk.remove_dir_all(&dir) {
-            tracing::warn!(log_dir = %place.path, dir, %error, "a log that came too late stays");
+            tracing::warn!(log_dir = %place.path, dir, %error, "could not remove the directory of a log whose creation timed out");
         }
     }
 }

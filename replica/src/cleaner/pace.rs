@@ -1,17 +1,18 @@
-//! How fast compaction, the scrub and moves between log directories may read and write: a budget
-//! that fills with time and is overdrawn by one buffer at most. And when they let others run.
+//! I/O throttling for compaction, scrubbing and moves between log directories: a token bucket that
+//! refills over time and is overdrawn by at most one buffer. Also the policy by which these threads
+//! yield the CPU.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use crate::clock::Clock;
 
-/// The most that is saved up while nothing is read.
+/// The maximum unused time that the throttle accumulates while idle.
 const SAVED_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) struct Throttle {
     bytes_per_second: f64,
-    /// When everything so far was allowed to have been passed.
+    /// The time at which the rate limit covers all bytes transferred so far.
     allowed_until: Instant,
 }
 
@@ -23,7 +24,7 @@ impl Throttle {
         }
     }
 
-    /// So many bytes are read or written now; answers how long to wait before.
+    /// Accounts for `bytes` about to be read or written, and returns how long to wait first.
     pub(crate) fn passed(&mut self, bytes: u64, now: Instant) -> Duration {
         let earliest = now.checked_sub(SAVED_MAX).unwrap_or(now);
         let from = self.allowed_until.max(earliest);
@@ -35,10 +36,10 @@ impl Throttle {
     }
 }
 
-/// For long work in the background. Niceness alone lets a producer's request wait for the end of
-/// that thread's time slice, so it yields its core between steps. But each yield gives up a slice,
-/// and where all cores are busy compaction would get a fifth of its share. So after a yield the
-/// thread works for half as long as it had to wait.
+/// The yield policy for long background work. With only a low priority, a produce request would
+/// still wait for the end of the background thread's time slice, so that thread yields between
+/// steps. But each yield gives up a slice, and with all cores busy compaction would get a fifth of
+/// its share. After a yield, the thread therefore works for half as long as it had to wait.
 #[derive(Default)]
 pub struct Courtesy {
     works_until: Cell<Option<Instant>>,

@@ -1,4 +1,4 @@
-//! Compaction of a broker's logs: which it picks, what an administrator gets, what is marked.
+//! Tests of the log cleaner: log selection, requested compaction, and uncleanable logs.
 
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{Offset, TopicPartition};
@@ -16,7 +16,7 @@ fn compacted(name: &str) -> TestReplicas {
     test
 }
 
-/// Appends so many records over so many keys, and seals and checkpoints what is there.
+/// Appends `records` records over `keys` keys, then rolls and checkpoints the log.
 fn fill(test: &TestReplicas, topic: &str, records: u32, keys: u32) {
     let partition = test.partition(topic, 0);
     let now = test.replicas.clock.now();
@@ -40,7 +40,7 @@ fn run(test: &TestReplicas) {
     test.settle();
 }
 
-/// Nobody really waits here, so the last wait is the time for all that was read and written.
+/// The test does not really sleep, so the last requested wait covers all bytes read and written.
 #[test]
 fn a_round_is_held_to_the_rate_that_is_configured() {
     let test = TestReplicas::with_config(&[("log.cleaner.io.max.bytes.per.second", "100")]);
@@ -64,7 +64,8 @@ fn a_round_is_held_to_the_rate_that_is_configured() {
     assert!((least..most).contains(&waited), "{waited:?}, {bytes} bytes");
 }
 
-/// Each directory has a cleaner of its own: none may touch, or wait for, another's logs.
+/// Each directory has its own cleaner, which must neither touch nor wait for another directory's
+/// logs.
 #[test]
 fn compaction_looks_at_one_directory_and_no_other() {
     let test = TestReplicas::with_disks(2, &[("log.segment.delete.delay.ms", "0")]);
@@ -81,7 +82,7 @@ fn compaction_looks_at_one_directory_and_no_other() {
         run_at(&mut test.replicas.cleaner_task(scope), test.now);
         cleaner.sample().rounds
     };
-    // Whoever looked at the other directory's log would wait here for ever.
+    // A cleaner that accessed the other directory's log would deadlock here.
     let held = Arc::clone(&test.partition("b", 0));
     held.with_log(|_| assert_eq!(of(0), 1));
     assert_eq!(test.values("a", 0).len(), 10);
@@ -103,7 +104,7 @@ fn a_dirty_log_is_compacted_and_a_clean_one_is_left_alone() {
     assert_eq!((sample.rounds, sample.records_kept), (1, 10));
     run(&test);
     assert_eq!(test.replicas.cleaner.sample().rounds, 1, "nothing is dirty");
-    // A little dirt is not worth a round.
+    // A low dirty ratio does not trigger a round.
     fill(&test, "t", 3, 3);
     run(&test);
     assert_eq!(test.replicas.cleaner.sample().rounds, 1);
@@ -152,7 +153,7 @@ fn who_asks_gets_everything_compacted_that_is_committed_however_clean_the_log_is
     assert_eq!(test.replicas.cleaner.compact_topic("t"), Ok(1));
     run(&test);
     assert_eq!(test.values("t", 0), [[29]]);
-    // Where the next round begins is in Kafka's file.
+    // The start of the next round is stored in Kafka's cleaner checkpoint file.
     test.write_checkpoints();
     let saved = read_offsets(&*test.disk, CLEANER_OFFSETS).unwrap().unwrap();
     assert_eq!(saved[&TopicPartition::new("t", 0)], Offset(30));

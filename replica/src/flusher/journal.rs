@@ -1,8 +1,8 @@
-//! Group commit over all partitions of a log directory, through its journal.
+//! Group commit across all partitions of a log directory, through its journal.
 //!
-//! Partitions whose flush is due gather in a list. One job for each directory takes the list,
-//! commits the small flushes with one sync, and queues the others as flushes of their own. What
-//! becomes due meanwhile waits for the job's next turn, and wakes no thread.
+//! Partitions whose flush is due collect in a list. One job per directory takes the list, commits
+//! the small flushes with a single sync, and queues the others as separate flushes. Partitions that
+//! become due in the meantime wait for the job's next run and wake no thread.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,10 +16,11 @@ use super::{FlushQueue, Job, Line};
 use crate::log_dirs::LogDir;
 use crate::partition::{Flush, Partition};
 
-/// Up to so many partitions sync beside each other in about the time of one. Those that wait for a
-/// commit count, and those that are being synced.
+/// Up to this many partitions can sync in parallel in about the time of one. The count includes
+/// partitions that are waiting for a commit and those being synced.
 const FEW: usize = 4;
-/// A flush with more bytes syncs its own segment, so that bulk data is written once.
+/// A larger flush syncs its own segment instead of the journal, so that bulk data is written only
+/// once.
 const BYTES_MAX_OF_FEW: u32 = 16 << 10;
 const BYTES_MAX_OF_MANY: u32 = 256 << 10;
 
@@ -29,16 +30,17 @@ type Begun = Vec<(Arc<Partition>, Flush)>;
 #[derive(Default)]
 pub(super) struct Due {
     partitions: VecDeque<Arc<Partition>>,
-    /// A [`Job::Commit`] is queued or runs, or waits in `postponed`.
+    /// Whether a [`Job::Commit`] is queued, running, or waiting in `postponed`.
     has_job: bool,
-    /// `ottla.journal.interval.ms`, and when it has passed since the last commit.
+    /// `ottla.journal.interval.ms`. `not_before` is the time of the last commit plus this interval.
     interval: Duration,
     not_before: Option<Instant>,
     postponed: Option<Arc<LogDir>>,
 }
 
 impl Line {
-    /// For a thread that begins a job: it may be the only one that knows the commit's timer.
+    /// Wakes another thread if a commit is postponed. A thread calls this before it starts a job,
+    /// because it may be the only one that knows the commit's timer.
     pub(super) fn pass_on_timer(&self) {
         if self.due.lock().postponed.is_some() {
             self.notifier.notify();
@@ -47,14 +49,15 @@ impl Line {
 }
 
 impl FlushQueue {
-    /// Sets the least time between two commits of a directory.
+    /// Sets the minimum interval between two commits of a directory.
     pub(crate) fn space_commits(&self, interval: Duration) {
         for line in &self.lines {
             line.due.lock().interval = interval;
         }
     }
 
-    /// Queues a line's postponed commit if its time has come, and otherwise answers that time.
+    /// Queues a directory's postponed commit if it is due. Otherwise returns the time at which it
+    /// will be.
     pub(super) fn ring_commit(&self, line: usize, now: Instant) -> Option<Instant> {
         let mut due = self.lines[line].due.lock();
         let at = due.not_before.filter(|_| due.postponed.is_some())?;
@@ -67,7 +70,8 @@ impl FlushQueue {
         None
     }
 
-    /// The partitions for a commit that begins now; `None`: it is too early, and a timer is set.
+    /// Takes the partitions for a commit that starts now. If it is too early, sets a timer and
+    /// returns `None`.
     fn take_due(&self, line: &Line, dir: &Arc<LogDir>) -> Option<VecDeque<Arc<Partition>>> {
         let (mut due, now) = (line.due.lock(), self.clock.now());
         if due.not_before.is_some_and(|at| at > now) {
@@ -80,14 +84,15 @@ impl FlushQueue {
         Some(std::mem::take(&mut due.partitions))
     }
 
-    /// Queues the flush of a partition whose state has asked for one.
+    /// Queues a flush for a partition whose state requires one.
     pub(super) fn push_due(&self, partition: Arc<Partition>) {
         if let Some(job) = self.make_due(partition) {
             self.push(job);
         }
     }
 
-    /// The job that the caller must queue for that, if there is none yet.
+    /// Marks the partition's flush as due. Returns the job that the caller must queue, unless one
+    /// already exists.
     pub(super) fn make_due(&self, partition: Arc<Partition>) -> Option<Job> {
         let dir = partition.log_dir();
         if !dir.uses_journal() {
@@ -98,7 +103,8 @@ impl FlushQueue {
         (!std::mem::replace(&mut due.has_job, true)).then_some(Job::Commit(dir))
     }
 
-    /// The calling thread must look at the directory's line again afterwards.
+    /// Runs one journal commit. The calling thread must poll the directory's queue again
+    /// afterwards.
     pub(super) fn commit(&self, dir: Arc<LogDir>) {
         let line = &self.lines[self.line_of(&dir)];
         let Some(mut partitions) = self.take_due(line, &dir) else {
@@ -110,7 +116,7 @@ impl FlushQueue {
             false => BYTES_MAX_OF_MANY,
         };
         let (begun, mut large) = begin(&dir, &mut partitions, max_bytes);
-        // This thread takes one of them itself if it has nothing else to do.
+        // With nothing to commit, this thread runs one of the large flushes itself.
         let own = begun.is_empty().then(|| large.pop()).flatten();
         large.into_iter().for_each(|one| self.push(Job::Flush(one)));
         if !begun.is_empty() {
@@ -150,7 +156,8 @@ impl FlushQueue {
             if self.is_time_to_tell() {
                 tracing::warn!(
                     log_dir = %dir.path, %error,
-                    "the journal could not be written: partitions sync by themselves meanwhile"
+                    "could not write the journal; partitions sync their own segments in the \
+                     meantime"
                 );
             }
         }
@@ -172,12 +179,12 @@ impl FlushQueue {
         }
     }
 
-    /// Has a thread of the directory sync the segments that its sealed journal file covers.
+    /// Queues a sync of the segments that the directory's sealed journal file covers.
     pub(crate) fn push_recycling(&self, dir: Arc<LogDir>) {
         let place = Some(Arc::clone(&dir));
         let work = Box::new(move || match dir.journal.recycle() {
             Ok(()) => {}
-            // The housekeeper tries again.
+            // Log maintenance retries this.
             Err(error) if is_out_of_descriptors(&error) => {}
             Err(error) => {
                 tracing::error!(
@@ -192,8 +199,8 @@ impl FlushQueue {
     }
 }
 
-/// Begins flushes from the front until a commit is full. The second list has the partitions that
-/// need a sync of their own.
+/// Starts flushes from the front of the list until a commit is full. The second result lists the
+/// partitions that need their own sync.
 fn begin(
     dir: &Arc<LogDir>,
     partitions: &mut VecDeque<Arc<Partition>>,

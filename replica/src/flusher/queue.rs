@@ -1,7 +1,7 @@
-//! The jobs of one log directory in their order, and its flush timers.
+//! The ordered job queue and the flush timers of one log directory.
 //!
-//! Checkpoints come by the thousand and need several syncs each. They get only some of the threads,
-//! and other jobs pass those that wait.
+//! Checkpoints can arrive by the thousand and need several syncs each. They may use only some of
+//! the threads, and other jobs overtake waiting checkpoints.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,19 +10,20 @@ use std::time::Instant;
 use super::Job;
 use crate::partition::Partition;
 
-/// So many partitions of one thread's round at most: the last one waits for all.
+/// The maximum number of partitions in one thread's round. The last one waits for all the others.
 const ROUND_MAX: usize = 32;
-/// An empty queue keeps room for so many.
+/// The capacity that an empty queue retains.
 const KEPT_JOBS: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Queue {
-    /// Both with their number in the order of all jobs.
+    /// Entries of `jobs` and `checkpoints` carry a sequence number that orders them across both
+    /// queues.
     jobs: VecDeque<(u64, Job)>,
     checkpoints: VecDeque<(u64, Job)>,
     pushed: u64,
     pub(super) checkpoints_running: usize,
-    /// The number keeps equal times apart.
+    /// Flush timers. The sequence number in the key distinguishes equal deadlines.
     pub(super) timers: BTreeMap<(Instant, u64), Arc<Partition>>,
     pub(super) timers_made: u64,
 }
@@ -58,7 +59,7 @@ impl Queue {
         !self.checkpoints.is_empty()
     }
 
-    /// The oldest job.
+    /// Removes and returns the oldest job.
     pub(super) fn pop(&mut self) -> Option<Job> {
         let first = |jobs: &VecDeque<(u64, Job)>| jobs.front().map_or(u64::MAX, |(at, _)| *at);
         let oldest = match first(&self.checkpoints) < first(&self.jobs) {
@@ -68,15 +69,15 @@ impl Queue {
         oldest.map(|(_, job)| job)
     }
 
-    /// The share of one of `threads` of the flushes that come next, or one other job. A checkpoint
-    /// counts as running from now on.
+    /// Takes one thread's share of the consecutive flushes at the front, or a single other job. A
+    /// returned checkpoint counts as running from now on.
     pub(super) fn take_round(&mut self, threads: usize) -> Vec<Job> {
         let first = match self.checkpoints_running < threads.div_ceil(4) {
             true => self.pop(),
             false => self.jobs.pop_front().map(|(_, job)| job),
         };
         let Some(first) = first else {
-            // Thousands of jobs come seldom.
+            // Release the memory of a large burst, which is rare.
             self.jobs.shrink_to(KEPT_JOBS);
             if self.checkpoints.is_empty() {
                 self.checkpoints.shrink_to(KEPT_JOBS);

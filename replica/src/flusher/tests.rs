@@ -1,11 +1,11 @@
-//! Which partitions are flushed together, and by whom.
+//! Tests of which partitions are flushed together, and by which thread.
 
 use super::*;
 use crate::testing::TestReplicas;
 
 const NO_JOURNAL: (&str, &str) = ("ottla.journal.bytes", "0");
 
-/// A broker without a journal whose flushes are queued and not done.
+/// Returns a broker without a journal, with its flushes queued but not yet run.
 fn queued(partitions: i32) -> TestReplicas {
     let test = TestReplicas::with_config(&[NO_JOURNAL]);
     test.create_topic("t", partitions);
@@ -38,7 +38,8 @@ fn partitions_that_are_queued_together_share_a_round() {
     assert!(!test.replicas.flush.run_one());
 }
 
-/// So many syncs of so many records of 1,000 bytes each; how many bytes of zeros that brought.
+/// Runs `syncs` syncs of `records` records of 1,000 bytes each, and returns the number of zero
+/// bytes written ahead.
 fn zeros_after(class: &str, syncs: u32, records: u32) -> u64 {
     let test = TestReplicas::with_config(&[("ottla.durability", class), NO_JOURNAL]);
     test.create_topic("t", 1);
@@ -49,7 +50,7 @@ fn zeros_after(class: &str, syncs: u32, records: u32) -> u64 {
         if class == "commit" {
             test.sync("t", 0);
         }
-        // Of the other classes checkpoints sync as well.
+        // In the other durability classes, checkpoints cause syncs too.
         let partition = test.replicas.partitions.get("t", 0).unwrap();
         test.replicas.flush.push(Job::Checkpoint(partition));
         while test.replicas.flush.run_one() {}
@@ -106,7 +107,7 @@ fn a_directory_that_hangs_holds_only_its_own_partitions() {
     test.disks[hung].set_hanging(true);
     let stuck = produce(&test, 0);
     let queue = Arc::clone(&test.replicas);
-    #[allow(clippy::disallowed_methods)] // somebody must hang
+    #[allow(clippy::disallowed_methods)] // the test needs a thread that blocks
     let thread = std::thread::spawn(move || while queue.flush.run_one_of(hung) {});
     for offset in 1..=3 {
         let served = produce(&test, 1);
@@ -162,7 +163,8 @@ fn a_folder_that_goes_during_a_flush_is_a_failure_only_if_the_partition_is_still
     }
 }
 
-/// The syncs and the journal's bytes of flushing a record of this size in each partition.
+/// Flushes a record of this size in each partition, and returns the number of syncs and journal
+/// bytes.
 fn cost(test: &TestReplicas, partitions: i32, record_bytes: usize) -> (u64, u64) {
     let before = test.replicas.metrics.snapshot();
     for index in 0..partitions {

@@ -1,4 +1,4 @@
-//! Which logs are checkpointed so that a start after a crash has little to check.
+//! Tests of which logs are checkpointed to keep recovery after a crash short.
 
 use std::sync::Arc;
 
@@ -125,7 +125,7 @@ fn nobody_goes_through_partitions_that_rest_until_one_is_touched() {
     assert!(rests_after(125));
     append(&test, &partition, 10);
     assert!(!rests_after(1));
-    // Retention looks at every log after 330 s.
+    // Retention checks every log after 330 s.
     assert!(rests_after(190));
     assert_eq!(unchecked(&test.replicas), [false, false]);
     let memory = partition.with_log(|log| log.index_heap_bytes());
@@ -138,6 +138,6 @@ fn turns_that_are_due_close_together_share_a_wake_up() {
     let mut housekeeper = test.replicas.housekeeper_task(Scope::All);
     let began = test.replicas.clock.now();
     let at = |ms| began + Duration::from_millis(ms);
-    // Files are closed after 2 s; the turns of each second have become a little late.
+    // Files are closed after 2 s, and the once-per-second tasks have drifted slightly later.
     assert_eq!(run_at(&mut housekeeper, at(1_005)), Some(at(2_005)));
 }

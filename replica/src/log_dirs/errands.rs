@@ -1,8 +1,8 @@
-//! What the controller's thread has to do on a directory's disk: done by a thread of the
-//! directory, one errand after another, so that a disk that hangs does not hold the metadata.
+//! A log directory's disk task queue. Disk work for the controller thread runs here, one task at a
+//! time on the directory's own thread, so that a stalled disk does not block metadata updates.
 //!
-//! Until somebody serves the errands (with one directory nobody does, nor in the simulator) they
-//! are carried out by whoever has them. Deliberately absent: threads.
+//! Until a worker is registered, tasks run inline on the caller. That is always the case with a
+//! single directory and in the simulator. This module has no threads.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::task::Notifier;
 
-/// A name that a disk does not take in this time is taken by no disk that works.
+/// A working disk completes a directory operation within this time.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Looks for progress in that time.
+/// The number of progress checks within the timeout.
 const PIECES: u32 = 10;
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -24,7 +24,8 @@ pub struct Errands {
     jobs: Mutex<VecDeque<Job>>,
     is_served: AtomicBool,
     notifier: Arc<Notifier>,
-    /// Errands carried out, and parts of them: a disk that is only slow goes on counting.
+    /// Counts completed tasks and steps within them. It keeps increasing on a disk that is merely
+    /// slow.
     steps: AtomicU64,
     patience: Duration,
 }
@@ -41,14 +42,14 @@ impl Default for Errands {
     }
 }
 
-/// What becomes of an errand that nobody waits for any more before it is begun.
+/// How to handle a task whose caller timed out before it started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Late {
     CarryOut,
     Drop,
 }
 
-/// One errand that somebody waits for.
+/// The result slot of a task that a caller is waiting for.
 struct Awaited<T> {
     state: Mutex<State<T>>,
     done: Condvar,
@@ -71,7 +72,7 @@ impl Errands {
         self.is_served.load(Ordering::Acquire)
     }
 
-    /// Takes one errand and carries it out; false when there was none.
+    /// Executes one queued task. Returns false if there was none.
     pub fn run_one(&self) -> bool {
         let job = self.jobs.lock().pop_front();
         job.is_some_and(|job| {
@@ -81,12 +82,12 @@ impl Errands {
         })
     }
 
-    /// A part of an errand is done: whoever waits goes on waiting.
+    /// Reports progress within a task, which resets the timeout of waiting callers.
     pub fn step(&self) {
         self.steps.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// To be done some time.
+    /// Queues a task without waiting for it.
     pub fn push(&self, work: impl FnOnce() + Send + 'static) {
         if !self.is_served() {
             return work();
@@ -95,9 +96,9 @@ impl Errands {
         self.notifier.notify();
     }
 
-    /// Waits for the result as long as the directory's errands get on, unless `at_once` says not
-    /// to; `None`: they do not. Then `late` gets the result, if the errand was begun or is to be
-    /// carried out all the same.
+    /// Runs a task and waits for its result as long as the queue makes progress. Returns `None` on
+    /// a timeout, or immediately if `at_once` is set. In that case `late` receives the result,
+    /// provided the task had started or must run anyway.
     pub(super) fn send<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -120,7 +121,7 @@ impl Errands {
         awaited.wait(self)
     }
 
-    /// Waits for the result, however long that takes.
+    /// Runs a task and waits for its result without a timeout.
     pub fn send_and_wait<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         if !self.is_served() {
             return work();
@@ -242,8 +243,8 @@ mod tests {
         assert_eq!(begun.load(Ordering::SeqCst), 1);
     }
 
-    /// Carries out so many errands, if they come.
-    #[allow(clippy::disallowed_methods)] // a thread of the directory
+    /// Executes up to `left` tasks as they arrive.
+    #[allow(clippy::disallowed_methods)] // simulates the directory's thread
     fn serve(errands: &Errands, mut left: u32) {
         for _ in 0..1_000 {
             left -= u32::from(left > 0 && errands.run_one());
@@ -254,7 +255,7 @@ mod tests {
         }
     }
 
-    #[allow(clippy::disallowed_methods)] // a disk that is slow
+    #[allow(clippy::disallowed_methods)] // simulates a slow disk
     fn slow(errands: &Arc<Errands>, steps: bool) -> impl FnOnce() + Send + 'static {
         let errands = Arc::clone(errands);
         move || {

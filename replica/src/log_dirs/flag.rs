@@ -1,4 +1,4 @@
-//! News for a thread that would otherwise go through all partitions of a directory to find none.
+//! A dirty flag per directory, so that background scans of its partitions can be skipped.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -6,15 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub(crate) struct Flag(AtomicBool);
 
 impl Flag {
-    /// Only reads while it is up, so that appends on several cores share its cache line. Call it
-    /// with the partition's lock: who takes the flag then finds the change behind that lock.
+    /// Sets the flag. If it is already set, this only reads, so appends on several cores can share
+    /// its cache line. Call it under the partition's lock, so that the thread that clears the flag
+    /// sees the change once it takes that lock.
     pub(crate) fn raise(&self) {
         if !self.0.load(Ordering::SeqCst) {
             self.0.store(true, Ordering::SeqCst);
         }
     }
 
-    /// Before the partitions are looked at: what changes meanwhile raises it again.
+    /// Clears the flag and returns its value. Call it before scanning the partitions, so that
+    /// concurrent changes set it again.
     pub(crate) fn take(&self) -> bool {
         self.0.swap(false, Ordering::SeqCst)
     }

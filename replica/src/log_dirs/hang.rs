@@ -1,33 +1,34 @@
-//! Whether a directory's disk answers at all, and who may find that out by waiting for it.
+//! Detects a stalled disk, and limits how many threads may block on it.
 //!
-//! A thread inside a write to a disk that hangs comes back when the disk does, and nobody can call
-//! it off. So with several directories fewer threads may be inside one of them than serve the
-//! network ([`Hang::bound`]): whoever comes then, or finds a partition locked, waits for a bounded
-//! time. After that the directory is known to hang: its requests are refused at once, without a
-//! look at the disk, until a write that somebody waits for has come back ([`Hang::is_over`]).
-//! With one directory nothing is bounded: there is nothing else to serve.
+//! A write to a stalled disk cannot be cancelled; the thread returns only when the disk does. With
+//! several directories, a semaphore therefore admits fewer threads to one directory than there are
+//! network threads ([`Hang::bound`]). A thread that gets no permit, or finds a partition locked,
+//! waits with a timeout. After a timeout the directory counts as stalled: its requests are rejected
+//! immediately, without accessing the disk, until a probe write completes ([`Hang::is_over`]). With
+//! a single directory there is no limit, because there is nothing else to serve.
 //!
-//! Deliberately absent: threads, and what is done about it (`crate::failures`).
+//! This module has no threads. The reaction to a stall is in `crate::failures`.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use crate::sync::{AtomicBool, AtomicU32, AtomicUsize, Condvar, Mutex, MutexGuard};
 
-/// Together about 50 microseconds.
+/// The spins take about 50 microseconds in total.
 const SPINS: u32 = 16;
 const PAUSES_OF_A_SPIN: u32 = 128;
-/// A wait is cut into pieces: whoever waits beside the one who gave up first gives up as well.
+/// Waits are split into slices of this length, so that all waiters give up soon after the first one
+/// has timed out.
 const PIECE: Duration = Duration::from_millis(10);
 
-/// What is known about it.
+/// Whether this directory's disk is stalled, and how many threads are blocked on it.
 pub struct Hang {
-    /// Pieces of the longest wait; 0: as long as it takes.
+    /// The timeout as a number of wait slices; 0 means no timeout.
     patience: AtomicU32,
     inside: AtomicUsize,
     inside_max: AtomicUsize,
     hangs: AtomicBool,
-    /// Threads that wait for others to come out.
+    /// The number of threads that are waiting for a permit.
     waiting: AtomicUsize,
     door: Mutex<()>,
     opened: Condvar,
@@ -47,12 +48,11 @@ impl Default for Hang {
     }
 }
 
-/// A thread that may wait for the disk; until it is dropped. Nobody counts while nothing is
-/// bounded.
+/// A permit to block on the disk, released on drop. Permits are not counted while no limit is set.
 pub struct Inside<'a>(Option<&'a Hang>);
 
 impl Hang {
-    /// At most so many threads at once wait for the disk as long as it takes, the others this long.
+    /// Sets how many threads may block on the disk at once, and the timeout for the others.
     pub fn bound(&self, inside_max: usize, patience: Duration) {
         let pieces = patience.as_millis() / PIECE.as_millis();
         self.inside_max.store(inside_max.max(1), SeqCst);
@@ -60,27 +60,27 @@ impl Hang {
             .store(u32::try_from(pieces.max(1)).unwrap_or(u32::MAX), SeqCst);
     }
 
-    /// Somebody gives up at some time.
+    /// Whether a timeout is set.
     pub fn is_bounded(&self) -> bool {
         self.patience.load(SeqCst) > 0
     }
 
-    /// The disk was found not to answer, and has not answered since.
+    /// Whether the disk was found stalled and has not responded since.
     pub fn hangs(&self) -> bool {
         self.hangs.load(SeqCst)
     }
 
-    /// It answers again.
+    /// Clears the stalled state.
     pub(super) fn is_over(&self) {
         self.hangs.store(false, SeqCst);
     }
 
-    /// True when this is news.
+    /// Marks the disk as stalled. Returns true if it was not marked before.
     pub(super) fn begins(&self) -> bool {
         !self.hangs.swap(true, SeqCst)
     }
 
-    /// Lets the caller in; `None`: the disk hangs.
+    /// Acquires a permit. Returns `None` if the disk is stalled.
     pub(super) fn enter(&self) -> Option<Inside<'_>> {
         if !self.is_bounded() {
             return Some(Inside(None));
@@ -103,7 +103,8 @@ impl Hang {
     fn leave(&self) {
         self.inside.fetch_sub(1, SeqCst);
         if self.waiting.load(SeqCst) > 0 {
-            // Whoever waits has looked before this, or sleeps and hears it.
+            // Taking the mutex ensures that a waiter either has yet to check the count, or is
+            // asleep and gets the notification.
             drop(self.door.lock());
             self.opened.notify_one();
         }
@@ -119,7 +120,8 @@ impl Hang {
             if entered.is_some() || self.hangs() {
                 break;
             }
-            // Woken in vain: somebody else was quicker, and the disk answers.
+            // A wake-up without a permit means that another thread was faster and the disk
+            // responds, so only timeouts count.
             if self.opened.wait_for(&mut door, PIECE).timed_out() {
                 pieces += 1;
             }
@@ -129,9 +131,10 @@ impl Hang {
         entered
     }
 
-    /// A refused attempt takes the door to tell the others, so it is made with the door unlocked.
-    /// Whoever was quicker may leave before the door is locked again, and nobody hears it: only
-    /// after another look may one sleep.
+    /// Tries to acquire a permit. A failed attempt locks the mutex to notify other waiters, so the
+    /// attempt is made with the mutex unlocked. The faster thread may release its permit before the
+    /// mutex is locked again, and that notification would be lost, so the count is checked again
+    /// before sleeping.
     fn enter_through(&self, door: &mut MutexGuard<'_, ()>) -> Option<Inside<'_>> {
         while self.inside.load(SeqCst) < self.inside_max.load(SeqCst) {
             let entered = MutexGuard::unlocked(door, || self.try_enter());
@@ -142,15 +145,17 @@ impl Hang {
         None
     }
 
-    /// The lock of something that is written to this disk; `None`: its holder does not come back.
+    /// Locks a mutex that guards data written to this disk. Returns `None` if the holder does not
+    /// release it in time.
     pub(super) fn lock<'a, T>(&self, mutex: &'a Mutex<T>) -> Option<MutexGuard<'a, T>> {
         mutex.try_lock().or_else(|| self.wait_for(mutex))
     }
 
     #[cold]
     fn wait_for<'a, T>(&self, mutex: &'a Mutex<T>) -> Option<MutexGuard<'a, T>> {
-        // Most holders are in one short write. The lock itself soon yields the core, and where all
-        // cores are busy the thread and its connections then wait for milliseconds.
+        // Spin first, because most holders are in one short write. The mutex itself soon yields the
+        // CPU, and with all cores busy the thread and its connections would then wait for
+        // milliseconds.
         for _ in 0..SPINS {
             (0..PAUSES_OF_A_SPIN).for_each(|_| std::hint::spin_loop());
             if let Some(guard) = mutex.try_lock() {
@@ -217,7 +222,8 @@ mod tests {
     }
 
     #[test]
-    #[allow(clippy::disallowed_methods)] // others come and go for a while
+    // simulates other threads that acquire and release for a while
+    #[allow(clippy::disallowed_methods)]
     fn who_finds_others_quicker_again_and_again_does_not_take_the_disk_for_hung() {
         let hang = Hang::default();
         hang.bound(1, Duration::from_millis(500));
@@ -252,8 +258,8 @@ mod tests {
         assert_eq!(hang.waiting.load(SeqCst), 0);
     }
 
-    /// Planted and caught: a leaver that does not take the door; one look only before the sleep (as
-    /// it was until this test).
+    /// This test catches two injected bugs: releasing a permit without taking the mutex, and
+    /// checking the count only once before sleeping.
     #[test]
     fn under_any_schedule_nobody_sleeps_beside_a_free_place() {
         explore(|| {

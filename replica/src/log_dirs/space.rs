@@ -1,10 +1,11 @@
-//! How much room a directory's disk has, and what follows: below the warning mark somebody is told
-//! and retention hurries, below the reject mark clients' records and new topics are refused. What
-//! lies below that mark is for the broker's own work: offset commits, checkpoints, deletions.
+//! Tracks the free space of a directory's disk. Below the warning threshold a warning is logged and
+//! retention runs early. Below the reject threshold, client records and new topics are rejected.
+//! The space below that threshold is reserved for the broker's own work: offset commits,
+//! checkpoints and deletions.
 //!
-//! Looked at every second; between two looks what was appended counts as gone, so that a fast
-//! writer does not run past the mark. States end a little above the mark where they began, so
-//! that they do not flutter. Deliberately absent: clocks, and what is done about it.
+//! Free space is checked every second. Between checks, appended bytes are subtracted, so that a
+//! fast writer cannot overshoot the threshold. A state ends slightly above the threshold at which
+//! it began, to avoid flapping. This module has no clock and does not act on the state.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::sync::Arc;
@@ -13,20 +14,20 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 use ottla_config::disk_marks::DiskMarks;
 use ottla_storage::disk::Disk;
 
-/// A state ends when this part of its mark is free in addition.
+/// The hysteresis: a state ends when the free space exceeds its threshold by 1/8.
 const RETURN_PART: u64 = 8;
 const PROBE: &str = ".ottla-probe";
 
-/// The state of a directory that works.
+/// The disk space state of an online directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Room {
     Ample = 0,
-    /// Below the warning mark.
+    /// Free space is below the warning threshold.
     Low = 1,
-    /// Below the reject mark.
+    /// Free space is below the reject threshold.
     Full = 2,
-    /// The file system takes no changes.
+    /// The file system is read-only.
     ReadOnly = 3,
 }
 
@@ -53,7 +54,7 @@ impl Room {
         }
     }
 
-    /// The state that follows from what is free.
+    /// Returns the next state for the given free space.
     fn next(self, free_bytes: u64, warning_bytes: u64, reject_bytes: u64) -> Room {
         let below = |mark: u64, within: bool| {
             let end = if within { mark / RETURN_PART } else { 0 };
@@ -69,7 +70,7 @@ impl Room {
     }
 }
 
-/// A directory takes no records of clients now, or no new partitions.
+/// The reason why a directory currently rejects client records or new partitions.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoRoom {
     #[error(
@@ -83,24 +84,24 @@ pub enum NoRoom {
     },
     #[error("the file system of log directory {path} is read-only")]
     ReadOnly { path: Arc<str> },
-    /// New partitions only.
+    /// Applies only to new partitions.
     #[error("all log directories are cordoned (cordoned.log.dirs)")]
     Cordoned,
 }
 
-/// What is known of a directory's disk.
+/// The last known space usage of a directory's disk.
 #[derive(Debug)]
 pub struct Space {
     room: AtomicU8,
     free_bytes: AtomicU64,
     total_bytes: AtomicU64,
     reject_bytes: AtomicU64,
-    /// Appended since the last look.
+    /// The bytes appended since the last check.
     taken_bytes: AtomicU64,
 }
 
 impl Default for Space {
-    /// Before the first look there is room.
+    /// Assumes ample space until the first check.
     fn default() -> Space {
         Space {
             room: AtomicU8::new(Room::Ample as u8),
@@ -117,7 +118,7 @@ impl Space {
         Room::from_number(self.room.load(Relaxed))
     }
 
-    /// As of the last look.
+    /// Returns the free space as of the last check.
     pub fn free_bytes(&self) -> u64 {
         self.free_bytes.load(Relaxed)
     }
@@ -130,24 +131,25 @@ impl Space {
         self.reject_bytes.load(Relaxed)
     }
 
-    /// Whether so many bytes of a client may be written.
+    /// Whether a client may write this many bytes.
     pub(super) fn admits(&self, bytes: u64) -> bool {
         let gone = self.taken_bytes.load(Relaxed).saturating_add(bytes);
         let left = self.free_bytes().saturating_sub(gone);
         self.room().takes_records() && left >= self.reject_bytes()
     }
 
-    /// So many bytes were written.
+    /// Accounts for bytes that were written.
     pub fn took(&self, bytes: u64) {
         self.taken_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// A write was refused because of it; the next look tries a write.
+    /// Marks the file system as read-only after a rejected write. The next check probes it with a
+    /// write.
     pub fn set_read_only(&self) {
         self.room.store(Room::ReadOnly as u8, Relaxed);
     }
 
-    /// Looks at the disk; answers the state before and now.
+    /// Checks the disk's free space. Returns the previous and the new state.
     pub fn look(&self, disk: &dyn Disk, marks: &DiskMarks) -> io::Result<(Room, Room)> {
         let before = self.room();
         self.taken_bytes.store(0, Relaxed);
@@ -170,7 +172,7 @@ fn is_read_only(disk: &dyn Disk) -> bool {
     refused == Some(ErrorKind::ReadOnlyFilesystem)
 }
 
-/// Whether the directory takes a small file and syncs it.
+/// Tests the directory by writing and syncing a small file.
 pub(super) fn probe(disk: &dyn Disk) -> io::Result<()> {
     match disk.remove(PROBE) {
         Err(error) if error.kind() == ErrorKind::NotFound => {}

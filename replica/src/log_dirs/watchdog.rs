@@ -1,16 +1,16 @@
-//! Finds a disk that hangs when no request meets it: a small file is written and synced at
-//! intervals, and another thread sees for how long that has been under way.
+//! Detects a stalled disk even when no request accesses it: a probe file is written and synced
+//! periodically, and another thread checks how long the probe has been running.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How often a log directory of a cluster's broker is probed.
+/// How often each log directory is probed on a broker in a multi-node cluster.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// A disk that keeps a probe for longer hangs.
+/// A disk counts as stalled if a probe takes longer than this.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// When the probe that is under way began.
+/// The start time of the running probe, if any.
 #[derive(Debug, Default)]
 pub struct Watchdog(Mutex<Option<Instant>>);
 

@@ -1,5 +1,6 @@
-//! Compaction as far as it touches a partition: when its log is due, and the door of a round to the
-//! log. A log that a round left poisoned takes the partition offline, like any failed sync.
+//! The partition's side of log compaction: determines the cleanable range, and gives the cleaner
+//! access to the log. If a round leaves the log poisoned, the partition goes offline, as after a
+//! failed sync.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ impl LogAccess for Partition {
             let log = inner.log_mut().ok()?;
             let result = f(log);
             if log.poisoned() {
-                tracing::error!(partition = ?self, "offline: its files could not be replaced");
+                tracing::error!(partition = ?self, "the partition is offline: compaction could not replace its segment files");
                 self.leave(inner, LogSlot::Offline, effects);
             }
             Some(result)
@@ -28,8 +29,8 @@ impl LogAccess for Partition {
 }
 
 impl Partition {
-    /// What a round of compaction could do here; `None` when the topic is not compacted, or while a
-    /// follower copies the compacted part.
+    /// Returns the range that a compaction round may clean. Returns `None` if the topic is not
+    /// compacted, or while a follower is replicating the compacted part.
     pub fn cleanable(
         &self,
         held_from: Option<Offset>,
@@ -39,13 +40,14 @@ impl Partition {
         if !config.cleanup_policy.compact || config.is_being_restored {
             return Ok(None);
         }
-        // What was appended within `ottla.state.window.ms`, or may have been, supersedes nothing.
+        // A record that was, or may have been, appended within `ottla.state.window.ms` does not
+        // supersede older ones.
         let has_window = config.state_window_ms > 0;
         let old_ms = now_ms.saturating_sub(config.state_window_ms);
         let old_end = match has_window.then(|| self.reached(old_ms)).transpose()? {
             None => Offset(i64::MAX),
             Some(Reached::Exactly(offset)) => offset,
-            // Apache Kafka sends no append times, and cuts go by timestamps there.
+            // Apache Kafka sends no append times, so cuts of its mirrors use record timestamps.
             Some(Reached::Within(_)) if self.marks()?.leader_epoch.is_of_mirror() => {
                 self.find_offset_at(old_ms)?.0
             }
@@ -58,7 +60,8 @@ impl Partition {
             };
             let end = inner.state.high_watermark().min(old_end);
             let end = held_from.map_or(end, |from| from.min(end));
-            // A follower that copies must see each tombstone and marker of the records it has.
+            // A follower that is catching up must see every tombstone and transaction marker for
+            // the records it has.
             let now = self.clock.get().map(|clock| clock.now());
             let copied_to = now.and_then(|now| inner.state.insync.copied_to(now));
             let log = inner.log_mut()?;
@@ -79,7 +82,7 @@ impl Partition {
         self.tombstone_guard.store(Some(Arc::new(guard)));
     }
 
-    /// Seals the active segment, so that all that is committed can be compacted.
+    /// Rolls the active segment, so that all committed records can be compacted.
     pub fn seal_active_segment(&self, now_ms: i64) -> Result<(), PartitionError> {
         self.with(|inner, _| Ok(inner.log_mut()?.seal_active_segment(now_ms)?))
     }

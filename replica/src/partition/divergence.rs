@@ -1,8 +1,9 @@
-//! What happens when a follower has records that its leader lacks.
+//! Log truncation on a follower that has records which its leader lacks.
 //!
-//! Uncommitted records are cut off. Committed ones are never deleted: the follower objects, and a
-//! leader that has acknowledged nothing since the logs diverged resigns, so that the longer log is
-//! elected. Otherwise, and after an unclean election, the follower moves them to the quarantine.
+//! Uncommitted records are truncated. Committed records are never deleted: the follower objects,
+//! and a leader that has acknowledged nothing since the logs diverged resigns, so that the longer
+//! log is elected. Otherwise, and after an unclean leader election, the follower moves the records
+//! to the quarantine before it truncates.
 
 use ottla_controller::record::UnsafeElection;
 use ottla_protocol::types::{LeaderEpoch, Offset};
@@ -10,31 +11,33 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use super::{Partition, PartitionError};
 use crate::trust::Trust;
 
-/// A leader's answer that its history is another than the follower's.
+/// A leader's response that its log diverges from the follower's (the diverging epoch of a Fetch
+/// response).
 #[derive(Debug, Clone, Copy)]
 pub struct Divergence {
-    /// The leader's records of this epoch, and of all before it, end at `end_offset`.
+    /// The leader's records of this epoch and all earlier ones end at `end_offset`.
     pub epoch: LeaderEpoch,
     pub end_offset: Offset,
-    /// The leader has answered an objection at this offset, and stays.
+    /// Set if the follower has already objected at this offset and the leader has not resigned.
     pub overruled: Option<Offset>,
     /// The partition's last election that may have lost committed records.
     pub unsafe_election: Option<UnsafeElection>,
 }
 
-/// What a follower has done about a [`Divergence`].
+/// The outcome of a follower's handling of a [`Divergence`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Truncation {
-    /// The log ends here now.
+    /// The log was truncated to this offset.
     Done(Offset),
-    /// The same, and the records are in this folder.
+    /// The log was truncated to this offset, and the removed records are in this quarantine folder.
     Quarantined(Offset, String),
-    /// The log is unchanged: it has committed records from here on.
+    /// The log was not truncated, because it has committed records from this offset on.
     Refused(Offset),
 }
 
 impl Partition {
-    /// Brings the log in line with the leader of `epoch`, or refuses to. Blocks on the disk.
+    /// Truncates the log to match the leader of `epoch`, unless that would delete committed
+    /// records. Blocks on disk I/O.
     pub fn truncate_to_leader(
         &self,
         epoch: LeaderEpoch,
@@ -47,14 +50,14 @@ impl Partition {
             let high_watermark = inner.state.high_watermark();
             let log = inner.log_mut()?;
             let mut end = divergence.end_offset.min(log.log_end_offset());
-            // Where this replica's history of that epoch ends earlier, the rest is not the
-            // leader's.
+            // If that epoch ends earlier in the local log, the records after that end are not the
+            // leader's either.
             if let Some((_, own)) = log.end_offset_for_epoch(divergence.epoch) {
                 end = end.min(own);
             }
             let end = end.max(log.log_start_offset());
-            // The high watermark lags, and a crash sets it back. So all that such an election has
-            // lost counts as committed.
+            // A follower's high watermark lags, and a crash sets it back. Every record lost in an
+            // unsafe election therefore counts as committed.
             let first_epoch = log.leader_epochs().epoch_of(end);
             let lost_by = divergence.unsafe_election.filter(|election| {
                 end < log.log_end_offset() && Some(election.leader_epoch) > first_epoch
@@ -77,8 +80,8 @@ impl Partition {
         })
     }
 
-    /// A follower has committed records from `offset` on that this leader of `epoch` lacks. True if
-    /// it resigns. Blocks on the disk then.
+    /// Handles a follower that has committed records from `offset` on which this leader of `epoch`
+    /// lacks. Returns true if the leader resigns, in which case it blocks on disk I/O.
     pub fn resign(&self, epoch: LeaderEpoch, offset: Offset) -> Result<bool, PartitionError> {
         self.with_soon(|inner, effects| {
             inner.check_leads()?;
@@ -89,7 +92,7 @@ impl Partition {
             if state.leader_epoch() != epoch || has_acknowledged {
                 return Ok(false);
             }
-            // Records of this epoch would make this log win the comparison.
+            // Truncate this epoch's records, because they would make this log win the comparison.
             let began = began.max(state.high_watermark());
             let log = inner.log_mut()?;
             log.truncate_to(began)?;
@@ -104,7 +107,7 @@ impl Partition {
         })
     }
 
-    /// Taken to be suspect while its disk hangs.
+    /// Returns the trust in this replica's log. It counts as suspect while its disk is stalled.
     pub fn trust(&self) -> Trust {
         let trust = self.with_soon(|inner, effects| {
             effects.found_nothing = true;
@@ -113,7 +116,8 @@ impl Partition {
         trust.unwrap_or(Trust::Suspect)
     }
 
-    /// What the controller must hear because it relies on this replica. An offline log is suspect.
+    /// Returns the trust level to report to the controller, if the controller relies on this
+    /// replica more than its log justifies. An offline log is suspect.
     pub(crate) fn doubt(&self) -> Option<Trust> {
         let doubt = self.with_soon(|inner, effects| {
             effects.found_nothing = true;

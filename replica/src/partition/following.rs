@@ -1,8 +1,8 @@
-//! The following side of a partition: what its leader sends is appended as it is. What the
-//! leader does not have is the business of `divergence.rs`.
+//! The follower's side of a partition: appends the leader's batches unchanged. Truncation of
+//! records that the leader lacks is in `divergence.rs`.
 //!
-//! Everything is refused that belongs to another leadership than the one this replica knows:
-//! between an answer's way through the network and its arrival here the roles may have changed.
+//! Every operation is rejected unless it belongs to the leader epoch that this replica knows,
+//! because the roles may change while a response is in transit.
 
 use std::time::Instant;
 
@@ -14,32 +14,32 @@ use ottla_storage::log::{AppendAt, Edge, Heritage, Origin, Removals};
 use super::state::FlushDue;
 use super::{Effects, Inner, Partition, PartitionError, PartitionWriteBack};
 
-/// So many batches share a write.
+/// The maximum number of batches per write.
 const WRITE_BATCHES: usize = 512;
 
-/// Where a follower goes on.
+/// The position from which a follower fetches next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowFrom {
     pub offset: Offset,
     pub leader_epoch: LeaderEpoch,
-    /// Of its last record; `NONE` without any.
+    /// The leader epoch of the follower's last record; `NONE` if its log is empty.
     pub last_epoch: LeaderEpoch,
     pub log_start_offset: Offset,
 }
 
-/// Where the leader stands.
+/// The leader's offsets and metadata from a Fetch response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderMarks {
     pub high_watermark: Offset,
     pub log_start_offset: Offset,
-    /// Of the batches that came; a leader of an earlier release sends none.
+    /// The append-time metadata of the fetched batches. A leader of an earlier release sends none.
     pub heritage: Option<Heritage>,
     pub removals: Option<Removals>,
 }
 
 impl LeaderMarks {
-    /// What compaction has done to batches that follow `end`. Where the leader does not say,
-    /// missing offsets do.
+    /// Returns how far the leader has compacted the batches after `end`. If the leader sends no
+    /// such metadata, it is inferred from gaps in the offsets.
     pub(super) fn compaction(&self, mut end: Offset, batches: &[RecordBatch], now_ms: i64) -> Edge {
         if let Some(heritage) = &self.heritage {
             return heritage.compaction;
@@ -59,18 +59,19 @@ impl LeaderMarks {
     }
 }
 
-/// What is left to do after records were appended.
+/// The follow-up work after a follower's append.
 #[derive(Debug, Default)]
 pub struct Replicated {
     pub flush: FlushDue,
     pub write_backs: Vec<PartitionWriteBack>,
     pub rolled: bool,
-    /// Why only some of the batches were appended. Those still need their flush.
+    /// The error, if only some batches were appended. Those still need to be flushed.
     pub error: Option<PartitionError>,
 }
 
 impl Partition {
-    /// `None` while this replica follows nobody.
+    /// Returns the next fetch position, or `None` if this replica is the leader or its log is
+    /// unavailable.
     pub fn follow_from(&self) -> Option<FollowFrom> {
         let from = self.with_soon(|inner, _| {
             let log = inner.log()?;
@@ -88,7 +89,8 @@ impl Partition {
         from.ok().flatten()
     }
 
-    /// Appends what the leader of `epoch` sent. Batches that are there already are passed over.
+    /// Appends the batches fetched from the leader of `epoch`, skipping those that the log already
+    /// has.
     pub fn append_as_follower(
         &self,
         epoch: LeaderEpoch,
@@ -107,12 +109,13 @@ impl Partition {
                 .first()
                 .is_some_and(|first| first.header().base_offset < end)
             {
-                // The log may be empty by the leader's start, which `begin_with` has to see.
+                // Apply the leader's log start offset first. It may empty the log, which
+                // `begin_with` must see.
                 self.learn(inner, &leader, effects)?;
             }
             let mut done = Replicated::default();
             let appended = self.append_copies((inner, effects), batches, (now, now_ms), &mut done);
-            // Also when only some of them were written.
+            // Take over the metadata even if only some batches were written.
             if let Some(heritage) = &leader.heritage {
                 let log = inner.log_mut()?;
                 log.inherit_times(heritage);
@@ -210,9 +213,9 @@ impl Partition {
     }
 
     /// Whether the leader may have removed a tombstone or a transaction marker that this replica
-    /// has not seen. A leader of release 46b5426 does not say what it removed: it may have, if it
-    /// has compacted past the end of this log and the last record here is older than
-    /// `delete.retention.ms`. Blocks on the disk.
+    /// has not seen. A leader of release 46b5426 does not report its removals. For such a leader
+    /// this is assumed if it has compacted past the end of this log and the last local record is
+    /// older than `delete.retention.ms`. Blocks on disk I/O.
     pub fn may_miss_deletions(
         &self,
         leader: &LeaderMarks,
@@ -221,7 +224,7 @@ impl Partition {
         let compacted_to = leader.heritage.as_ref().map(|one| one.compaction.below);
         let marks = self.marks()?;
         let end = marks.log_end_offset;
-        // A mirror inherits the compaction of its source before it has the records.
+        // A mirror inherits its source's compaction point before it has the records.
         let is_passed = compacted_to > Some(end) && leader.high_watermark > end;
         if !is_passed || marks.log_start_offset == end {
             return Ok(false);
@@ -234,8 +237,8 @@ impl Partition {
         Ok(appended_ms.is_none_or(|ms| now_ms.saturating_sub(ms) >= retention_ms))
     }
 
-    /// Nothing of what this replica has is left at its leader of `epoch`: it begins anew where the
-    /// leader's log does. Blocks on the disk.
+    /// Truncates the log fully and restarts it at `offset`, the log start offset of the leader of
+    /// `epoch`, which has none of this replica's records left. Blocks on disk I/O.
     pub fn truncate_fully_and_start_at(
         &self,
         epoch: LeaderEpoch,
@@ -251,15 +254,16 @@ impl Partition {
         })
     }
 
-    /// Whether records count only when they are on the disk.
+    /// Whether records are acknowledged only after they are flushed.
     pub fn waits_for_disk(&self) -> bool {
         self.config().durability == Durability::Commit
     }
 }
 
 impl Inner {
-    /// DeleteRecords may have put the leader's log start inside a batch. An empty replica takes
-    /// that batch whole, and learns the start again afterwards. Blocks on the disk then.
+    /// DeleteRecords may have put the leader's log start offset inside a batch. An empty replica
+    /// then restarts at that batch's base offset, appends the whole batch, and learns the log start
+    /// offset again. Blocks on disk I/O in that case.
     fn begin_with(&mut self, base_offset: Offset) -> Result<(), PartitionError> {
         let log = self.log_mut()?;
         if base_offset < log.log_end_offset() && log.log_start_offset() == log.log_end_offset() {

@@ -1,8 +1,10 @@
-//! What the state of a topic asks of a partition, leader or follower: when its records were
-//! appended, and which cuts can still be rebuilt. Nothing here waits for the disk with the lock.
+//! The partition's support for topic state, on leaders and followers: the append times of its
+//! records, and the cuts that can still be rebuilt. Nothing here waits for the disk while holding
+//! the lock.
 //!
-//! Only a leader moves the window for a deletion; followers take its word. One whose own retention
-//! was ahead moves the window when it begins to lead: that is when its readers lose the records.
+//! Only the leader moves the window after a deletion, and followers copy its value. A follower
+//! whose own retention was ahead moves the window when it becomes leader, because that is when its
+//! readers lose the records.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +18,8 @@ use super::{Inner, Partition, PartitionError};
 use crate::clock::Clock;
 use crate::key_order::KeyOrder;
 
-/// A reader of a state that asks nothing for so long may lose expired records.
+/// The minimum time for which a state reader's pin lasts. A reader that is idle for longer may lose
+/// expired records.
 const PIN_MIN_MS: i64 = 10_000;
 
 pub(super) fn is_for_states(config: &ottla_config::TopicConfig) -> bool {
@@ -24,9 +27,9 @@ pub(super) fn is_for_states(config: &ottla_config::TopicConfig) -> bool {
 }
 
 impl Partition {
-    /// The end of what the leader had appended by then, which may lie above the high watermark.
-    /// True when the timestamps of records had to serve. A time after the last committed record is
-    /// refused until the followers have fetched once more.
+    /// Returns the log end offset that the leader had at `time_ms`, which may exceed the high
+    /// watermark, and whether record timestamps had to be used instead of append times. A time
+    /// after the last committed record is rejected until the followers have fetched again.
     pub fn offset_at(&self, time_ms: i64) -> Result<(Offset, bool), PartitionError> {
         let found = self.find_offset_at(time_ms)?;
         self.with_soon(|inner, _| {
@@ -38,7 +41,8 @@ impl Partition {
         })
     }
 
-    /// A leader that is cut off does not know what its successor had appended by then.
+    /// Whether another leader may have been elected by `time_ms`. An isolated leader cannot know
+    /// what its successor had appended by then.
     fn may_have_been_replaced(&self, inner: &Inner, time_ms: i64) -> bool {
         self.clock.get().is_some_and(|clock| {
             let age_ms = clock.wall_ms().saturating_sub(time_ms);
@@ -67,29 +71,30 @@ impl Partition {
         Ok(self.timeline()?.reached(time_ms, log)?)
     }
 
-    /// Of ascending offsets; `None` where it is not known.
+    /// Returns the append times of `offsets`, which must be ascending. Unknown times are `None`.
     pub fn append_times(&self, offsets: &[Offset]) -> Result<Vec<Option<i64>>, PartitionError> {
         Ok(self.timeline()?.append_times(offsets)?)
     }
 
-    /// Touches no disk.
+    /// Returns the range of cuts that can be rebuilt. Does no disk I/O.
     pub fn history(&self, now_ms: i64) -> Result<History, PartitionError> {
         self.with_soon(|inner, _| {
             let stable_end = inner.stable_end()?;
             let mut history = inner.log()?.history(stable_end, now_ms);
             if inner.state.is_led_here() {
-                // Whatever was lost, the latest state is what the leader has.
+                // Regardless of lost records, the latest state is by definition the leader's log.
                 history.window_offset = history.window_offset.min(stable_end);
             }
             if inner.state.leader_epoch() >= LeaderEpoch::FIRST_OF_MIRROR {
-                // What it has inherited is older than its id.
+                // A mirror's inherited records are older than its topic id.
                 history.created_ms = None;
             }
             Ok(history)
         })
     }
 
-    /// The same with the records that retention has taken and that are kept for states.
+    /// Like [`Partition::history`], but includes the expired records that are retained for state
+    /// reads.
     pub fn kept(&self, now_ms: i64) -> Result<Kept, PartitionError> {
         self.with_soon(|inner, _| {
             let stable_end = inner.stable_end()?;
@@ -102,7 +107,7 @@ impl Partition {
         })
     }
 
-    /// The log start after the last deletion that `has_happened`.
+    /// Returns the log start offset after the last deletion that `has_happened` accepts.
     pub fn start_after(
         &self,
         has_happened: impl Fn(&Edge) -> bool,
@@ -110,7 +115,8 @@ impl Partition {
         self.with_soon(|inner, _| Ok(inner.log()?.start_after(has_happened)))
     }
 
-    /// Retention leaves the records from `start` on to a reader of a state for a while.
+    /// Pins the records from `start` on for a state reader, so that retention keeps them for a
+    /// while.
     pub fn pin(&self, start: Offset, now_ms: i64) -> Result<(), PartitionError> {
         self.with_soon(|inner, _| {
             let for_ms = inner.config.file_delete_delay_ms.max(PIN_MIN_MS);
@@ -119,12 +125,13 @@ impl Partition {
         })
     }
 
-    /// Only the first call counts.
+    /// Sets the key ordering for appends. Only the first call has an effect.
     pub(crate) fn order_keys_by(&self, order: Arc<KeyOrder>) {
         let _ = self.key_order.set(order);
     }
 
-    /// The append time of a client's batch, in a topic that is meant to have states.
+    /// Returns the append time for a client's batch. In a topic that is used for state, the time is
+    /// ordered by key.
     pub(super) fn ordered_ms(&self, batch: &RecordBatch, now_ms: i64) -> i64 {
         if !self.orders_keys.load(Ordering::Relaxed) {
             return now_ms;
@@ -143,13 +150,14 @@ impl Partition {
         self.with_soon(|inner, _| Ok(Arc::clone(inner.log()?.timeline())))
     }
 
-    /// From now on deletions are dated by this clock. Only the first counts.
+    /// Sets the clock that timestamps deletions. Only the first call has an effect.
     pub(crate) fn date_by(&self, clock: Arc<dyn Clock>) {
         let _ = self.clock.set(clock);
         self.with(|inner, _| self.note_deletion(inner));
     }
 
-    /// After the log start has moved, and when a leadership begins.
+    /// On the leader, records a deletion in the history. Call it after the log start offset has
+    /// moved, and when a leader epoch begins.
     pub(super) fn note_deletion(&self, inner: &mut Inner) {
         if inner.state.is_led_here()
             && let Some(clock) = self.clock.get()
@@ -161,7 +169,7 @@ impl Partition {
         }
     }
 
-    /// The same where retention has moved it.
+    /// Like `note_deletion`, for a log start offset that retention has moved.
     pub(super) fn note_expiry(&self, inner: &mut Inner) {
         let has_window = inner.config.state_window_ms > 0;
         if inner.state.is_led_here()
@@ -174,7 +182,8 @@ impl Partition {
         }
     }
 
-    /// Before batches are appended that the leader has compacted. Blocks on the disk.
+    /// Records the leader's compaction point before its compacted batches are appended. Blocks on
+    /// disk I/O.
     pub(super) fn inherit_compaction(
         &self,
         edge: Edge,
@@ -187,8 +196,8 @@ impl Partition {
         Ok(self.timeline()?.note_compaction(edge, purged_below)?)
     }
 
-    /// Writes the append times and the window, as far as they are new. What fails is written the
-    /// next time; a disk in trouble is found by the records that go to it.
+    /// Writes the append times and the window if they have changed. A failed write is retried next
+    /// time and not reported, because record appends detect a faulty disk.
     pub(crate) fn write_history(&self) {
         if let Ok(Err(error)) = self.timeline().map(|timeline| timeline.write()) {
             tracing::debug!(partition = ?self, %error, "append times were not written");
@@ -196,20 +205,21 @@ impl Partition {
         }
     }
 
-    /// Lets go of the times of records that are gone. Not beside a compaction.
+    /// Drops the append times of deleted records. Must not run concurrently with compaction.
     pub(crate) fn shrink_history(&self, goes_on: &dyn Fn() -> bool) {
         let work = self.with(|inner, _| match inner.moving {
             None => inner.log().ok()?.begin_shrinking(),
             Some(_) => None,
         });
         if let Some(Err(error)) = work.map(|work| work.run(goes_on)) {
-            tracing::info!(partition = ?self, %error, "old append times stay for now");
+            tracing::info!(partition = ?self, %error, "could not remove old append times yet");
         }
     }
 }
 
 impl Inner {
-    /// The latest cut; of a new leader what that will be once it has heard its followers.
+    /// Returns the latest cut. On a new leader, this is the value it will reach once the followers
+    /// have fetched.
     fn stable_end(&self) -> Result<Offset, PartitionError> {
         let mut end = self.state.high_watermark();
         if self.state.is_led_here() {

@@ -1,13 +1,14 @@
-//! What a leader knows of the replicas of its partition: who is in sync, how far each follower is,
-//! and so how far readers may see.
+//! The leader's tracking of its followers: their log end offsets, ISR shrinking and expansion, and
+//! the resulting high watermark.
 //!
-//! A follower says with each fetch up to where it has everything (in class `commit`: on its disk).
-//! The high watermark is the least of what the members of the *maximal* ISR have: those the
-//! metadata names and those that are proposed. It stands still while fewer replicas than
-//! `min.insync.replicas` are in sync. A partition with one replica has nobody to ask.
+//! With each fetch, a follower reports the offset below which it has all records (in the durability
+//! class `commit`, on disk). The high watermark is the minimum over the *maximal* ISR: the members
+//! in the metadata plus those that are proposed. It does not advance while the ISR is smaller than
+//! `min.insync.replicas`. A partition with a single replica has no followers to wait for.
 //!
-//! Beside offsets readers are told bytes, so the ends of batches above the high watermark are kept
-//! with both; of very many only some, which costs a waiting fetch an earlier or later look.
+//! Delayed fetches are credited in bytes, so the ends of the batches above the high watermark are
+//! kept as both offset and byte position. If there are very many, only some are kept, which merely
+//! wakes a delayed fetch a little early or late.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -21,7 +22,7 @@ use crate::trust::Trust;
 
 const ENDS_MAX: usize = 4_096;
 
-/// A partition as the metadata has it, seen from one of its replicas.
+/// A partition's leader, ISR and replicas from the metadata, as seen by one of its replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
     pub me: BrokerId,
@@ -30,15 +31,16 @@ pub struct Assignment {
     pub partition_epoch: PartitionEpoch,
     pub replicas: Vec<BrokerId>,
     pub isr: Vec<BrokerId>,
-    /// Others that may lead because they have everything committed: nothing more is, meanwhile.
+    /// The eligible leader replicas, which have all committed records. While there are any, the
+    /// high watermark does not advance.
     pub elr: Vec<BrokerId>,
-    /// A replica whose log is not proven current must not lead: its followers would have to cut
-    /// off what it lacks.
+    /// A replica whose log is not proven current must not lead, because its followers would have to
+    /// truncate the records it lacks.
     pub trust: Trust,
 }
 
 impl Assignment {
-    /// The only replica, which leads.
+    /// Returns the assignment of a partition whose only replica is the leader.
     pub fn alone(me: BrokerId, leader_epoch: LeaderEpoch) -> Assignment {
         Assignment {
             me,
@@ -56,7 +58,7 @@ impl Assignment {
         self.leader == self.me && self.trust == Trust::Proven
     }
 
-    /// The metadata relies on this replica more than its log allows.
+    /// Whether the metadata relies on this replica more than the trust in its log justifies.
     pub fn is_doubted(&self) -> bool {
         match self.trust {
             Trust::Proven => false,
@@ -65,15 +67,17 @@ impl Assignment {
         }
     }
 
-    /// Whether the state of the log matters: others count on it, or will after a comparison.
+    /// Whether this log must be proven current: the partition is replicated and this replica is in
+    /// the ISR or ELR.
     pub fn needs_proof(&self) -> bool {
         self.replicas.len() > 1 && (self.isr.contains(&self.me) || self.elr.contains(&self.me))
     }
 
-    /// The trust in this replica when `next` follows this assignment.
+    /// Returns the trust in this replica after the assignment changes to `next`.
     fn trust_in(&self, next: &Assignment) -> Trust {
         let was_compared = self.isr.is_empty() && !next.isr.is_empty();
-        // An election can also put it into the ISR; only another leader has seen its log.
+        // An election can also add this replica to the ISR. Only an ISR expansion by another leader
+        // proves its log.
         let is_followed = ![self.me, BrokerId::NONE].contains(&next.leader);
         let has_caught_up =
             is_followed && !self.isr.contains(&self.me) && next.isr.contains(&self.me);
@@ -83,59 +87,62 @@ impl Assignment {
         }
     }
 
-    /// The controller would let this replica lead others without a look at its log.
+    /// Whether the controller could elect this replica without comparing logs.
     pub fn is_relied_on(&self) -> bool {
         let is_eligible = !self.isr.is_empty() && self.elr.contains(&self.me);
         self.replicas.len() > 1 && (is_eligible || self.isr.contains(&self.me))
     }
 }
 
-/// How long a follower may be silent, and how long behind, before it is no longer in sync.
+/// The replica lag limits: how long a follower may stop fetching, and how long it may lag, before
+/// it is removed from the ISR.
 #[derive(Debug, Clone, Copy)]
 pub struct Patience {
     pub silent: Duration,
     pub behind: Duration,
 }
 
-/// Longer than a fetch is parked by default, and shorter than it takes to replace a leader.
+/// A gap between fetches that counts as silence. It is longer than the default fetch wait, and
+/// shorter than the time needed to replace a leader.
 const SILENCE: Duration = Duration::from_millis(750);
-/// Compaction waits for a follower that has got further within this time. It must be longer than
-/// `COPY_PAUSE_MAX` of `fetcher.rs`, for which followers count on that.
+/// Compaction waits for a follower that has made progress within this time. It must exceed
+/// `COPY_PAUSE_MAX` in `fetcher.rs`, the time for which followers rely on this.
 const COPY_HOLD: Duration = Duration::from_secs(15);
 const DOUBT: Duration = Duration::from_millis(200);
 
-/// A follower as its fetches show it.
+/// The state of a follower, as derived from its fetches.
 #[derive(Debug, Clone, Copy)]
 struct Known {
-    /// Of the registration under which it fetches.
+    /// The broker epoch in its fetches.
     epoch: BrokerEpoch,
     end: Offset,
     fetched_at: Instant,
-    /// When it first asked for `end`.
+    /// The time of its first fetch at `end`.
     moved_at: Instant,
-    /// It still followed then. What arrives after a silence may have waited in a socket while this
-    /// broker was frozen and replaced, and proves nothing before `doubted_until`.
+    /// The last time at which it is known to have followed this leader. A fetch that arrives after
+    /// a silence may have waited in a socket while this broker was paused and replaced, so fetches
+    /// prove nothing until `doubted_until`.
     followed_at: Instant,
     doubted_until: Instant,
-    /// It had everything that was there then.
+    /// The last time at which it was caught up with the leader's log end.
     caught_up_at: Instant,
-    /// The log end at its last fetch.
+    /// The leader's log end offset at the follower's last fetch.
     end_then: Offset,
 }
 
 #[derive(Debug)]
 pub(super) struct InSync {
     assignment: Assignment,
-    /// Asked for and not answered yet.
+    /// The ISR that was proposed to the controller and is not yet confirmed.
     proposed: Option<Vec<BrokerId>>,
-    /// That proposal, if its answer was lost: it is made again.
+    /// The pending proposal, if its response was lost and it must be sent again.
     unanswered: Option<IsrChange>,
     followers: BTreeMap<BrokerId, Known>,
     min_isr: usize,
-    /// Ends of batches above the high watermark.
+    /// The end positions of the batches above the high watermark.
     ends: VecDeque<Position>,
     led_since: Option<Instant>,
-    /// This leadership has taken a write that did not wait for the followers.
+    /// Whether this leader has accepted a write in this epoch that does not wait for the followers.
     pub(super) has_acknowledged_alone: bool,
 }
 
@@ -157,12 +164,12 @@ impl InSync {
         &self.assignment
     }
 
-    /// A follower has shown that this replica lacks committed records.
+    /// Marks this replica as suspect, because a follower has shown that it lacks committed records.
     pub(super) fn distrust(&mut self) {
         self.assignment.trust = Trust::Suspect;
     }
 
-    /// The lowest offset at which a follower is copying now.
+    /// Returns the lowest fetch offset of the followers outside the ISR that are catching up.
     pub(super) fn copied_to(&self, now: Instant) -> Option<Offset> {
         let is_copying = |(id, known): &(&BrokerId, &Known)| {
             !self.assignment.isr.contains(id) && now < known.moved_at + COPY_HOLD
@@ -175,17 +182,18 @@ impl InSync {
         self.assignment.replicas.len() > 1
     }
 
-    /// What `min.insync.replicas` says.
+    /// Sets `min.insync.replicas`.
     pub(super) fn set_min_isr(&mut self, wanted: usize) {
         self.min_isr = wanted;
     }
 
-    /// Whether enough replicas are in sync for a write that wants all of them.
+    /// Whether the ISR is large enough for a write with `acks=all`.
     pub(super) fn is_enough(&self) -> bool {
         self.has_min_isr() && self.assignment.elr.is_empty()
     }
 
-    /// Nothing is committed until the controller takes a silent or slow follower out of the ISR.
+    /// Whether an ISR shrink is pending. The high watermark is stuck until the controller removes
+    /// the silent or lagging follower.
     pub(super) fn waits_to_shrink(&self) -> bool {
         let isr = &self.assignment.isr;
         self.proposed
@@ -198,7 +206,8 @@ impl InSync {
         self.assignment.isr.len() >= min
     }
 
-    /// News of the metadata. What followers had told an earlier leadership does not count.
+    /// Applies a new assignment from the metadata. Follower state from an earlier leader epoch is
+    /// discarded.
     pub(super) fn assign(&mut self, mut assignment: Assignment, now: Instant) {
         assignment.trust = self.assignment.trust_in(&assignment);
         if assignment.leader_epoch != self.assignment.leader_epoch {
@@ -212,7 +221,7 @@ impl InSync {
         self.assignment = assignment;
     }
 
-    /// A batch ends here.
+    /// Records the end position of an appended batch.
     pub(super) fn appended(&mut self, end: Position) {
         if !self.is_replicated() {
             return;
@@ -231,7 +240,8 @@ impl InSync {
         self.ends.retain(|known| known.offset <= end);
     }
 
-    /// Up to where everybody in sync has what this leader has up to `own`; never less than `now`.
+    /// Returns the high watermark that the maximal ISR allows, given the leader's own position
+    /// `own`. It is never below `now`, the current one.
     pub(super) fn isr_high_watermark(&mut self, own: Position, now: Position) -> Position {
         if !self.is_replicated() {
             return own;
@@ -264,7 +274,7 @@ impl InSync {
         }
     }
 
-    /// A follower has everything below `end`.
+    /// Updates a follower's state from a fetch at offset `end`.
     pub(super) fn update_follower_state(
         &mut self,
         follower: &super::Follower,
@@ -278,7 +288,7 @@ impl InSync {
         let before = self.followers.get(&id).filter(|known| known.epoch == epoch);
         let caught_up_at = match before {
             _ if end >= log_end => now,
-            // It has what was there when it asked last.
+            // The follower has reached the leader's log end as of its previous fetch.
             Some(before) if end >= before.end_then => before.fetched_at.max(before.caught_up_at),
             Some(before) => before.caught_up_at,
             None => self.led_since.unwrap_or(now),
@@ -305,8 +315,8 @@ impl InSync {
         self.followers.insert(id, follower);
     }
 
-    /// Whether a follower that is not in sync has become so: it has all that readers see and all
-    /// that was there when this leadership began.
+    /// Whether the ISR can be expanded with this follower: it has reached both the high watermark
+    /// and `began`, the start offset of the leader epoch.
     pub(super) fn can_expand_isr(
         &self,
         id: BrokerId,
@@ -321,7 +331,8 @@ impl InSync {
             && follower.is_some_and(|known| known.end >= high_watermark.max(began))
     }
 
-    /// The ISR as it should be; `None` while it is, or while another is being proposed.
+    /// Returns an ISR change that shrinks the ISR by lagging followers and expands it by those that
+    /// have caught up. Returns `None` if no change is needed or one is already in flight.
     pub(super) fn maybe_shrink_or_expand_isr(
         &mut self,
         topic_id: TopicId,
@@ -344,7 +355,8 @@ impl InSync {
         );
         let is_in = |id: &BrokerId| self.assignment.isr.contains(id);
         let joins = |id: &BrokerId| {
-            // Where nothing is written, one that has fallen silent still has everything.
+            // On an idle partition a follower that has stopped fetching still looks caught up, so
+            // require a recent fetch.
             let is_there = |known: &Known| {
                 Some(&known.epoch) == registrations.get(id)
                     && now.saturating_duration_since(known.fetched_at) < patience.silent
@@ -360,7 +372,7 @@ impl InSync {
         if self.is_settled(&isr) {
             return None;
         }
-        // Members that have not fetched yet are named as they are registered.
+        // For members that have not fetched yet, use the broker epoch of their registration.
         let epoch = |id: &BrokerId| {
             let fetches = self.followers.get(id).map(|known| known.epoch);
             fetches.or_else(|| registrations.get(id).copied())
@@ -391,23 +403,23 @@ impl InSync {
         }
     }
 
-    /// The same members, and nothing else to tell the controller: after `min.insync.replicas` was
-    /// lowered nobody else has to be eligible any more.
+    /// Whether proposing `isr` is unnecessary. An unchanged ISR is still proposed if the ELR can be
+    /// cleared, as after `min.insync.replicas` was lowered.
     fn is_settled(&self, isr: &[BrokerId]) -> bool {
         let known = &self.assignment.isr;
         let is_same = known.len() == isr.len() && known.iter().all(|id| isr.contains(id));
         is_same && (self.assignment.elr.is_empty() || !self.has_min_isr())
     }
 
-    /// The proposal was refused and will not take effect.
+    /// Drops the pending proposal, which the controller has rejected.
     pub(super) fn refused(&mut self, partition_epoch: PartitionEpoch) {
         if self.assignment.partition_epoch == partition_epoch {
             self.proposed = None;
         }
     }
 
-    /// The proposal may have taken effect, or yet may. So whom it adds goes on holding the high
-    /// watermark, until the controller has answered the same proposal.
+    /// Handles a proposal with an unknown outcome. It may have taken effect or may still do so, so
+    /// the replicas it adds keep limiting the high watermark until the controller answers a retry.
     pub(super) fn unanswered(&mut self, change: &IsrChange) {
         let adds = |(id, _): &(BrokerId, BrokerEpoch)| !self.assignment.isr.contains(id);
         match self.assignment.partition_epoch == change.partition_epoch {
@@ -416,8 +428,8 @@ impl InSync {
         }
     }
 
-    /// Whether all followers in sync have fetched within `span`. A successor would be one of them,
-    /// and stops fetching before it leads.
+    /// Whether all in-sync followers have fetched within `span`. A new leader would be one of them,
+    /// and would stop fetching before it leads.
     pub(super) fn is_followed_within(&self, span: Duration, now: Instant) -> bool {
         let has_fetched = |known: &Known| now.saturating_duration_since(known.followed_at) < span;
         let mut others = self
@@ -428,17 +440,17 @@ impl InSync {
         others.all(|id| self.followers.get(id).is_some_and(has_fetched))
     }
 
-    /// Whether a follower in sync has stopped fetching here.
+    /// Whether an in-sync follower has stopped fetching from this leader.
     pub(super) fn is_deserted(&self, now: Instant) -> bool {
         !self.is_followed_within(4 * SILENCE, now)
     }
 
-    /// Whether all who could lead instead still fetch here.
+    /// Whether every replica that could replace this leader is still fetching from it.
     pub(super) fn is_followed(&self, now: Instant) -> bool {
         self.assignment.elr.is_empty() && self.is_followed_within(SILENCE, now)
     }
 
-    /// For how long each follower has not had everything.
+    /// Returns, for each follower, the time since it was last caught up.
     pub(super) fn lags(&self, log_end: Offset, now: Instant) -> Vec<(BrokerId, Duration)> {
         let others = self.assignment.replicas.iter().copied();
         let others = others.filter(|id| *id != self.assignment.me);

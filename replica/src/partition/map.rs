@@ -1,5 +1,5 @@
-//! Which partitions this broker hosts, by topic name and by topic id. Readers take no lock: each
-//! shard is an immutable map that is replaced whole when the controller creates or deletes topics.
+//! The partitions hosted on this broker, by topic name and by topic id. Readers take no lock: each
+//! shard is an immutable map that is replaced when the controller creates or deletes topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const SHARDS: usize = 64;
 pub struct HostedTopic {
     pub name: Arc<str>,
     pub id: TopicId,
-    /// By partition index; `None` where another broker hosts it.
+    /// Indexed by partition; `None` if the partition has no replica on this broker.
     pub partitions: Vec<Option<Arc<Partition>>>,
 }
 
@@ -72,7 +72,7 @@ impl PartitionMap {
         self.topic_by_id(topic)?.partition(index).cloned()
     }
 
-    /// Adds the topic or replaces what was known of it.
+    /// Adds the topic, or replaces its entry.
     pub fn insert(&self, topic: Arc<HostedTopic>) {
         let _writer = self.writer.lock();
         replace(&self.by_name[name_shard(&topic.name)], |map| {
@@ -83,7 +83,7 @@ impl PartitionMap {
         });
     }
 
-    /// Takes a topic out and returns it. A newer topic of the same name stays.
+    /// Removes a topic and returns it. A newer topic of the same name is kept.
     pub fn remove(&self, id: TopicId) -> Option<Arc<HostedTopic>> {
         let _writer = self.writer.lock();
         let topic = self.by_id[id_shard(id)].load().get(&id).cloned()?;
@@ -127,7 +127,7 @@ fn replace<K: Ord + Clone>(
     shard.store(Arc::new(map));
 }
 
-/// FNV-1a: the same in every process, so that simulations repeat.
+/// Hashes with FNV-1a, which is the same in every process, so that simulations are reproducible.
 fn name_shard(name: &str) -> usize {
     let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

@@ -1,7 +1,9 @@
-//! The leader of a mirror: it takes stretches of another log in the way of a follower, and answers
-//! for them as for a producer's batches. Its leader epoch says whether a partition is a mirror.
+//! The leader of a mirror partition. It appends batch ranges of another log as a follower would,
+//! and acknowledges them like a producer's batches. The leader epoch determines whether a partition
+//! is a mirror.
 //!
-//! After a release the leader aborts what foreign producers left open, before it takes anything.
+//! After a mirror is released, the leader aborts the transactions that the source's producers left
+//! open before it accepts any writes.
 
 use std::time::Instant;
 
@@ -15,7 +17,7 @@ use super::{
     Appended, Effects, Inner, LeaderMarks, Partition, PartitionError, Promise, Replicated,
 };
 
-/// The lock is given up after about so much, for readers and followers.
+/// The lock is released after about this many bytes, to let consumers and followers in.
 const STEP_BYTES: usize = 1 << 20;
 
 impl Partition {
@@ -42,7 +44,7 @@ impl Partition {
             heritage,
             removals: None,
         };
-        // No replica here has had the tombstones that the source has removed.
+        // No local replica has ever had the tombstones that the source has removed.
         self.inherit_compaction(gaps(&at, &source, &batches, times.1), Offset::ZERO)?;
         let (mut rest, mut end) = (batches.into_iter(), at.from);
         while let Some(step) = next_step(&mut rest) {
@@ -61,7 +63,8 @@ impl Partition {
                 appended.and(Ok(inner.log()?.log_end_offset()))
             });
             arrange(done);
-            // A second of a restore may hold the times of a month.
+            // Write the append times at every step: one second of a restore may cover a month of
+            // them.
             self.write_history();
             end = stepped?;
         }
@@ -77,7 +80,7 @@ impl Partition {
         })
     }
 
-    /// Appends batches that have their offsets and this leadership's epoch.
+    /// Appends, as leader, batches that already carry their offsets and the current leader epoch.
     fn lead_with(
         &self,
         (inner, effects): (&mut Inner, &mut Effects),
@@ -92,7 +95,7 @@ impl Partition {
             .iter()
             .map(|batch| batch.header().record_count as u64)
             .sum();
-        // As `begin_with`, but what is committed stays so.
+        // Like `begin_with`, but without resetting the high watermark.
         if let Some(first) = batches
             .first()
             .filter(|first| first.header().base_offset < start)
@@ -120,7 +123,7 @@ impl Partition {
         effects: &mut Effects,
     ) -> Result<bool, PartitionError> {
         let start = at.log_start_offset.min(inner.state.high_watermark());
-        // A link cannot tell the source's retention from DeleteRecords.
+        // A link cannot distinguish the source's retention from DeleteRecords.
         let keeps =
             inner.config.state_window_ms > 0 && !inner.config.is_being_restored && !at.is_lost;
         let log = inner.log_mut()?;
@@ -143,7 +146,7 @@ impl Partition {
         Ok(rises)
     }
 
-    /// The log end as base offset, with the promise that it is committed.
+    /// Returns an empty append at the log end offset, whose commit condition covers the whole log.
     pub fn promise_end(&self, if_released: bool) -> Result<Appended, PartitionError> {
         self.with_soon(|inner, _| match if_released && !inner.takes_producers() {
             true => Err(PartitionError::Unreleased),
@@ -151,7 +154,8 @@ impl Partition {
         })
     }
 
-    /// For a leader after a release; does nothing elsewhere. What fails is left for the next call.
+    /// On the leader of a released mirror, aborts the source's open transactions. Otherwise does
+    /// nothing. A failure is retried by the next call.
     #[must_use = "the flush queue must arrange the disk work"]
     pub fn abort_foreign_transactions(&self, times: (Instant, i64)) -> Replicated {
         let mut done = Replicated::default();
@@ -172,13 +176,13 @@ impl Partition {
             Ok(())
         });
         if let Err(error) = aborted {
-            tracing::debug!(partition = ?self, %error, "foreign transactions stay open for now");
+            tracing::debug!(partition = ?self, %error, "could not abort the open transactions of the mirror's source yet");
         }
         done
     }
 }
 
-/// Where the window begins because of offsets that have no record.
+/// Returns the window start that results from offsets without records.
 fn gaps(at: &Placement, source: &LeaderMarks, batches: &[RecordBatch], now_ms: i64) -> Edge {
     if at.end <= at.from.max(at.log_start_offset) {
         return Edge::default();
@@ -209,7 +213,7 @@ impl Inner {
         self.state.leader_epoch().is_of_mirror()
     }
 
-    /// With each new role.
+    /// Updates `owes_aborts`. Call it on every change between leader and follower.
     pub(super) fn look_for_foreign_transactions(&mut self) {
         self.owes_aborts = self.state.is_led_here()
             && !self.is_mirror()
@@ -222,7 +226,7 @@ impl Inner {
         !self.is_mirror() && !self.owes_aborts
     }
 
-    /// Why it takes none.
+    /// Returns the error that explains why the partition rejects producers.
     #[cold]
     pub(super) fn closed_to(&self, origin: Origin) -> PartitionError {
         if self.is_mirror() && origin.is_client() {

@@ -1,9 +1,9 @@
-//! A partition on its way to another log directory of this broker: what it is moved to, how far its
-//! copy has come, and the moment when the copy takes the log's place.
+//! The partition's side of a move to another log directory of this broker: the target, the progress
+//! of the copy, and the swap of the log for the copy.
 //!
-//! While the copy is made everything goes on as before. For the last few batches and the renames
-//! the log is held: appends are refused with an error that clients retry, flushes wait. Reads go
-//! on throughout. Deliberately absent: making the copy (`crate::mover`).
+//! The partition operates normally while the copy is made. For the last few batches and the
+//! renames, writes are paused: appends fail with a retriable error, and flushes wait. Reads
+//! continue throughout. The copying itself is in `crate::mover`.
 
 use std::sync::Arc;
 
@@ -15,21 +15,21 @@ use super::{Inner, LogSlot, Partition, PartitionError};
 use crate::dirty::DirtyShare;
 use crate::log_dirs::{LogDir, Seat};
 
-/// Where a partition is moved to.
+/// The target and progress of a move.
 pub(super) struct Moving {
     to: Seat,
-    /// Tells this move from others of the same partition.
+    /// Distinguishes this move from other moves of the same partition.
     number: u64,
-    /// How far the copy has come.
+    /// The log end offset of the copy.
     log_end_offset: Offset,
     size_bytes: u64,
 }
 
-/// What there is of the copy of a partition.
+/// The size and lag of a partition's future replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FutureSample {
     pub size_bytes: u64,
-    /// How many offsets it is behind.
+    /// The number of offsets by which the copy lags.
     pub lag: i64,
 }
 
@@ -37,13 +37,13 @@ pub struct FutureSample {
 pub struct Copied {
     pub data: Vec<RecordData>,
     pub next_offset: Offset,
-    /// Of the original.
+    /// The log end offset of the original log.
     pub log_end_offset: Offset,
 }
 
 impl Partition {
-    /// The partition is to be in `dir`; a move elsewhere is given up. Answers the number of a new
-    /// move; `None`: there is nothing to do.
+    /// Sets `dir` as the partition's target directory, cancelling any move elsewhere. Returns the
+    /// number of the new move, or `None` if no new move is needed.
     pub fn move_to(&self, dir: &Arc<LogDir>, number: u64) -> Result<Option<u64>, PartitionError> {
         self.with_soon(|inner, _| {
             inner.log()?;
@@ -71,7 +71,7 @@ impl Partition {
         })
     }
 
-    /// Where that move goes, as long as it is wanted.
+    /// Returns the target of that move, unless the move was cancelled.
     pub fn destination(&self, number: u64) -> Option<Arc<LogDir>> {
         self.with(|inner, _| {
             inner.log().ok()?;
@@ -85,7 +85,8 @@ impl Partition {
         self.with(|inner, _| inner.moving.is_some())
     }
 
-    /// Its copy in that directory; without one this takes no lock.
+    /// Returns the state of the partition's future replica in that directory. Takes no lock if
+    /// there is none.
     pub fn future_in(&self, dir: &Arc<LogDir>) -> Option<FutureSample> {
         let bound_for = self.bound_for.load();
         if !bound_for.as_ref().is_some_and(|to| Arc::ptr_eq(to, dir)) {
@@ -105,7 +106,7 @@ impl Partition {
         sampled.ok().flatten()
     }
 
-    /// The copy has come this far; false when the move is not wanted any more.
+    /// Records the copy's progress. Returns false if the move was cancelled.
     pub fn copied(&self, number: u64, copy: &Log) -> bool {
         self.with(|inner, _| match &mut inner.moving {
             Some(moving) if moving.number == number => {
@@ -117,7 +118,7 @@ impl Partition {
         })
     }
 
-    /// The move is over, or given up.
+    /// Clears a move that has finished or was abandoned.
     pub fn end_move(&self, number: u64) {
         self.with(|inner, _| {
             if inner
@@ -130,7 +131,7 @@ impl Partition {
         });
     }
 
-    /// An empty log in `dir` that will become a copy of this one.
+    /// Creates an empty log in `dir` that will become a copy of this one.
     pub fn begin_copy(
         &self,
         disk: Arc<dyn Disk>,
@@ -140,7 +141,8 @@ impl Partition {
         self.with(|inner, _| Ok(Log::begin_copy(inner.log()?, disk, dir, from)?))
     }
 
-    /// Whole batches from `from` on, committed or not; from the log start when that is later.
+    /// Reads whole batches, committed or not, from `from` or from the log start offset, whichever
+    /// is later.
     pub fn batches(&self, from: Option<Offset>, max_bytes: u32) -> Result<Copied, PartitionError> {
         self.with(|inner, _| {
             let log = inner.log()?;
@@ -155,7 +157,7 @@ impl Partition {
         })
     }
 
-    /// From now on nothing is appended, until [`Partition::release`] or [`Partition::take_place`].
+    /// Pauses appends and flushes until [`Partition::release`] or [`Partition::take_place`].
     pub fn hold(&self) -> Result<(), PartitionError> {
         self.with(|inner, _| {
             inner.log()?;
@@ -164,12 +166,12 @@ impl Partition {
         })
     }
 
-    /// No flush or checkpoint runs, and while the log is held none begins.
+    /// Whether no flush or checkpoint is running. None can start while writes are paused.
     pub fn is_quiet(&self) -> bool {
         self.with(|inner, _| inner.flushing == 0)
     }
 
-    /// Everything goes on; true when a flush was asked for meanwhile.
+    /// Resumes writes. Returns true if a flush was requested in the meantime.
     pub fn release(&self) -> bool {
         self.with(|inner, _| {
             inner.held = false;
@@ -177,7 +179,8 @@ impl Partition {
         })
     }
 
-    /// The copy takes over what is not in batches, and the log is made ready for its rename.
+    /// Transfers the state that is not stored in batches to the copy, and prepares the log for its
+    /// rename.
     pub fn hand_over(&self, copy: &mut Log, now_ms: i64) -> Result<(), PartitionError> {
         self.with(|inner, effects| {
             let left = inner.log_mut()?.leave_journal();
@@ -189,8 +192,8 @@ impl Partition {
         })
     }
 
-    /// The copy, which is durable to its end, is the log from now on. Answers as
-    /// [`Partition::release`] does. The files of the old log are the caller's.
+    /// Replaces the log with the copy, which must be fully durable. Returns the same as
+    /// [`Partition::release`]. The caller removes the old log's files.
     pub fn take_place(&self, mut copy: Log, dir: &Arc<LogDir>) -> Result<bool, PartitionError> {
         self.with(|inner, effects| {
             let original = inner.log()?;

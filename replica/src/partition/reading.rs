@@ -1,5 +1,5 @@
-//! The reading side of a partition: records up to what a reader may see, offsets by time and by
-//! epoch, and the registration of fetches that wait for more. Nothing here changes the log.
+//! The read path of a partition: reads up to the reader's isolation limit, offset lookups by time
+//! and by leader epoch, and the registration of delayed fetches. Nothing here modifies the log.
 
 use std::convert::Infallible;
 use std::ops::Range;
@@ -20,52 +20,53 @@ use ottla_storage::log::{
 use super::{DiskTrouble, Effects, Inner, Partition, PartitionError, Suspicion, copy_of};
 use crate::purgatory::{FetchWait, WatchKey};
 
-/// A log may change under a search without its lock; after so many attempts it takes the lock.
+/// The maximum number of search attempts without the lock, each of which a concurrent change can
+/// invalidate. After that the search holds the lock.
 const SEARCHES_MAX: usize = 8;
 
-/// Who reads, and so how far.
+/// The kind of reader, which determines how far it may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
     ReadUncommitted,
     ReadCommitted,
-    /// A follower, which gets what nobody else may see yet.
+    /// A follower, which reads up to the log end offset.
     Follower(Follower),
-    /// The broker itself, for machines that live on the log.
+    /// The broker itself, loading state machines from the log. Reads up to the log end offset.
     All,
-    /// Whoever compares replicas: also one that does not lead, and batches as they are.
+    /// A read for comparing replicas. Any replica serves it, with unchanged batches.
     Copy,
-    /// A state: a copy that also has the expired records that are kept.
+    /// A state read: like `Copy`, but includes the expired records that are still retained.
     State,
-    /// A copy as far as it is known how transactions ended, and which were aborted.
+    /// Like `Copy`, but up to the last stable offset and with the aborted transactions.
     StableCopy,
-    /// A copy for another cluster or an archive, which gets the heritage too.
+    /// A read for a link or an archive: unchanged batches, with their append times and window.
     Verbatim,
 }
 
-/// Which follower reads, and when it asked.
+/// The follower that fetches, and the time of its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Follower {
     pub id: BrokerId,
-    /// Of the registration under which it fetches.
+    /// The broker epoch in its fetch.
     pub epoch: BrokerEpoch,
     pub asked_at: Instant,
 }
 
-/// What to read; a default has no limits that matter and checks no epochs.
+/// The parameters of a read. The default has no effective limits and checks no epochs.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadFrom {
     pub offset: Offset,
     pub max_bytes: u32,
-    /// The first batch comes whole however large it is.
+    /// Return the first batch even if it exceeds `max_bytes`.
     pub at_least_one: bool,
     pub isolation: Isolation,
-    /// `NONE` skips the check.
+    /// The leader epoch that the reader expects; `NONE` skips the check.
     pub current_leader_epoch: LeaderEpoch,
-    /// `NONE` skips the check for a diverged tail.
+    /// The epoch of the reader's last record; `NONE` skips the divergence check.
     pub last_fetched_epoch: LeaderEpoch,
 }
 
-/// Where readers of a partition stand.
+/// A partition's offsets and watermarks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marks {
     pub log_start_offset: Offset,
@@ -73,8 +74,8 @@ pub struct Marks {
     pub last_stable_offset: Offset,
     pub log_end_offset: Offset,
     pub leader_epoch: LeaderEpoch,
-    /// Where this leadership began. Until the high watermark is here, the end is not known for
-    /// sure.
+    /// The offset at which the current leader epoch began. Until the high watermark reaches it, the
+    /// committed end is not known for certain.
     pub epoch_start_offset: Offset,
 }
 
@@ -92,51 +93,52 @@ impl Marks {
     }
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(Debug)]
 pub struct PartitionRead {
     pub marks: Marks,
     pub data: Vec<RecordData>,
     pub size_bytes: u64,
-    /// Where the reader goes on; its own offset when there was nothing.
+    /// The offset to read from next; the requested offset if nothing was found.
     pub next_offset: Offset,
-    /// There are records behind those that were found: it is of no use to wait for more.
+    /// Whether more records follow those returned, so that waiting for more is pointless.
     pub is_partial: bool,
-    /// What a read-committed reader must drop of it, by first offset.
+    /// The aborted transactions that a read-committed consumer must filter out, ordered by first
+    /// offset.
     pub aborted: Vec<AbortedTransaction>,
-    /// The reader's tail is not ours: it has to truncate to this epoch and offset.
+    /// Set if the reader's log diverges from this one: it must truncate to this epoch and offset.
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// For a follower or a verbatim copy: the [`Heritage`] of the records, encoded.
     pub heritage: Option<Bytes>,
-    /// With it: [`ottla_storage::log::Removals`], encoded, if there are any.
-    /// It is boxed because it is rare, and a fetch moves one of these for each partition.
+    /// Sent with the append-time metadata: the encoded [`ottla_storage::log::Removals`], if there
+    /// are any. Boxed because it is rare, and a fetch moves this struct for each partition.
     pub removals: Option<Box<Bytes>>,
 }
 
-/// A read that must not wait for the disk.
+/// The result of a non-blocking read.
 #[derive(Debug)]
 pub enum Reading {
     Found(PartitionRead),
     Cold(ColdPart),
 }
 
-/// What of a read has to wait; see [`Partition::warm`].
+/// The part of a read that needs disk I/O; see [`Partition::warm`].
 #[derive(Debug)]
 pub struct ColdPart {
     work: ColdWork,
-    /// Its records, if these are known.
+    /// The read's records, if they were already found.
     found: Option<LogRead>,
 }
 
 #[derive(Debug)]
 enum ColdWork {
     Log(Box<ColdRead>),
-    /// The append times of these offsets.
+    /// Loads the append times of these offsets.
     Times(Arc<Timeline>, Range<Offset>, Stamp),
 }
 
-/// What was found by waiting; for the next attempt of the same read, if the log is still the same
-/// then.
+/// The result of a blocking read. The next attempt of the same read uses it if the log has not
+/// changed.
 #[derive(Debug)]
 pub struct Warmed {
     read: Result<Option<LogRead>, ReadError>,
@@ -145,7 +147,7 @@ pub struct Warmed {
 }
 
 impl Warmed {
-    /// Of the records that were found.
+    /// Returns the size of the records that were found.
     pub fn size_bytes(&self) -> u64 {
         let read = self.read.as_ref().ok().and_then(Option::as_ref);
         read.map_or(0, |read| u64::from(read.size_bytes))
@@ -183,8 +185,8 @@ impl Partition {
         })
     }
 
-    /// As [`Partition::read`], but without waiting for the disk. What an earlier attempt had to
-    /// wait for is in `warmed`.
+    /// Like [`Partition::read`], but never blocks on the disk. `warmed` holds the data that was
+    /// loaded for an earlier attempt.
     pub fn read_resident(
         &self,
         from: &ReadFrom,
@@ -202,8 +204,8 @@ impl Partition {
         })
     }
 
-    /// Waits for the disk, without the partition's lock, for what a read found cold. The threads
-    /// that do this serve all directories.
+    /// Loads the part of a read that was not in memory, blocking on the disk without the
+    /// partition's lock. The threads that call this serve all directories.
     pub fn warm(&self, ColdPart { work, found }: ColdPart) -> Warmed {
         let work = match work {
             ColdWork::Log(work) => work,
@@ -217,8 +219,8 @@ impl Partition {
             }
         };
         let (read, stamp) = (work.run(), work.stamp().clone());
-        // Whether the log has changed meanwhile the next attempt sees. Who holds the lock may wait
-        // for a disk that hangs: then nothing is kept.
+        // The next attempt detects whether the log has changed. If the lock's holder is blocked on
+        // a stalled disk, the loaded data is not cached.
         let _ = self.with_soon(|inner, _| Ok(inner.log_mut()?.adopt(*work)));
         let read = read.map(|read| read.or(found));
         Warmed {
@@ -244,7 +246,8 @@ impl Partition {
         }
     }
 
-    /// Copies are served by any replica, all other readers by the leader only.
+    /// Checks that this replica may serve the read. Any replica serves the copying isolations; only
+    /// the leader serves the others.
     fn check_reader(&self, inner: &Inner, from: &ReadFrom) -> Result<(), PartitionError> {
         match from.isolation {
             Isolation::Copy | Isolation::State | Isolation::StableCopy | Isolation::Verbatim => {
@@ -333,7 +336,7 @@ impl Partition {
         }))
     }
 
-    /// Tells once that a read met damage; the scrub will look how far it goes.
+    /// Logs the first read that finds corrupt data, and asks the scrubber to determine its extent.
     fn suspect(&self, error: &ReadError) {
         let none = (Suspicion::NONE, Suspicion::MET);
         let first = || {
@@ -349,7 +352,7 @@ impl Partition {
         }
     }
 
-    /// True once after a read met damage.
+    /// Returns true once after a read has found corrupt data.
     pub fn take_suspicion(&self) -> bool {
         let (met, looked) = (Suspicion::MET, Suspicion::LOOKED_AT);
         let order = (Ordering::AcqRel, Ordering::Acquire);
@@ -363,7 +366,7 @@ impl Partition {
         self.with_soon(|inner, _| inner.marks())
     }
 
-    /// What the log knows of its producers, in order of their ids.
+    /// Maps the log's producer state entries, in order of producer id.
     pub fn producers<T>(
         &self,
         tell: impl Fn(ProducerId, &ProducerEntry) -> T,
@@ -374,7 +377,8 @@ impl Partition {
         })
     }
 
-    /// As [`Partition::marks`], refused when the caller's idea of the leadership is not ours.
+    /// Like [`Partition::marks`], but fails unless this replica is the leader in the caller's
+    /// epoch.
     pub fn marks_at(&self, epoch: LeaderEpoch) -> Result<Marks, PartitionError> {
         self.with_soon(|inner, _| {
             inner.check_epoch(epoch)?;
@@ -382,8 +386,8 @@ impl Partition {
         })
     }
 
-    /// The record that is looked for among those that readers of that isolation may see. Waits for
-    /// the disk, but not with the partition's lock.
+    /// Looks up a record by timestamp among those visible to that isolation. Blocks on the disk,
+    /// but without the partition's lock.
     pub fn find_by_time(
         &self,
         by: ByTime,
@@ -392,7 +396,8 @@ impl Partition {
         self.search_with(|inner| inner.search(by, isolation))
     }
 
-    /// `begin` makes the search, and says below which offset its result counts.
+    /// Runs a search by time. `begin` creates the search and returns the offset below which a
+    /// result is valid.
     pub(super) fn search_with(
         &self,
         begin: impl Fn(&mut Inner) -> Result<(TimeSearch, Offset), PartitionError>,
@@ -405,7 +410,7 @@ impl Partition {
                 return self.found_by_time(found, upper);
             }
         }
-        // The log changes all the time: once more, and it has to wait.
+        // The log keeps changing, so search once more while holding the lock.
         let (found, upper) = self.with_soon(|inner, _| {
             let (search, upper) = begin(inner)?;
             let _inside = inner.seat.enter().ok_or(PartitionError::Hangs)?;
@@ -422,8 +427,8 @@ impl Partition {
         Ok(found?.filter(|found| found.offset < upper))
     }
 
-    /// The leader epoch of the record at `offset`, or of the next leadership when it is the log
-    /// end.
+    /// Returns the leader epoch of the record at `offset`, or the current epoch for the log end
+    /// offset.
     pub fn epoch_at(&self, offset: Offset) -> Result<LeaderEpoch, PartitionError> {
         self.with_soon(|inner, _| {
             let current = inner.state.leader_epoch();
@@ -435,7 +440,8 @@ impl Partition {
         })
     }
 
-    /// Where the leadership `epoch`, or the last one before it, ended.
+    /// Returns the end offset of leader epoch `epoch`, or of the latest earlier epoch
+    /// (OffsetForLeaderEpoch).
     pub fn end_offset_for_epoch(
         &self,
         current_leader_epoch: LeaderEpoch,
@@ -450,13 +456,13 @@ impl Partition {
         })
     }
 
-    /// Registers a parked fetch. `seen` is [`Partition::changes`] from before the read: whatever
-    /// happened since fires the fetch at once.
+    /// Registers a delayed fetch. `seen` is the value of [`Partition::changes`] from before the
+    /// read. If it has changed since, the fetch fires immediately.
     pub fn watch(&self, wait: &Arc<FetchWait>, seen: u64) -> WatchKey {
         let mut fetches = self.fetches.lock();
         let key = fetches.register(Arc::clone(wait));
         drop(fetches);
-        // Whoever changes something counts it first and then looks for those who wait.
+        // A writer bumps the counter before it looks for watchers, so no change can be missed.
         if self.changes() != seen {
             wait.waiter().fire();
         }
@@ -467,7 +473,8 @@ impl Partition {
         self.fetches.lock().remove(key);
     }
 
-    /// The same for a follower, with [`Partition::changes_for_followers`].
+    /// Like [`Partition::watch`], for a follower, with `seen` from
+    /// [`Partition::changes_for_followers`].
     pub fn watch_appends(&self, wait: &Arc<FetchWait>, seen: u64) -> WatchKey {
         let key = self.follower_fetches.lock().register(Arc::clone(wait));
         if self.changes_for_followers() != seen {
@@ -480,7 +487,8 @@ impl Partition {
         self.follower_fetches.lock().remove(key);
     }
 
-    /// A follower that is not in sync could be: its leader should propose it.
+    /// Whether a follower outside the ISR has caught up, so that the leader should propose an ISR
+    /// expansion.
     pub fn can_expand_isr(&self, follower: BrokerId) -> bool {
         let may = self.with_soon(|inner, _| {
             let state = &inner.state;
@@ -491,10 +499,12 @@ impl Partition {
     }
 }
 
-/// Records, what of them was aborted, and their heritage.
+/// The records of a read, the aborted transactions among them, and their encoded append-time
+/// metadata.
 type Records = (LogRead, Vec<AbortedTransaction>, Option<Bytes>);
 
-/// What a follower gets with the records up to `end`. Without any it waits for no disk.
+/// Returns the encoded append-time metadata for the records up to `end`, if the reader needs it.
+/// Does no disk I/O for an empty range.
 fn heritage(log: &Log, from: &ReadFrom, end: Offset) -> Option<Bytes> {
     matches!(from.isolation, Isolation::Follower(_) | Isolation::Verbatim)
         .then(|| log.timeline().heritage(&(from.offset..end)).encode())
@@ -570,7 +580,7 @@ fn found_in_memory(
             | Isolation::Verbatim
     );
     let for_client = !raw;
-    // What was read of a log that has changed says nothing, nor does its error.
+    // If the log has changed, discard the loaded result, including an error.
     let warmed = warmed.filter(|warmed| log.is_at(&warmed.stamp));
     let heritage = warmed.as_ref().and_then(|warmed| warmed.heritage.clone());
     let warmed = warmed.map_or(Ok(None), |warmed| warmed.read)?;
@@ -605,8 +615,9 @@ fn found_in_memory(
 }
 
 impl Inner {
-    /// A search by time, and what readers may not see of its result. The youngest record is looked
-    /// for in the whole log: when it is not visible yet, there is none.
+    /// Creates a search by time, and returns the offset from which its result is invisible to the
+    /// reader. The maximum timestamp is searched in the whole log; if that record is not visible
+    /// yet, there is no result.
     fn search(
         &mut self,
         by: ByTime,
@@ -642,7 +653,7 @@ impl Inner {
         })
     }
 
-    /// Refuses whoever asks for another leadership than that of this replica.
+    /// Fails unless this replica is the leader and `asked` is its leader epoch or `NONE`.
     fn check_epoch(&self, asked: LeaderEpoch) -> Result<(), PartitionError> {
         let current = self.state.leader_epoch();
         if asked == LeaderEpoch::NONE || asked == current {
@@ -655,8 +666,8 @@ impl Inner {
     }
 }
 
-/// The reader says which epoch its last record had; when our history of that epoch ends before the
-/// reader's offset, its tail was never ours.
+/// Returns the diverging epoch and its end offset if the reader's log diverges from this one, which
+/// is the case if its last fetched epoch is unknown here or ends before its fetch offset.
 fn diverging(log: &Log, from: &ReadFrom) -> Option<(LeaderEpoch, Offset)> {
     if from.last_fetched_epoch == LeaderEpoch::NONE {
         return None;

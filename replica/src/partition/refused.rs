@@ -1,10 +1,10 @@
-//! Keeps a producer's second batch from overtaking its refused first one, which would then be out
-//! of order for ever.
+//! Prevents a producer's second batch from overtaking its rejected first one, which would then be
+//! out of sequence forever.
 //!
-//! The log is told of each refused batch that its client sends again
-//! ([`ottla_storage::log::Log::refused`]). When the partition's lock cannot be had, whoever has it
-//! next tells the log. A disk may hang for hours while clients try again, so only what matters is
-//! kept: the first refused batch of each idempotent producer.
+//! The log is notified of each rejected batch that the client will retry
+//! ([`ottla_storage::log::Log::refused`]). If the partition's lock is unavailable, the next append
+//! notifies the log instead. A disk may stall for hours while clients retry, so only the first
+//! rejected batch of each idempotent producer is kept.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -16,11 +16,11 @@ use ottla_storage::log::{AppendError, Origin, ProducerError};
 use super::{Inner, Partition, PartitionError};
 use crate::sync::{AtomicBool, Mutex};
 
-/// The log itself remembers no more producers than this.
+/// The log itself tracks at most this many producers.
 const PRODUCERS_MAX: usize = 10_000;
 
-/// Whether clients send the same sequence again after this error. They split a batch that is too
-/// large, and give up records that are invalid.
+/// Whether clients retry the same sequence number after this error. They split a batch that is too
+/// large, and drop invalid records.
 pub(super) fn is_sent_again(error: &PartitionError) -> bool {
     match error {
         PartitionError::Mirror => false,
@@ -43,8 +43,9 @@ pub(super) fn is_out_of_order(error: &PartitionError) -> bool {
     )
 }
 
-/// For a batch that must be the first of its producer's epoch. The real first one may have been
-/// refused where this log could not be told: on another broker, or before the partition existed.
+/// Checks that a batch which must be the first of its producer epoch has sequence 0. The real first
+/// batch may have been rejected without this log knowing: on another broker, or before the
+/// partition existed.
 pub(super) fn check_first_sequence(header: &BatchHeader) -> Result<(), PartitionError> {
     let got = header.base_sequence;
     if header.producer_id.is_some() && got > 0 {
@@ -55,12 +56,13 @@ pub(super) fn check_first_sequence(header: &BatchHeader) -> Result<(), Partition
 }
 
 impl Partition {
-    /// Producers may go on here with the sequences of a deleted topic of the same name.
+    /// Allows producers to continue with the sequence numbers of a deleted topic of the same name.
     pub(crate) fn expect_earlier_producers(&self) {
         self.refused.has_predecessor.store(true, Ordering::Release);
     }
 
-    /// No producer can have expired from a log that never had a record: each begins at 0.
+    /// Requires sequence 0 in a log that has never had a record, since no producer can have expired
+    /// from it.
     pub(super) fn check_first_batch(
         &self,
         inner: &Inner,
@@ -110,7 +112,7 @@ impl Refused {
         self.any.store(true, Ordering::Release);
     }
 
-    /// What was noted since the last call.
+    /// Takes the batches that were noted since the last call.
     pub(super) fn take(&self) -> BTreeMap<i64, BatchHeader> {
         if !self.any.load(Ordering::Acquire) {
             return BTreeMap::new();

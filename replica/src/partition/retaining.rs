@@ -1,9 +1,9 @@
-//! The start of a partition's log as retention moves it.
+//! Advances a partition's log start offset for retention.
 //!
-//! A wanted start is first written into the file of log starts ([`Partition::checkpoint_marks`]
-//! names it), and only then does the log begin there ([`Partition::log_start_saved`]) and segments
-//! below it go. So a start that somebody has seen never moves back. Deliberately absent: when
-//! retention looks (`crate::retention`), DeleteRecords.
+//! A new log start offset is first checkpointed ([`Partition::checkpoint_marks`] includes it). Only
+//! then does it take effect ([`Partition::log_start_saved`]) and are the segments below it deleted.
+//! A log start offset that a client has seen therefore never moves back. Scheduling is in
+//! `crate::retention`, and DeleteRecords is handled elsewhere.
 
 use ottla_config::TopicConfig;
 use ottla_protocol::types::Offset;
@@ -12,7 +12,7 @@ use ottla_storage::log::{AgeCheck, Expired, Log, LogError, OldFiles, Retention};
 use super::{Partition, PartitionError};
 use crate::log_dirs::Room;
 
-/// What a topic's configuration keeps. Without `delete` in its policy: everything.
+/// Returns a topic's retention limits. There are none unless its cleanup policy contains `delete`.
 fn retention_of(config: &TopicConfig) -> Retention {
     if !config.cleanup_policy.delete || config.is_being_restored {
         return Retention::default();
@@ -24,23 +24,25 @@ fn retention_of(config: &TopicConfig) -> Retention {
     }
 }
 
-/// Compaction keeps records apart whose ages differ by more, so that retention is late by no more.
+/// Returns the largest age difference of records that compaction may merge into one segment, which
+/// bounds how late retention can be.
 pub(super) fn period_ms(config: &TopicConfig) -> Option<i64> {
     retention_of(config).max_age_ms.map(|ms| ms / 10)
 }
 
-/// What retention has found in one log.
+/// The result of a retention check of one log.
 pub struct Look {
     pub expired: Option<Expired>,
-    /// The next segment has to be looked into first; [`Partition::note_age`] wants to know.
+    /// Set if the next segment's age must be verified first. Pass the result to
+    /// [`Partition::note_age`].
     pub doubt: Option<AgeCheck>,
-    /// More is old enough, and waits until its tombstones are cleared.
+    /// Whether more records have expired but are waiting for their tombstones to be cleared.
     pub is_guarded: bool,
 }
 
-/// The log start stops at `cleared_to`, also within a segment: two partitions may each have a
-/// tombstone for a value of the other. After `wait_ms` the segment of such a value
-/// has expired too, and the wait ends. A limit of bytes never waits.
+/// Applies retention, but stops the log start offset at `cleared_to`, even within a segment,
+/// because two partitions may each have a tombstone for a value in the other. After `wait_ms`, the
+/// segment of such a value has expired too, and the wait ends. Size-based retention never waits.
 fn guarded(
     log: &mut Log,
     (retention, wait_ms): (&Retention, i64),
@@ -62,8 +64,8 @@ fn guarded(
 }
 
 impl Partition {
-    /// Looks for segments that need not be kept, and wants the log to begin behind them. From
-    /// `cleared_to` on, a tombstone may hide a value in another partition.
+    /// Finds the expired segments, and requests a log start offset after them. From `cleared_to`
+    /// on, a tombstone may hide a value in another partition.
     pub fn expire(
         &self,
         held_from: Option<Offset>,
@@ -74,13 +76,13 @@ impl Partition {
             let retention = retention_of(&inner.config);
             let high_watermark = inner.state.high_watermark();
             let window_ms = inner.config.state_window_ms;
-            // The value may itself lie behind a tombstone that waits.
+            // The wait is doubled, because the value may itself be held up by a waiting tombstone.
             let late_ms = period_ms(&inner.config).unwrap_or(0);
             let wait_ms = late_ms
                 .saturating_add(inner.config.segment_ms)
                 .saturating_mul(2);
             let is_short = matches!(inner.seat.space.room(), Room::Low | Room::Full);
-            // The leader says when records leave the states.
+            // On a follower, the leader determines when records leave the topic's state.
             let follows = window_ms > 0 && !is_short && !inner.state.is_led_here();
             let log = inner.log_mut()?;
             log.release_expired(now_ms.saturating_sub(window_ms), now_ms);
@@ -92,7 +94,8 @@ impl Partition {
             } else {
                 held_from
             };
-            // What DeleteRecords has left below the log start is of no use to an archive.
+            // Records that DeleteRecords has left below the log start offset are of no use to an
+            // archive.
             let held_from = held_from.map(|from| from.max(log.log_start_offset()));
             let end = held_from.map_or(high_watermark, |from| from.min(high_watermark));
             let doubt = log.age_in_doubt(&retention, end, now_ms)?;
@@ -114,7 +117,7 @@ impl Partition {
         })
     }
 
-    /// The records of a segment were walked to their end.
+    /// Records the result of a completed scan of a segment's timestamps.
     pub fn note_age(&self, check: &AgeCheck) {
         self.with(|inner, _| {
             if let Ok(log) = inner.log_mut() {
@@ -123,12 +126,12 @@ impl Partition {
         });
     }
 
-    /// The checkpoint file says that the log begins at `offset`, or later.
+    /// Advances the log start offset to `offset`, once that or a later one has been checkpointed.
     pub fn log_start_saved(&self, offset: Offset) {
         self.with(|inner, effects| {
             let Ok(log) = inner.log_mut() else { return };
             if let Err(error) = log.advance_log_start_offset(offset) {
-                tracing::error!(partition = ?self, %error, "the log start did not move");
+                tracing::error!(partition = ?self, %error, "could not advance the log start offset");
                 return;
             }
             match inner.seat.space.room() {
@@ -140,8 +143,8 @@ impl Partition {
         });
     }
 
-    /// Takes segments below the log start out of the log; true with the files when a checkpoint
-    /// would let more of them go.
+    /// Removes the segments below the log start offset from the log. Returns their files, and
+    /// whether a checkpoint would allow more to be removed.
     pub fn delete_old_segments(&self) -> Result<(OldFiles, bool), PartitionError> {
         self.with(|inner, _| {
             let log = inner.log_mut()?;

@@ -1,12 +1,12 @@
-//! What a partition's replica decides, without a log, a lock or a clock: how far readers may see,
-//! and when a flush is due.
+//! A replica's state machine, without a log, lock or clock. It computes the high watermark and
+//! decides when a flush is due.
 //!
-//! What this broker has is the flushed end for durability class `commit` and the log end for the
-//! others. A leader's high watermark is there, or where its followers are (`insync.rs`); it never
-//! goes back. A follower's is what its leader says, as far as it has that. Beside each offset the
-//! machine keeps the number of bytes appended up to it since the start, so that an advance can be
-//! told to waiting fetches in bytes. A change of the class takes effect with the next append;
-//! whoever waits for a flush goes on waiting for it.
+//! The replica's own position is the flushed offset in the durability class `commit`, and the log
+//! end offset in the others. A leader's high watermark is the minimum of that position and those of
+//! its in-sync followers (`insync.rs`), and never decreases. A follower's is the leader's, capped
+//! at its own log end. Each offset is paired with the bytes appended up to it since startup, so
+//! that an advance can be credited to delayed fetches in bytes. A change of the durability class
+//! takes effect with the next append; requests that already wait for a flush keep waiting.
 
 use std::time::{Duration, Instant};
 
@@ -17,9 +17,9 @@ use ottla_protocol::types::BrokerId;
 
 use super::insync::{Assignment, InSync};
 
-/// How long a flush waits that found no descriptor.
+/// The retry delay for a flush that failed for lack of file descriptors.
 const POSTPONED: Duration = Duration::from_millis(200);
-/// How long one waits that nobody waits for.
+/// The delay of a flush that no request is waiting for.
 const PUT_OFF: Duration = Duration::from_millis(20);
 
 /// When appended data must reach the disk.
@@ -40,20 +40,20 @@ pub struct Position {
     pub bytes: u64,
 }
 
-/// What the caller has to arrange after an append.
+/// The flush that the caller must schedule after an append.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FlushDue {
-    /// Nothing new to arrange.
+    /// No new flush needs to be scheduled.
     #[default]
     No,
     /// Put the partition into the flush queue.
     Now,
-    /// Put it there at this time.
+    /// Put the partition into the flush queue at this time.
     At(Instant),
 }
 
-/// Where the partition is with the flusher; it is in the queue at most once and flushed by at most
-/// one thread.
+/// The partition's state in the flusher. It is queued at most once and flushed by at most one
+/// thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FlushPhase {
     Idle,
@@ -73,10 +73,10 @@ pub struct PartitionState {
     log_end: Position,
     flushed: Position,
     high_watermark: Position,
-    /// As the leader said last.
+    /// The high watermark that the leader last reported.
     told: Offset,
-    /// Nobody sees what is below before its flush: it was appended in class `commit`, also when
-    /// the class has changed since, or when `flush.messages` was reached.
+    /// Records below this offset become visible only after their flush. They were appended in the
+    /// class `commit`, even if the class has changed since, or when `flush.messages` was reached.
     promised: Offset,
     phase: FlushPhase,
     timer_set: bool,
@@ -85,13 +85,15 @@ pub struct PartitionState {
 }
 
 impl PartitionState {
-    /// `end` is flushed: whoever opens a log flushes what recovery found before serving it.
+    /// Creates the state of a sole replica. The log must be flushed up to `end`; recovered data is
+    /// flushed before it is served.
     pub fn new(policy: FlushPolicy, leader_epoch: LeaderEpoch, end: Offset) -> PartitionState {
         let alone = Assignment::alone(BrokerId(0), leader_epoch);
         PartitionState::assigned(policy, alone, end, end)
     }
 
-    /// The same for one of several replicas, which knows that `committed` is on all in sync.
+    /// Creates the state for an assignment. `committed` is the offset up to which all in-sync
+    /// replicas are known to have the records.
     pub fn assigned(
         policy: FlushPolicy,
         assignment: Assignment,
@@ -131,7 +133,7 @@ impl PartitionState {
         self.leader_epoch
     }
 
-    /// Where the current leadership began.
+    /// Returns the offset at which the current leader epoch began.
     pub fn epoch_start_offset(&self) -> Offset {
         self.epoch_start_offset
     }
@@ -148,8 +150,8 @@ impl PartitionState {
         self.insync.assignment().is_led_here()
     }
 
-    /// News of the metadata; older ones are passed over. Returns the bytes that became readable and
-    /// whether another leadership began.
+    /// Applies an assignment from the metadata, ignoring a stale one. Returns the bytes that became
+    /// readable, and whether a new leader epoch began.
     pub fn assign(&mut self, assignment: Assignment, now: Instant) -> (u64, bool) {
         let known = self.insync.assignment();
         let order = (assignment.leader_epoch, assignment.partition_epoch);
@@ -169,7 +171,7 @@ impl PartitionState {
         (self.maybe_increment_high_watermark(), begins)
     }
 
-    /// The leader says that so much is committed.
+    /// Updates a follower's high watermark from the leader's.
     pub fn update_follower_high_watermark(&mut self, committed: Offset) {
         self.told = committed;
         let offset = committed.min(self.log_end.offset);
@@ -186,13 +188,14 @@ impl PartitionState {
         }
     }
 
-    /// A follower may have moved: the bytes that became readable.
+    /// Recomputes the high watermark after a change in follower state. Returns the bytes that
+    /// became readable.
     pub fn followers_moved(&mut self) -> u64 {
         self.maybe_increment_high_watermark()
     }
 
-    /// Data was written up to `log_end`. Returns the bytes that became readable and what to arrange
-    /// about flushing.
+    /// Records an append up to `log_end`. Returns the bytes that became readable and the flush to
+    /// schedule.
     pub fn appended(&mut self, log_end: Offset, bytes: u64, now: Instant) -> (u64, FlushDue) {
         assert!(log_end > self.log_end.offset, "an append moves the log end");
         self.log_end = Position {
@@ -200,7 +203,8 @@ impl PartitionState {
             bytes: self.log_end.bytes + bytes,
         };
         self.insync.appended(self.log_end);
-        // Kafka flushes such records before it answers for them, whatever it does with others.
+        // When `flush.messages` is reached, Kafka flushes before it acknowledges, regardless of
+        // other settings.
         if self.is_due_by_count() {
             self.promised = log_end;
         }
@@ -224,7 +228,7 @@ impl PartitionState {
         if commit(&self.policy) && !commit(&policy) {
             self.promised = self.log_end.offset;
         }
-        // A timer of the old policy may ring as well: it finds nothing to do, or flushes early.
+        // A timer of the old policy may still fire. It then finds nothing to do, or flushes early.
         self.timer_set &= self.policy.age_max == policy.age_max;
         self.policy = policy;
         let due = if self.flushed == self.log_end {
@@ -252,8 +256,8 @@ impl PartitionState {
         }
     }
 
-    /// Somebody wants to know that everything is on the disk; true when the partition must be
-    /// queued.
+    /// Requests an immediate flush of all unflushed data. Returns true if the caller must queue the
+    /// partition.
     pub fn hurry(&mut self) -> bool {
         self.flushed != self.log_end && self.want_flush()
     }
@@ -266,8 +270,8 @@ impl PartitionState {
         self.flushed.offset
     }
 
-    /// Whether all that the log has below `end` is on the disk. The log may have been truncated
-    /// since somebody began to wait for `end`.
+    /// Whether all records below `end` are flushed. The log may have been truncated since the
+    /// caller began to wait for `end`.
     pub fn is_flushed(&self, end: Offset) -> bool {
         self.flushed.offset >= end.min(self.log_end.offset)
     }
@@ -287,13 +291,14 @@ impl PartitionState {
         push
     }
 
-    /// The timer of [`FlushDue::At`] rang; true when the partition must be queued.
+    /// Handles the expiry of a [`FlushDue::At`] timer. Returns true if the caller must queue the
+    /// partition.
     pub fn timer_rang(&mut self) -> bool {
         self.timer_set = false;
         self.flushed != self.log_end && self.want_flush()
     }
 
-    /// The flusher took the partition from the queue.
+    /// Starts the flush of a queued partition. Returns the position that it will reach.
     pub fn flush_begins(&mut self) -> Position {
         assert!(
             self.phase == FlushPhase::Queued,
@@ -303,8 +308,8 @@ impl PartitionState {
         self.log_end
     }
 
-    /// A flush up to `to` succeeded. Returns the bytes that became readable and what to arrange
-    /// for what was appended meanwhile.
+    /// Records a successful flush up to `to`. Returns the bytes that became readable, and the flush
+    /// to schedule for later appends.
     pub fn flushed(&mut self, to: Position, now: Instant) -> (u64, FlushDue) {
         let readable = self.synced(to);
         let behind = self.flushed != self.log_end;
@@ -321,14 +326,15 @@ impl PartitionState {
         (readable, due)
     }
 
-    /// A flush could not be tried. Returns what to arrange: the next append may want it sooner.
+    /// Records that a flush could not be attempted, and returns the retry to schedule. The next
+    /// append may request a flush sooner.
     pub fn flush_postponed(&mut self, now: Instant) -> FlushDue {
         self.phase = FlushPhase::Idle;
         self.timer_set = true;
         FlushDue::At(now + POSTPONED)
     }
 
-    /// The caller was to queue the partition, and does not. Returns what to arrange instead.
+    /// Defers a flush that the caller was supposed to queue. Returns the timer to schedule instead.
     pub fn flush_put_off(&mut self, now: Instant) -> FlushDue {
         self.phase = FlushPhase::Idle;
         match std::mem::replace(&mut self.timer_set, true) {
@@ -337,12 +343,12 @@ impl PartitionState {
         }
     }
 
-    /// A checkpoint could not be tried: it is due again.
+    /// Records that a checkpoint could not be attempted, which makes it due again.
     pub fn checkpoint_postponed(&mut self) {
         self.checkpointed_bytes = 0;
     }
 
-    /// Everything up to `to` is on the disk. Returns the bytes that became readable.
+    /// Records that everything up to `to` is on disk. Returns the bytes that became readable.
     pub fn synced(&mut self, to: Position) -> u64 {
         if to.offset > self.flushed.offset {
             self.flushed = to;
@@ -350,7 +356,7 @@ impl PartitionState {
         self.maybe_increment_high_watermark()
     }
 
-    /// A checkpoint is taken; it covers the position returned.
+    /// Starts a checkpoint, and returns the position that it covers.
     pub fn checkpoint_begins(&mut self) -> Position {
         self.checkpointed_bytes = self.log_end.bytes;
         self.log_end
@@ -384,7 +390,7 @@ impl PartitionState {
         };
     }
 
-    /// The log was emptied and goes on at `offset`.
+    /// Records that the log was truncated fully and restarts at `offset`.
     pub fn restarted(&mut self, offset: Offset) {
         self.truncated(Offset::ZERO);
         let at = Position {
@@ -394,7 +400,8 @@ impl PartitionState {
         (self.log_end, self.flushed, self.high_watermark) = (at, at, at);
     }
 
-    /// What this replica keeps, by the rules of the topic's class.
+    /// Returns the position up to which this replica has stored records as the durability class
+    /// requires.
     fn own(&self) -> Position {
         match self.policy.durability {
             Durability::Commit => self.flushed,
@@ -407,7 +414,8 @@ impl PartitionState {
         self.own().offset
     }
 
-    /// Moves the high watermark to where the rules allow it; returns the bytes it passed.
+    /// Advances the leader's high watermark as far as the ISR allows. Returns the bytes that became
+    /// readable.
     fn maybe_increment_high_watermark(&mut self) -> u64 {
         if !self.is_led_here() {
             return 0;
@@ -417,7 +425,8 @@ impl PartitionState {
         if target.offset <= self.high_watermark.offset {
             return 0;
         }
-        // How many bytes is not known exactly of what was there before this leadership.
+        // The exact size of records from before this leader epoch is unknown, so report at least
+        // one byte.
         let bytes = target
             .bytes
             .saturating_sub(self.high_watermark.bytes)

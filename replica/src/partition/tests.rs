@@ -1,4 +1,5 @@
-//! A partition on the memory disk: what is acknowledged when, and what a failing disk does to it.
+//! Tests of a partition on the in-memory disk: when writes are acknowledged, and the effect of disk
+//! failures.
 
 use ottla_config::{Config, Durability};
 use ottla_controller::record::PartitionEpoch;
@@ -138,7 +139,8 @@ fn appends_during_a_sync_share_the_next_one() {
     assert_eq!(world.partition.marks().unwrap().high_watermark, Offset(3));
 }
 
-/// A first flush, in which the operation number `skip` of this kind finds no descriptor.
+/// Runs a first flush in which this kind of operation, after `skip` successes, fails for lack of
+/// file descriptors.
 fn flush_without_descriptor(operation: Operation, skip: u64) -> (World, FlushDue) {
     let world = world(Durability::Commit);
     world.append(1).unwrap();
@@ -217,7 +219,8 @@ fn a_second_batch_does_not_overtake_a_first_that_met_a_follower_or_too_few_repli
     }
 }
 
-/// Of a backfill or a mirror: the records are a year old, and just written.
+/// As in a backfill or a mirror, the records have just been written but have timestamps from a year
+/// ago.
 #[test]
 fn a_retried_batch_of_old_records_is_known_after_the_housekeeper_ran() {
     const DAY_MS: i64 = 86_400_000;
@@ -353,7 +356,7 @@ fn a_closed_partition_says_what_the_checkpoints_need() {
 }
 
 impl World {
-    /// A read while nothing is in memory.
+    /// Attempts a read while nothing is in memory, and returns the part that needs the disk.
     fn cold(&self, offset: i64) -> ColdPart {
         self.partition.with(|inner, _| {
             inner.log_mut().unwrap().release_caches();
@@ -367,7 +370,7 @@ impl World {
         }
     }
 
-    /// What it finds then by waiting.
+    /// Returns the result of loading that part from disk.
     fn warmed(&self, offset: i64) -> Warmed {
         self.partition.warm(self.cold(offset))
     }
@@ -382,7 +385,7 @@ impl World {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods)] // somebody must hang
+#[allow(clippy::disallowed_methods)] // the test needs a thread that blocks
 fn a_cold_read_does_not_wait_for_whoever_has_the_lock_while_the_disk_hangs() {
     let world = world(Durability::Memory);
     world.append(2).unwrap();
@@ -407,8 +410,8 @@ fn a_cold_read_does_not_wait_for_whoever_has_the_lock_while_the_disk_hangs() {
     });
 }
 
-/// What was read without the lock is used later: until then the log may have been cut and
-/// written again.
+/// Data that was read without the lock is used later, and by then the log may have been truncated
+/// and rewritten.
 #[test]
 fn what_was_warmed_before_a_truncation_is_not_handed_out_after_it() {
     let world = world(Durability::Memory);

@@ -1,9 +1,9 @@
-//! What a partition does for transactions: it tells whether a producer has one open here, takes the
-//! batch that begins one, and the marker that ends it.
+//! The partition's part in transactions: reports whether a producer has an open transaction, and
+//! appends the first batch of a transaction and the transaction marker that ends it.
 //!
-//! Before the first batch the transaction's coordinator is asked, which takes a while. If a marker
-//! of that producer comes in between, the batch belongs to a transaction that is over; written all
-//! the same, it would stay open for good.
+//! Before the first batch, the partition is verified with the transaction coordinator, which takes
+//! time. If a marker of that producer arrives in between, the batch belongs to a transaction that
+//! has ended. Appending it anyway would leave a hanging transaction.
 
 use std::borrow::Cow;
 use std::time::Instant;
@@ -20,34 +20,36 @@ use crate::purgatory::LazyWait;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     Open,
-    /// Its next batch begins one. With the place of its last marker, which must not change until
-    /// then.
+    /// The producer's next batch begins a transaction. Holds the offset of its last marker, which
+    /// must not change until then.
     Begins(Option<Offset>),
 }
 
-/// How it shows that a transaction ended while its coordinator was asked, so that what comes now is
-/// too late.
+/// How to detect that a transaction ended during verification with the coordinator, which makes the
+/// pending batch stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// One epoch serves many transactions: the producer's last marker is no longer this one.
+    /// One producer epoch spans many transactions. The batch is stale if the producer's last marker
+    /// is no longer this one.
     Marker(Option<Offset>),
-    /// What is late has an epoch of the past, and is refused for that. The marker may have been the
-    /// one of the transaction before.
+    /// A stale batch has an old producer epoch and is rejected for that. A marker in between may
+    /// belong to the previous transaction.
     Epoch,
 }
 
-/// What the epoch of a marker says.
+/// How producer epochs relate to transactions, for deduplicating markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Epochs {
-    /// One serves many transactions. Their coordinator gives them numbers that grow, so that a
-    /// marker which is read late does not end the next one; an operator has none.
+    /// One epoch spans many transactions. The coordinator gives them increasing numbers, so that a
+    /// delayed marker does not end the next transaction. An operator's marker has no number.
     Shared(Option<i64>),
-    /// It belongs to the next transaction, so a marker with an epoch that is known comes again.
+    /// A marker carries the epoch of the next transaction, so a marker with a known epoch is a
+    /// duplicate.
     OneEach,
 }
 
 impl Guard {
-    /// `last_marker`: the producer's, now.
+    /// Whether the batch is stale, given the offset of the producer's current last marker.
     pub fn is_late(self, last_marker: Option<Offset>) -> bool {
         matches!(self, Guard::Marker(before) if before != last_marker)
     }
@@ -61,7 +63,7 @@ impl Partition {
         })
     }
 
-    /// Where the last transaction of a producer ended here, as far as that is known.
+    /// Returns the offset of the producer's last transaction marker in this partition, if known.
     pub fn last_marker(&self, producer: ProducerId) -> Result<Option<Offset>, PartitionError> {
         self.with_soon(|inner, _| {
             let entry = inner.producer(producer)?;
@@ -69,7 +71,7 @@ impl Partition {
         })
     }
 
-    /// As [`Partition::append`], for a batch whose transaction is known to its coordinator.
+    /// Like [`Partition::append`], for a batch whose transaction was verified with its coordinator.
     pub fn append_participant(
         &self,
         batch: RecordBatch,
@@ -84,7 +86,7 @@ impl Partition {
                     Err(PartitionError::TransactionEnded)
                 }
                 // Each transaction has a new epoch, which begins with sequence 0. The log checks
-                // that for the producers that it knows.
+                // this only for the producers that it knows.
                 _ if guard == Guard::Epoch && inner.producer(header.producer_id)?.is_none() => {
                     inner.check_leads()?;
                     check_first_sequence(&header)
@@ -94,8 +96,9 @@ impl Partition {
         })
     }
 
-    /// Ends a producer's transaction here. What was appended for it, if anything was, and what has
-    /// to come true before its coordinator is answered.
+    /// Writes the transaction marker that ends a producer's transaction. Returns the append, unless
+    /// no marker was needed, and the commit condition to await before responding to the
+    /// coordinator.
     pub fn end_transaction(
         &self,
         marker: &Marker,
@@ -106,13 +109,14 @@ impl Partition {
         let known = self.with_soon(|inner, _| {
             inner.check_leads()?;
             let entry = inner.producer(marker.producer_id)?;
-            // A mirror takes no marker. One that has records to end, from before the topic became
-            // a mirror, is refused until the source has ended them or the mirror is released.
+            // A mirror accepts no markers. A marker for records from before the topic became a
+            // mirror is rejected until the source has ended them or the mirror is released.
             let first = entry
                 .as_ref()
                 .and_then(|entry| entry.current_transaction_first_offset);
-            // A new coordinator's repeat is written, since it fences the old one. With the stamp it
-            // would pass for the end of the transaction once compaction has taken the first marker.
+            // A duplicate marker from a new coordinator is written, because it fences the old one.
+            // Its timestamp is dropped, or it would be mistaken for the end of the transaction once
+            // compaction has removed the first marker.
             let last_ms = entry.as_ref().map(|entry| entry.last_timestamp);
             if first.is_none() && last_ms >= marker.stamp_ms {
                 marker.stamp_ms = None;
@@ -135,7 +139,7 @@ impl Partition {
             return Ok((None, promise));
         }
         let batch = marker.batch(times.1).map_err(|error| {
-            tracing::error!(partition = ?self, %error, "a marker cannot be made");
+            tracing::error!(partition = ?self, %error, "could not build a transaction marker");
             PartitionError::TransactionEnded
         })?;
         let appended = self.append_own(batch, times)?;
@@ -158,7 +162,8 @@ impl Inner {
         Ok(self.log()?.producer(producer)?)
     }
 
-    /// An open transaction of an earlier epoch is another one: its marker is still to come.
+    /// An open transaction of an earlier epoch counts as a different one, whose marker is still to
+    /// come.
     fn standing(&self, producer: ProducerId, epoch: i16) -> Result<Standing, PartitionError> {
         let entry = self.producer(producer)?;
         let entry = entry.as_deref();

@@ -1,5 +1,5 @@
-//! The writing side of a partition: appends, the waits for their commit, flushes and checkpoints.
-//! A sync runs without the lock, between `begin_*` and `finish_flush`.
+//! The write path of a partition: appends, waiting for them to be committed, flushes and
+//! checkpoints. A sync runs without the lock, between `begin_*` and `finish_flush`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,43 +21,45 @@ use super::{DiskTrouble, Effects, Inner, LogSlot, Partition, PartitionError, Pro
 use crate::log_dirs::LogDir;
 use crate::purgatory::{LazyWait, ProduceWait};
 
-/// What an append did.
+/// The result of an append.
 #[derive(Debug)]
 pub struct Appended {
     pub base_offset: Offset,
-    /// What has to come true before it is acknowledged.
+    /// The condition that must hold before the append is acknowledged.
     pub promise: Promise,
     /// -1 on topics whose timestamps come from the producer.
     pub log_append_time_ms: i64,
     pub log_start_offset: Offset,
-    /// It is true already.
+    /// Whether that condition already holds.
     pub kept: bool,
     pub flush: FlushDue,
     pub write_back: Option<PartitionWriteBack>,
-    /// The disk's budget is spent: the answer is to wait for [`Partition::watch_flush`].
+    /// Set if the dirty budget is exhausted. The response must then wait for
+    /// [`Partition::watch_flush`].
     pub slow: bool,
-    /// A segment was sealed: a checkpoint would let its memory go.
+    /// Whether the append rolled a segment. A checkpoint would release that segment's memory.
     pub rolled: bool,
 }
 
-/// A stretch of a partition on its way to the disk, and how far the partition is there then.
+/// A pending write-back of a byte range, and the dirty-budget position that it reaches.
 #[derive(Debug)]
 pub struct PartitionWriteBack {
     pub work: WriteBack,
     position: u64,
 }
 
-/// A flush on its way: made under the lock, carried out without it.
+/// A pending flush, created under the lock and run without it.
 pub struct Flush {
     work: FlushWork,
     to: Position,
     is_checkpoint: bool,
-    /// Bytes that are on the disk afterwards, as [`DirtyShare`](crate::dirty::DirtyShare) counts.
+    /// The position that is on disk after the flush, as counted by
+    /// [`DirtyShare`](crate::dirty::DirtyShare).
     position: u64,
 }
 
 impl Flush {
-    /// Has the disk begin, when several flushes are run one after another.
+    /// Starts write-back without waiting, for when several flushes are run in sequence.
     pub fn start(&self) {
         self.work.start();
     }
@@ -85,13 +87,13 @@ impl Flush {
         self.work.is_journaled()
     }
 
-    /// Why the files of a checkpoint were not written, after it ran.
+    /// Returns the error, if the checkpoint has run and its files could not be written.
     pub fn checkpoint_error(&self) -> Option<std::io::Error> {
         self.work.checkpoint_error()
     }
 }
 
-/// How the topic's durability class and Kafka's flush keys translate into a policy.
+/// Derives the flush policy from the topic's durability class and Kafka's flush settings.
 pub fn flush_policy(topic: &TopicConfig, config: &Config) -> FlushPolicy {
     let interval = (topic.durability == Durability::Interval)
         .then_some(Duration::from_millis(config.durability_interval_ms));
@@ -104,13 +106,14 @@ pub fn flush_policy(topic: &TopicConfig, config: &Config) -> FlushPolicy {
 }
 
 impl Partition {
-    /// What must be done with a batch of a client before it is appended.
+    /// Returns the log validation and recompression to apply to a client's batch before it is
+    /// appended.
     pub fn record_work(&self) -> Guard<Arc<RecordWork>> {
         self.record_work.load()
     }
 
-    /// Appends one batch that [`Partition::record_work`] has made. When `wait` is given and the
-    /// batch is not committed at once, it is told when it is, or when it never will be.
+    /// Appends, as leader, one batch that [`Partition::record_work`] has validated. If the batch is
+    /// not committed immediately, `wait` is completed once it is committed or has failed.
     pub fn append(
         &self,
         batch: RecordBatch,
@@ -120,7 +123,7 @@ impl Partition {
         self.append_from(Origin::Client, batch, times, wait, |_| Ok(()))
     }
 
-    /// The same, only if nobody has appended since its writer saw the log end at `expected`.
+    /// Like [`Partition::append`], but only if the log end offset is still `expected`.
     pub fn append_at_end(
         &self,
         expected: Offset,
@@ -142,7 +145,8 @@ impl Partition {
         config.key_schema_validation || config.value_schema_validation
     }
 
-    /// Its client will send this batch again: the next one must not take its place.
+    /// Notes a rejected batch that its client will retry, so that the next batch cannot overtake
+    /// it.
     pub fn put_off(&self, header: &BatchHeader) {
         let noted = self.with_soon(|inner, _| {
             inner.refuse(header, Origin::Client);
@@ -153,7 +157,7 @@ impl Partition {
         }
     }
 
-    /// Appends a batch of the broker's own; see [`Partition::watch_promise`].
+    /// Appends a batch that the broker itself has produced; see [`Partition::watch_promise`].
     pub fn append_own(
         &self,
         batch: RecordBatch,
@@ -162,8 +166,8 @@ impl Partition {
         self.append_from(Origin::Coordinator, batch, times, None, |_| Ok(()))
     }
 
-    /// The same for a coordinator that was loaded in `epoch`. In a later epoch another coordinator
-    /// may have written, so what this one knows is out of date.
+    /// Like [`Partition::append_own`], for a coordinator that was loaded in `epoch`. Fails in a
+    /// later epoch, because another coordinator may have written and made this one's state stale.
     pub fn append_own_in(
         &self,
         epoch: LeaderEpoch,
@@ -177,8 +181,8 @@ impl Partition {
         self.append_from(Origin::Coordinator, batch, times, None, check)
     }
 
-    /// Tells `wait` when a promise has come true, or never will; false when there is nothing to
-    /// wait for.
+    /// Registers `wait`, to be completed when the commit condition holds or has failed. Returns
+    /// false if there is nothing to wait for.
     pub fn watch_promise(&self, promise: Promise, wait: &Arc<ProduceWait>) -> bool {
         let watched = self.with_soon(|inner, _| {
             let pending = matches!(inner.is_kept(promise), Ok(false));
@@ -190,7 +194,7 @@ impl Partition {
         watched.unwrap_or(false)
     }
 
-    /// `check` has its say under the same lock.
+    /// Appends a batch if `check`, which runs under the same lock, succeeds.
     pub(super) fn append_from(
         &self,
         origin: Origin,
@@ -223,8 +227,8 @@ impl Partition {
         })
     }
 
-    /// What follows a batch that was refused because the lock could not be had must not take its
-    /// place.
+    /// Notes batches that were rejected because the lock was unavailable, so that later batches
+    /// cannot overtake them.
     fn refused_without_lock(&self, headers: impl IntoIterator<Item = BatchHeader>, origin: Origin) {
         if origin.is_client() {
             headers
@@ -241,8 +245,8 @@ impl Partition {
         }
     }
 
-    /// Appends batches of one client one after another as [`Partition::append`] does, and writes
-    /// them at once as far as that is possible.
+    /// Appends several batches of one client in order, like [`Partition::append`], combining them
+    /// into one write where possible.
     pub fn append_run(
         &self,
         mut batches: Vec<RecordBatch>,
@@ -285,7 +289,8 @@ impl Partition {
         })
     }
 
-    /// Without its lease a leader promises nothing alone, and nothing that needs the controller.
+    /// Without a valid lease, rejects writes that the leader would acknowledge alone, and writes
+    /// that depend on the controller shrinking the ISR.
     fn check_lease(
         &self,
         inner: &mut Inner,
@@ -305,7 +310,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Whether all replicas in sync must have the batch before its answer, and where it lies.
+    /// Checks and appends a batch. Returns whether all in-sync replicas must have it before the
+    /// response, and its position in the log.
     fn check_and_write(
         &self,
         (inner, effects): (&mut Inner, &mut Effects),
@@ -321,7 +327,7 @@ impl Partition {
         Ok((by_all, done))
     }
 
-    /// What the writer of a batch that was not appended is told.
+    /// Notes a rejected batch, and returns the error to send to its producer.
     fn refusal(
         &self,
         inner: &mut Inner,
@@ -392,14 +398,14 @@ impl Partition {
         })
     }
 
-    /// Followers may read it at once.
+    /// Wakes delayed follower fetches, which can read an append immediately.
     pub(super) fn note_append(&self, bytes: u64, effects: &mut Effects) {
         self.appends.fetch_add(1, Ordering::AcqRel);
         let followers = self.follower_fetches.lock();
         followers.credit(bytes, &mut effects.fetches);
     }
 
-    /// An append failed: the directory is told when its disk is to blame.
+    /// Converts an append error, and reports it to the log directory if it is an I/O error.
     pub(super) fn not_written(
         &self,
         inner: &Inner,
@@ -415,9 +421,9 @@ impl Partition {
         error.into()
     }
 
-    /// Raises the log start to `before`, or to the high watermark, and tells where it is then. It
-    /// never goes back. What is below is gone for readers at once; that it stays gone after a
-    /// crash is for the caller to arrange.
+    /// Advances the log start offset to `before`, or to the high watermark, and returns the result
+    /// (DeleteRecords). It never decreases. Readers lose the earlier records immediately; the
+    /// caller must make the change durable.
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
         self.with_soon(|inner, effects| {
             inner.check_not_held()?;
@@ -458,7 +464,8 @@ impl Partition {
             .map(|log| log.high_watermark_advanced(high_watermark));
         let fetches = self.fetches.lock();
         match ended {
-            // The marker is small, and what it lets others read may be much.
+            // A transaction marker is small but may make many records readable, so wake all
+            // fetches.
             Ok(true) => fetches.fire_all(&mut effects.fetches),
             _ => fetches.credit(bytes, &mut effects.fetches),
         }
@@ -468,14 +475,14 @@ impl Partition {
         }
     }
 
-    /// `Ok(true)` when a promise has come true; an error when it never will, as far as anybody can
-    /// say here.
+    /// Returns whether the commit condition holds, or an error if this replica can no longer
+    /// guarantee it.
     pub fn is_kept(&self, promise: Promise) -> Result<bool, PartitionError> {
         self.with_soon(|inner, _| inner.is_kept(promise))
     }
 
-    /// Tells `wait` when everything before `end_offset` is on the disk, or never will be; false
-    /// when there is nothing to wait for.
+    /// Registers `wait`, to be completed when all records before `end_offset` are flushed or the
+    /// flush has failed. Returns false if there is nothing to wait for.
     pub fn watch_flush(&self, end_offset: Offset, wait: &Arc<ProduceWait>) -> bool {
         let watched = self.with_soon(|inner, _| {
             let pending = inner.log().is_ok() && !inner.state.is_flushed(end_offset);
@@ -495,12 +502,13 @@ impl Partition {
         })
     }
 
-    /// The stretch is written back.
+    /// Releases the bytes of a completed write-back from the dirty budget.
     pub fn wrote_back(&self, write_back: &PartitionWriteBack) {
         self.with(|inner, _| inner.dirty.clean_to(write_back.position));
     }
 
-    /// Takes the partition from the flush queue. `None` when there is no log to flush any more.
+    /// Starts the flush of a queued partition. Returns `None` if the log is gone or flushes are
+    /// paused.
     pub fn begin_flush(&self) -> Option<Flush> {
         self.with(|inner, _| {
             if inner.held {
@@ -512,8 +520,8 @@ impl Partition {
         })
     }
 
-    /// The same for the journal of `dir`. `None`: the partition stays queued, and needs a
-    /// [`Partition::begin_flush`].
+    /// Starts a flush through the journal of `dir`. With `None`, the partition stays queued and
+    /// needs [`Partition::begin_flush`].
     pub(crate) fn begin_journal_flush(&self, dir: &Arc<LogDir>, max_bytes: u32) -> Option<Flush> {
         self.with(|inner, _| {
             if inner.held || !Arc::ptr_eq(inner.seat.dir(), dir) {
@@ -524,9 +532,9 @@ impl Partition {
         })
     }
 
-    /// The sync is over; returns what to arrange next. A failed sync takes the partition offline:
-    /// what the disk holds is unknown, and a second sync would hide that. One that found no
-    /// descriptor was not tried, and is tried again.
+    /// Completes a flush, and returns the next one to schedule. A failed sync takes the partition
+    /// offline, because the disk's content is unknown and a second sync would hide that. A flush
+    /// that lacked a file descriptor was never attempted and is retried.
     pub fn finish_flush(
         &self,
         flush: Flush,
@@ -555,7 +563,7 @@ impl Partition {
                 return inner.state.flush_postponed(now);
             }
             inner.dirty.clean_to(position);
-            // Other records may have those offsets now.
+            // After a truncation, the flushed offsets may belong to different records.
             let to = if was_cut {
                 inner.state.flushed_position()
             } else {
@@ -572,8 +580,8 @@ impl Partition {
         })
     }
 
-    /// Makes the next small syncs cheap, where answers wait for syncs
-    /// ([`ottla_storage::log::Log::write_zeros_ahead`]). For after a flush and its answers.
+    /// Writes zeros ahead to make the next small syncs cheap, if responses wait for syncs
+    /// ([`ottla_storage::log::Log::write_zeros_ahead`]). Call it after a flush and its responses.
     pub fn write_zeros_ahead(&self) -> Option<WriteBack> {
         let wanted = |inner: &Inner| !inner.held && inner.state.durability() == Durability::Commit;
         self.with(|inner, _| match wanted(inner) {
@@ -582,25 +590,25 @@ impl Partition {
         })
     }
 
-    /// Instead of queueing the flush that an append has asked for: the next append asks again, or
-    /// a timer soon.
+    /// Defers the flush that an append requested, instead of queueing it. The next append or a
+    /// short timer requests it again.
     pub fn put_off_flush(&self, now: Instant) -> FlushDue {
         let due = self.with_soon(|inner, _| Ok(inner.state.flush_put_off(now)));
         due.unwrap_or(FlushDue::Now)
     }
 
-    /// The flush timer rang; true when the partition must be queued.
+    /// Handles the expiry of the flush timer. Returns true if the caller must queue the partition.
     pub fn flush_timer_rang(&self) -> bool {
         self.with(|inner, _| inner.log().is_ok() && inner.state.timer_rang())
     }
 
-    /// The same with the files of a checkpoint; may run beside a flush. `None` when there is
-    /// nothing to do.
+    /// Starts a flush that also writes the checkpoint's files. It may run concurrently with an
+    /// ordinary flush. Returns `None` if there is nothing to do.
     pub fn begin_checkpoint(&self) -> Option<Flush> {
         self.checkpoint_with(Log::begin_checkpoint)
     }
 
-    /// The same for a log that nobody uses: its indexes can be released afterwards.
+    /// Starts a checkpoint of an idle log, after which its indexes can be released.
     pub fn begin_idle_checkpoint(&self) -> Option<Flush> {
         self.checkpoint_with(Log::begin_idle_checkpoint)
     }
@@ -625,8 +633,8 @@ impl Partition {
         })
     }
 
-    /// What was appended since the last checkpoint began: a start after a crash would have to
-    /// check it.
+    /// Returns the bytes appended since the last checkpoint began, which recovery would have to
+    /// validate after a crash.
     pub fn unchecked_bytes(&self) -> u64 {
         self.with(|inner, effects| {
             let bytes = inner.log().map_or(0, |_| inner.state.unchecked_bytes());
@@ -647,8 +655,8 @@ impl Inner {
         }
     }
 
-    /// Whether the records are to be on all replicas in sync before they are acknowledged; of the
-    /// broker's own it is told only then.
+    /// Checks that the batch may be appended. Returns whether all in-sync replicas must have it
+    /// before it is acknowledged, which is always the case for the broker's own batches.
     fn may_append(
         &mut self,
         origin: Origin,
@@ -686,15 +694,17 @@ impl Inner {
         }
     }
 
-    /// What is written and then refused is cut off, and a power cut may bring it back: beside what
-    /// the leader writes there in the same epoch nobody could tell that it is something else.
+    /// Whether batches may be written before they are individually accepted. A batch that is
+    /// written and then rejected is truncated, but a power failure may bring it back, and it could
+    /// not be distinguished from what the leader writes at that offset in the same epoch.
     fn may_write_ahead(&self, by_all: bool) -> bool {
         self.check_leads().is_ok()
             && self.takes_producers()
             && (!by_all || self.check_enough().is_ok())
     }
 
-    /// Writes batches that are appended next, if nothing speaks against any of them.
+    /// Writes the batches that are about to be appended, unless writes are paused or the disk lacks
+    /// space.
     fn write_ahead(&mut self, batches: &mut [RecordBatch], origin: Origin, now_ms: i64) {
         let size_bytes: u64 = batches.iter().map(|batch| batch.size_bytes() as u64).sum();
         if self.check_not_held().is_err() || self.seat.admit(size_bytes).is_err() {
@@ -706,15 +716,15 @@ impl Inner {
         }
     }
 
-    /// A batch of a client was not let in.
+    /// Notifies the log that a client's batch was rejected.
     pub(super) fn refuse(&mut self, header: &BatchHeader, origin: Origin) {
         if let (true, Ok(log)) = (origin.is_client(), self.log_mut()) {
             log.refused(header);
         }
     }
 
-    /// By a leadership that has ended it cannot be kept: whoever leads now may have other records
-    /// there.
+    /// Checks a commit condition. It fails once its leader epoch has ended, because the new leader
+    /// may have other records at those offsets.
     fn is_kept(&self, promise: Promise) -> Result<bool, PartitionError> {
         self.log()?;
         self.check_leads()?;
@@ -734,7 +744,8 @@ impl Inner {
         }
     }
 
-    /// What this replica alone keeps is kept when it is on the disk.
+    /// Registers `wait` for the high watermark, or for the flush if only the leader must have the
+    /// records.
     fn await_promise(&mut self, promise: Promise, wait: Arc<ProduceWait>) {
         let waits = match promise.by_all {
             true => &mut self.produces,
@@ -753,7 +764,7 @@ impl Inner {
         }
     }
 
-    /// Those who wait for what is on the disk now.
+    /// Wakes the produce requests whose records are now flushed.
     pub(super) fn wake_slowed(&mut self, effects: &mut Effects) {
         let flushed = self.state.flushed_to();
         while let Some((_, wait)) = self.slowed.pop_front_if(|(at, _)| *at <= flushed) {
@@ -761,13 +772,14 @@ impl Inner {
         }
     }
 
-    /// Clients in classes that do not wait for the disk, while its budget is spent.
+    /// Whether to throttle this append: it is from a client, its durability class does not wait for
+    /// the disk, and the dirty budget is exhausted.
     pub(super) fn is_to_be_slowed(&self, origin: Origin) -> bool {
         origin.is_client() && self.state.durability() != Durability::Commit && self.dirty.is_spent()
     }
 }
 
-/// A duplicate may wait for an older offset than the newest appended one.
+/// Inserts a wait in offset order. A duplicate batch may wait for an offset before the newest one.
 fn insert(
     waits: &mut VecDeque<(Offset, Arc<ProduceWait>)>,
     end_offset: Offset,

@@ -1,4 +1,5 @@
-//! Retention on a whole broker: policies and their changes, the order of file and log, the delay.
+//! Tests of retention on a whole broker: policies and their changes, checkpointing before deletion,
+//! and the deletion delay.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::batch::{BatchBuilder, Compression};
@@ -17,7 +18,7 @@ struct World {
     now: Instant,
 }
 
-/// A topic `t` of one partition with ten records, which carry a time long ago.
+/// Creates a topic `t` with one partition and ten records with very old timestamps.
 fn world() -> World {
     let test = TestReplicas::with_config(&[("log.segment.delete.delay.ms", "5000")]);
     test.create_topic("t", 1);
@@ -96,7 +97,7 @@ fn what_is_too_old_leaves_the_log_at_the_next_check_and_the_disk_after_the_delay
     );
 }
 
-/// As earlier versions have stored what some clients wrote.
+/// Earlier versions stored such batches from some clients.
 #[test]
 fn a_record_that_is_younger_than_its_batch_claims_keeps_its_segment() {
     let mut world = world();

@@ -1,5 +1,5 @@
-//! The scrub on a whole broker: when a pass is due, how fast it reads, and that damage is told
-//! once.
+//! Tests of the scrubber on a whole broker: when a pass is due, how fast it reads, and that
+//! corruption is reported once.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::batch::BatchBuilder;
@@ -28,7 +28,7 @@ impl std::ops::Deref for WithScrubber {
     }
 }
 
-/// Some sealed segments, checkpointed.
+/// Returns a broker with a few sealed and checkpointed segments.
 fn filled(settings: &[(&str, &str)]) -> (WithScrubber, Arc<Partition>) {
     let test = TestReplicas::with_config(settings);
     test.create_topic("t", 1);
@@ -50,7 +50,7 @@ fn filled(settings: &[(&str, &str)]) -> (WithScrubber, Arc<Partition>) {
     (WithScrubber { test, task }, partition)
 }
 
-/// A run so long after the first one; what it waited in all.
+/// Runs the scrubber at `began + after`, and returns its total wait time.
 fn run(test: &WithScrubber, began: Instant, after: Duration) -> Duration {
     let mut waited = Duration::ZERO;
     let pause = |wait| {

@@ -1,8 +1,9 @@
-//! Who may connect: limits on all connections, on those of one address, and on how fast new ones
-//! come. A connection holds a [`Permit`]; dropping it makes room.
+//! Connection admission: limits on the total number of connections, on the connections per IP
+//! address, and on the connection creation rate. Each connection holds a [`Permit`], and dropping
+//! it frees the connection's slot.
 //!
-//! Whoever else needs descriptors is told how many connections there are, so that files give way to
-//! sockets and take their place again later.
+//! The connection count is reported to a callback, so that the open-file budget can shrink to leave
+//! descriptors for sockets and grow again later.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,13 +12,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// The limits of all listeners together.
+/// The connection limits, which apply to all listeners together.
 #[derive(Debug, Clone)]
 pub struct Limits {
     pub connections_max: u32,
     pub connections_per_ip_max: u32,
     pub per_ip_overrides: BTreeMap<IpAddr, u32>,
-    /// New connections per second.
+    /// The maximum number of new connections per second.
     pub rate_max: u32,
 }
 
@@ -25,16 +26,17 @@ pub struct Limits {
 struct Counts {
     total: u32,
     per_ip: BTreeMap<IpAddr, u32>,
-    /// The running second of the rate limit.
+    /// The start of the rate limit's current one-second window.
     second_began: Option<Instant>,
     in_second: u32,
 }
 
-/// Counts connections.
+/// Counts connections and enforces the limits.
 pub struct Admission {
-    /// Asked anew for every connection: limits change while the broker runs.
+    /// Called for every connection, because the limits can change at runtime.
     limits: Box<dyn Fn() -> Limits + Send + Sync>,
-    /// Told how many connections there are about to be, or are left.
+    /// Called with the new connection count before a connection is admitted and after one is
+    /// closed.
     counted: Box<dyn Fn(u32) + Send + Sync>,
     counts: Mutex<Counts>,
 }
@@ -48,7 +50,7 @@ pub enum Refused {
     PerIp,
 }
 
-/// The right to be connected.
+/// An admitted connection's slot, released on drop.
 #[derive(Debug)]
 pub struct Permit {
     admission: Arc<Admission>,
@@ -98,7 +100,8 @@ impl Admission {
         })
     }
 
-    /// How long to wait before the next connection is accepted, to keep to the rate.
+    /// Returns how long to wait before accepting the next connection in order to respect the rate
+    /// limit.
     pub fn pause(&self, now: Instant) -> Option<Duration> {
         const SECOND: Duration = Duration::from_secs(1);
         let rate_max = (self.limits)().rate_max;

@@ -1,5 +1,5 @@
-//! Listening sockets: bound early, so that a port that is taken is known before anything is opened,
-//! and accepting late, when the broker is ready.
+//! Listening sockets. They are bound early, so that a port conflict is detected before anything is
+//! opened, and start accepting only when the broker is ready.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -18,18 +18,18 @@ use ottla_broker::broker::Broker;
 use ottla_broker::panics;
 use ottla_broker::reply::CloseReason;
 
-/// A dead peer is noticed by keepalive after about two minutes, and by unacknowledged data as soon.
+/// A dead peer is detected after about two minutes, either by keepalive or by unacknowledged data.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_RETRIES: u32 = 6;
 const USER_TIMEOUT: Duration = Duration::from_secs(120);
-/// Kafka's default of 50 overflows when a worker is not scheduled for a few milliseconds, and each
-/// client beyond waits a second for its next SYN.
+/// The minimum listen backlog. Kafka's default of 50 overflows if a worker is not scheduled for a
+/// few milliseconds, and each excess client then waits a second to retransmit its SYN.
 const BACKLOG_MIN: u32 = 1024;
-/// After an accept failed because descriptors or memory ran out.
+/// The pause after an accept has failed for lack of file descriptors or memory.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
 
-/// A listener cannot be bound.
+/// The reason why a listener could not be bound.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     #[error("listener {listener}: {address} is already in use by another process")]
@@ -46,7 +46,7 @@ pub enum BindError {
     },
 }
 
-/// A listening socket that does not accept yet.
+/// A listening socket that is not accepting connections yet.
 #[derive(Debug)]
 pub struct Bound {
     pub name: ListenerName,
@@ -54,7 +54,7 @@ pub struct Bound {
     pub(crate) socket: std::net::TcpListener,
 }
 
-/// Binds one listener of the configuration.
+/// Binds one configured listener.
 pub fn bind(listener: &Listener, config: &Config) -> Result<Bound, BindError> {
     let host = listener.bind_host();
     let name = listener.to_string();
@@ -97,7 +97,8 @@ fn listen(address: SocketAddr, config: &Config) -> io::Result<std::net::TcpListe
         Some(Protocol::TCP),
     )?;
     socket.set_reuse_address(true)?;
-    // Inherited by accepted sockets, and must be set before the window scale is negotiated.
+    // Accepted sockets inherit the buffer sizes, which must be set before the TCP window scale is
+    // negotiated.
     if let Some(bytes) = config.socket_receive_buffer_bytes {
         socket.set_recv_buffer_size(bytes as usize)?;
     }
@@ -111,7 +112,7 @@ fn listen(address: SocketAddr, config: &Config) -> io::Result<std::net::TcpListe
     Ok(socket.into())
 }
 
-/// Accepts until `shutdown`, then waits until every connection has drained.
+/// Accepts connections until `shutdown`, then waits until every connection has drained.
 pub async fn accept(
     broker: Arc<Broker>,
     (bound, certificates): (Bound, Arc<Certificates>),
@@ -178,8 +179,8 @@ fn note_end(broker: &Broker, ended: Result<Option<CloseReason>, tokio::task::Joi
     broker.metrics.connection_closed(reason.label());
 }
 
-/// Errors of one connection are over at once; running out of descriptors needs a pause, or the loop
-/// would spin on the same connection.
+/// Pauses after an accept error, unless it affected only one connection. Without the pause, the
+/// loop would spin on the same pending connection when descriptors run out.
 async fn pause_after(error: &io::Error) {
     let of_one_connection = matches!(
         error.kind(),
@@ -193,7 +194,7 @@ async fn pause_after(error: &io::Error) {
     }
 }
 
-/// Socket options that help and whose failure harms nobody.
+/// Sets optional socket options. A failure is harmless and is only logged.
 fn tune(socket: &TcpStream) {
     let socket = SockRef::from(socket);
     let keepalive = TcpKeepalive::new()

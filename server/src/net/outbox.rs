@@ -1,7 +1,7 @@
-//! What is on its way to a client: pieces in order, sent without copying. Memory goes out by
-//! `sendmsg`, resident ranges of files by `sendfile`. A range that is not in the page cache is
-//! read on an I/O thread first, a bounded part at a time, so that no worker ever waits for a
-//! disk. With TLS both kinds pass through `tls.rs` instead.
+//! The queue of response data for one client, sent in order and without copying. Memory is sent
+//! with `sendmsg`, and file ranges in the page cache with `sendfile`. A range that is not in the
+//! page cache is first read on an I/O thread in bounded chunks, so that no network worker blocks on
+//! a disk. With TLS, both kinds go through `tls.rs` instead.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -16,11 +16,11 @@ use tokio::task::JoinHandle;
 
 use super::tls::Tls;
 
-/// At most this much is sent before others get their turn.
+/// The maximum number of bytes sent before yielding to other connections.
 const BYTES_PER_TURN: usize = 4 * 1024 * 1024;
-/// A cold range is brought into memory in parts of this size.
+/// The chunk size for reading a range that is not in the page cache.
 const COLD_PART_BYTES: u32 = 512 * 1024;
-/// Memory pieces gathered into one call.
+/// The maximum number of memory slices in one `sendmsg` call.
 const SLICES_MAX: usize = 64;
 
 enum Part {
@@ -31,13 +31,13 @@ enum Part {
 /// Why sending stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sent {
-    /// Nothing is left.
+    /// Everything was sent.
     All,
-    /// The socket takes no more for now.
+    /// The socket would block.
     Blocked,
-    /// A part of a file is being read; see [`Outbox::cold_part`].
+    /// Part of a file is being read from disk; see [`Outbox::cold_part`].
     Cold,
-    /// Others should get their turn.
+    /// The byte limit was reached, so the task should yield to other connections.
     Turn,
 }
 
@@ -67,12 +67,13 @@ impl Outbox {
         self.pending_bytes
     }
 
-    /// All bytes that ever went out: a connection that makes no progress is told by it.
+    /// Returns the total number of bytes sent, which is used to detect a connection that makes no
+    /// progress.
     pub(super) fn sent_bytes(&self) -> u64 {
         self.sent_bytes
     }
 
-    /// Sends as much as the socket takes.
+    /// Sends as much as the socket accepts.
     pub(super) fn send(
         &mut self,
         socket: &TcpStream,
@@ -116,8 +117,8 @@ impl Outbox {
         }
     }
 
-    /// Gathers the memory parts at the front. When a file follows, the kernel is told that more
-    /// comes, so that a small header does not travel alone.
+    /// Sends the memory parts at the front of the queue in one call. If a file range follows, sets
+    /// `MSG_MORE` so that a small header is not sent in a packet of its own.
     fn send_memory(&self, socket: &TcpStream, tls: Option<&mut Tls>) -> io::Result<usize> {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let mut count = 0;
@@ -156,10 +157,10 @@ impl Outbox {
             bytes -= len;
             self.parts.pop_front();
         }
-        debug_assert!(bytes == 0, "no more was sent than there was");
+        debug_assert!(bytes == 0, "sent more bytes than were queued");
     }
 
-    /// Hands the start of the range at the front to an I/O thread.
+    /// Starts reading the first chunk of the front file range on an I/O thread.
     fn read_cold_part(&mut self) {
         let Some(Part::File { range, .. }) = self.parts.front() else {
             return;
@@ -171,7 +172,8 @@ impl Outbox {
         self.cold = Some(tokio::task::spawn_blocking(read));
     }
 
-    /// Waits for the part of a file that is being read and puts it in front. Cancel safe.
+    /// Waits for the file chunk that is being read and puts it at the front of the queue. Cancel
+    /// safe.
     pub(super) async fn cold_part(&mut self) -> io::Result<()> {
         let Some(reading) = &mut self.cold else {
             return std::future::pending().await;
@@ -214,7 +216,8 @@ impl Part {
     }
 }
 
-/// Nothing more can be sent now because of `then`, but what is encrypted already.
+/// Flushes data that is already encrypted and returns `then`, the reason why nothing more can be
+/// sent. Returns `Blocked` instead if the socket is full.
 fn flush(socket: &TcpStream, tls: Option<&mut Tls>, then: Sent) -> io::Result<Sent> {
     match tls.map_or(Ok(()), |tls| tls.flush(socket)) {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(Sent::Blocked),

@@ -1,5 +1,5 @@
-//! One connection's task: reads into the machine's buffer, lets it work, sends its output, keeps
-//! its deadlines. A panic in a handler ends this connection and no other.
+//! The task of one connection. It reads into the state machine's buffer, runs the state machine,
+//! sends its output and handles its deadlines. A panic in a handler closes only this connection.
 
 use std::future::poll_fn;
 use std::io;
@@ -28,17 +28,17 @@ use ottla_broker::broker::Broker;
 use ottla_broker::connection::{Connection, OUTPUT_BYTES_MAX};
 use ottla_broker::reply::CloseReason;
 
-/// Requests begun before a shutdown may finish for this long.
+/// How long requests that started before a shutdown may take to finish.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
-/// A connection that receives nothing for this long gives its read buffer back. At every pause
-/// between two requests it would cost an allocation and cold memory a request.
+/// A connection releases its read buffer after receiving nothing for this long. Releasing it at
+/// every pause would cost each request an allocation and cache misses.
 const BUFFERS_KEPT: Duration = Duration::from_secs(1);
-/// For a client to read why its login failed.
+/// The time a client gets to read the reason for its failed login.
 const REFUSAL_READ_MAX: Duration = Duration::from_millis(300);
-/// Stands for "no deadline".
+/// A timer value that stands for "no deadline".
 const FAR: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Serves one client until one of both sides ends it; says why.
+/// Serves one client until either side closes the connection, and returns the reason.
 pub(super) async fn serve(
     broker: Arc<Broker>,
     socket: TcpStream,
@@ -48,7 +48,8 @@ pub(super) async fn serve(
 ) -> CloseReason {
     let secured = match certificates.server(&listener) {
         None => Ok((socket, None, None)),
-        // Boxed, or the task of every connection would have the size of a handshake.
+        // Boxed, because otherwise every connection's future would be as large as the handshake
+        // state.
         Some(server) => tokio::select! {
             secured = Box::pin(secure(&broker, &listener, &server, socket)) => secured,
             _ = shutdown.wait_for(|stop| *stop) => return CloseReason::Shutdown,
@@ -82,7 +83,7 @@ pub(super) async fn serve(
     };
     let reason = session.run(&mut socket, &mut tls, &notify, shutdown).await;
     if reason == CloseReason::LoginFailed {
-        // kafka-python drops an answer that it reads together with the end of the connection.
+        // kafka-python discards a response if it reads it together with the end of the stream.
         let _ = tokio::time::timeout(REFUSAL_READ_MAX, client_ended(&socket)).await;
     }
     if let Some(tls) = &mut tls {
@@ -91,7 +92,8 @@ pub(super) async fn serve(
     reason
 }
 
-/// The handshake, and the user that a certificate names where no login will.
+/// Performs the TLS handshake. On a listener without SASL, also returns the principal from the
+/// client's certificate.
 async fn secure(
     broker: &Broker,
     listener: &ListenerName,
@@ -110,7 +112,7 @@ struct Session {
     broker: Arc<Broker>,
     connection: Connection,
     outbox: Outbox,
-    /// Reused between turns.
+    /// A buffer that is reused across loop iterations.
     taken: Vec<Piece<RecordData>>,
     drain_until: Option<Instant>,
 }
@@ -189,7 +191,8 @@ impl Session {
         }
     }
 
-    /// Answers what has arrived, unless too much waits to be sent; true when there is more to do.
+    /// Processes received requests, unless too much output is pending. Returns true if there is
+    /// more work to do.
     fn process(&mut self, now: Instant) -> bool {
         if self.outbox.pending_bytes() >= OUTPUT_BYTES_MAX {
             return false;
@@ -215,7 +218,7 @@ impl Session {
         Ok(sent)
     }
 
-    /// Why the connection ends now, if it does.
+    /// Returns the reason to close the connection now, if there is one.
     fn finished(&self, now: Instant, sent: Sent) -> Option<CloseReason> {
         if let Some(reason) = self.connection.close_reason()
             && (sent == Sent::All || sent == Sent::Blocked)
@@ -236,8 +239,8 @@ impl Session {
     }
 }
 
-/// Moves the timer only when it would ring too late: for every request it would cost more than a
-/// wake-up that finds nothing to do.
+/// Resets the timer only if it would fire too late. Resetting it for every request would cost more
+/// than an occasional spurious wake-up.
 fn set_deadline(sleep: std::pin::Pin<&mut Sleep>, deadline: Instant) {
     let deadline = tokio::time::Instant::from_std(deadline);
     if sleep.deadline() > deadline || sleep.is_elapsed() {
@@ -245,14 +248,17 @@ fn set_deadline(sleep: std::pin::Pin<&mut Sleep>, deadline: Instant) {
     }
 }
 
-/// The client has gone, though what it sent before is not read: while a disk hangs, its requests
-/// may wait for as long, and who gives up and connects again would leave a connection each time.
+/// Completes when the client has disconnected, even if the socket still has unread data. Requests
+/// can wait as long as a disk is stalled, and a client that times out and reconnects would
+/// otherwise leak a connection each time.
 async fn client_ended(socket: &TcpStream) -> io::Result<()> {
-    // No priority data is ever asked for, and this interest is told of the end as well.
+    // Priority data is never requested, but this interest also fires when the peer closes the
+    // connection.
     socket.ready(Interest::PRIORITY).await.map(drop)
 }
 
-/// Waits for bytes before it asks for a buffer: an idle connection holds none. Cancel safe.
+/// Waits for data before taking the read buffer, so that an idle connection holds no buffer. Cancel
+/// safe.
 async fn receive(
     reader: &mut ReadHalf<'_>,
     tls: &mut Option<Box<Tls>>,

@@ -1,7 +1,8 @@
-//! TLS on an accepted socket: the handshake, and then records in both directions.
+//! TLS on an accepted socket: the handshake, and then encryption and decryption of records.
 //!
-//! rustls alone would read 4 KiB a system call, and a buffer for each connection would cost idle
-//! ones their smallness. So sockets and files are read into one buffer for each thread.
+//! On its own, rustls would read only 4 KiB per system call, and a larger buffer per connection
+//! would make idle connections expensive. Sockets and files are therefore read into one buffer per
+//! thread.
 
 use std::cell::RefCell;
 use std::io::{self, BufRead as _, IoSlice, Write};
@@ -22,13 +23,15 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// For the whole handshake, however its bytes trickle. rustls bounds a message to 64 KiB.
+/// The timeout for the whole handshake, however slowly its bytes arrive. rustls limits a handshake
+/// message to 64 KiB.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// For a refused client to read why.
+/// The time a rejected client gets to read the TLS alert.
 const LINGER_MAX: Duration = Duration::from_secs(1);
-/// Encrypted or decrypted at once: few system calls, and still in the processor's cache.
+/// The number of bytes encrypted or decrypted at once: large enough to need few system calls, and
+/// small enough to stay in the CPU cache.
 const PIECE_BYTES: usize = 128 << 10;
-/// A whole record.
+/// Large enough for a whole TLS record.
 const READ_BYTES_MIN: usize = 17 << 10;
 
 thread_local! {
@@ -43,7 +46,8 @@ pub(crate) async fn handshake(
     match timeout(HANDSHAKE_MAX, accept.into_fallible()).await? {
         Ok(stream) => Ok(stream),
         Err((error, mut socket)) => {
-            // To close with bytes unread is a reset, which a client may see instead of the alert.
+            // Closing a socket with unread data sends a TCP reset, which the client may see instead
+            // of the alert.
             let _ = socket.shutdown().await;
             let mut rest = socket.take(READ_BYTES_MIN as u64);
             let _ = timeout(
@@ -56,7 +60,7 @@ pub(crate) async fn handshake(
     }
 }
 
-/// Whom the other side's certificate names, if it has shown one.
+/// Returns the principal from the peer's certificate, if it presented one.
 pub(crate) fn certified(server: &Server, tls: &ServerConnection) -> io::Result<Option<Principal>> {
     let Some([certificate, ..]) = tls.peer_certificates() else {
         return Ok(None);
@@ -71,12 +75,13 @@ pub(crate) fn certified(server: &Server, tls: &ServerConnection) -> io::Result<O
     server.rules.user(&name).map(Some).ok_or_else(unmapped)
 }
 
-/// A connection after its handshake.
+/// The TLS state of a connection after its handshake.
 pub(super) struct Tls {
     records: ServerConnection,
-    /// Read from the socket when there was no more room for what it says.
+    /// Ciphertext that was read from the socket but not decrypted, because the plaintext buffer was
+    /// full.
     unread: Bytes,
-    /// Encrypted since the socket last took everything.
+    /// The bytes encrypted since the output was last flushed completely.
     queued_bytes: usize,
 }
 
@@ -90,12 +95,13 @@ impl Tls {
         })
     }
 
-    /// Whether a read may find something although the socket has nothing.
+    /// Whether a read may return buffered data even though the socket has none.
     pub(super) fn has_input(&self) -> bool {
         !self.unread.is_empty() || !self.records.wants_read()
     }
 
-    /// Fills no more than the room that `buffer` has, which is what the client is granted.
+    /// Reads and decrypts into `buffer`, without exceeding its capacity, which is the memory
+    /// granted to this client.
     pub(super) fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
@@ -119,15 +125,16 @@ impl Tls {
                 let mut input = read.filled();
                 is_open = !input.is_empty() && self.decrypt(&mut input, buffer)?;
                 self.unread = Bytes::copy_from_slice(input);
-                // rustls may have an answer of its own, as the refusal to renegotiate. A full or
-                // broken socket is noticed when the next answer is sent.
+                // rustls may have output of its own, such as an alert that refuses renegotiation. A
+                // full or broken socket is detected when the next response is sent.
                 let _ = self.flush(socket.as_ref());
             }
             Poll::Ready(Ok(buffer.len() - before))
         })
     }
 
-    /// Until `input` is used up or `buffer` is full; false when the client has said goodbye.
+    /// Decrypts until `input` is exhausted or `buffer` is full. Returns false if the client has
+    /// sent `close_notify`.
     fn decrypt(&mut self, input: &mut &[u8], buffer: &mut BytesMut) -> io::Result<bool> {
         while buffer.len() < buffer.capacity() {
             let mut reader = self.records.reader();
@@ -151,12 +158,13 @@ impl Tls {
         Ok(true)
     }
 
-    /// Encrypts the first of these bytes, and says how many; the last leave by [`Tls::flush`].
+    /// Encrypts a prefix of `slices` and returns its length. The last encrypted bytes are sent by
+    /// [`Tls::flush`].
     pub(super) fn send(&mut self, socket: &TcpStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         self.make_room(socket)?;
         let mut taken = self.records.writer().write_vectored(slices)?;
         if taken == 0 {
-            // The heads of many small records have filled the buffer.
+            // The headers of many small records have filled the buffer.
             self.flush(socket)?;
             taken = self.records.writer().write_vectored(slices)?;
         }
@@ -164,7 +172,7 @@ impl Tls {
         Ok(taken)
     }
 
-    /// The same of a range that is in the page cache.
+    /// Like `send`, for a file range that is in the page cache.
     pub(super) fn send_file(&mut self, socket: &TcpStream, range: &FileRange) -> io::Result<usize> {
         self.make_room(socket)?;
         let file = range.fd().ok_or(io::ErrorKind::Unsupported)?;
@@ -192,7 +200,8 @@ impl Tls {
         Ok(())
     }
 
-    /// OpenSSL reports an end without this as an error. Nobody waits for it.
+    /// Sends `close_notify` without blocking. OpenSSL clients report an error if the connection
+    /// ends without it.
     pub(super) fn say_goodbye(&mut self, socket: &TcpStream) {
         self.records.send_close_notify();
         let _ = self.flush(socket);

@@ -1,7 +1,8 @@
-//! What comes before the first greeting on a connection between nodes, as far as the controller's
-//! listener asks for it: TLS, a login, and the right CLUSTER_ACTION of whoever connects.
+//! Peer authentication, which precedes the first `Greeting` on a connection between nodes.
+//! Depending on the controller listener's configuration, it consists of TLS, a SASL login and a
+//! check that the connecting node has the CLUSTER_ACTION right.
 //!
-//! A login is the name of its mechanism and then the messages of SASL, each behind its length.
+//! A login consists of the mechanism name followed by the SASL messages, each with a length prefix.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,14 +23,14 @@ use ottla_broker::authorize;
 use ottla_broker::broker::Broker;
 
 const MESSAGE_BYTES_MAX: u32 = 16 << 10;
-/// In the place of a length.
+/// Sent instead of a length prefix to reject a login.
 const REFUSED: u32 = u32::MAX;
 
 pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
 pub(super) type Stream = Box<dyn Socket>;
 
-/// See the module documentation.
+/// Authenticates connections between nodes; see the module documentation.
 pub(crate) struct Entry {
     pub(crate) config: Arc<Config>,
     pub(super) certificates: Arc<Certificates>,
@@ -45,7 +46,7 @@ impl Entry {
         })
     }
 
-    /// From now on the access control lists are known.
+    /// Provides the broker, so that later connections are authorized against its ACLs.
     pub(crate) fn serve(&self, broker: &Arc<Broker>) {
         let _ = self.broker.set(Arc::downgrade(broker));
     }
@@ -54,7 +55,7 @@ impl Entry {
         self.broker.get()?.upgrade()
     }
 
-    /// On a connection that this node has made to `host`.
+    /// Authenticates an outgoing connection to `host`.
     pub(super) async fn enter(&self, socket: TcpStream, host: &str) -> io::Result<Stream> {
         let _ = socket.set_nodelay(true);
         let listener = self.config.replication.controller_listener.as_ref();
@@ -71,7 +72,7 @@ impl Entry {
         Ok(stream)
     }
 
-    /// On a connection that this node has accepted.
+    /// Authenticates and authorizes an incoming connection.
     pub(super) async fn admit(&self, socket: TcpStream, peer: SocketAddr) -> io::Result<Stream> {
         let _ = socket.set_nodelay(true);
         let listener = self.config.controller_listeners.first();
@@ -100,7 +101,8 @@ impl Entry {
         Ok(stream)
     }
 
-    /// Only users of the configuration: the stored ones come over these very connections.
+    /// Runs the server side of a SASL login. Only users from the static configuration are accepted,
+    /// because stored credentials are replicated over these same connections.
     async fn hear_login(
         &self,
         stream: &mut Stream,
@@ -179,7 +181,7 @@ async fn write(stream: &mut Stream, message: &[u8]) -> io::Result<()> {
     send(stream, &[&length, message].concat()).await
 }
 
-/// TLS holds back what is not flushed.
+/// Writes and flushes `bytes`. The flush is needed because TLS buffers its output.
 pub(super) async fn send(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes).await?;
     stream.flush().await

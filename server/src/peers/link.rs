@@ -1,5 +1,5 @@
-//! The sockets between nodes: one task for each connection's reading and one for its writing, and
-//! one for each voter that keeps a connection to it.
+//! The sockets between nodes. Each connection has one reader task and one writer task, and for each
+//! voter one task keeps reconnecting to it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,32 +19,35 @@ use super::entry::{Stream, send};
 use ottla_broker::controller_driver::News;
 use ottla_broker::peers::{Frame, FrameError, Greeting, Word, heartbeats, next_frame};
 
-/// After a refusal; a connection that ends sooner may have been one.
+/// The pause before reconnecting after a rejection. A connection that lasts less than this may have
+/// been rejected.
 const REFUSED_PAUSE: Duration = Duration::from_millis(500);
-/// A peer that says nothing for so long is not there.
+/// A connection is closed if the peer sends nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// Between attempts to reach a voter.
+/// The pause between attempts to connect to a voter.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Connections that have not proved who they are. The oldest gives way: nodes are quick.
+/// The maximum number of unauthenticated connections. At the limit the oldest is dropped, because
+/// real nodes authenticate quickly.
 const ENTERING_MAX: usize = 128;
 const BRIEF_MAX: u64 = 10;
 const LOOKS_MAX: u32 = 20;
-/// Frames that wait for a socket; raft's are dropped beyond, and sent again by raft.
+/// The capacity of a connection's send queue. Raft messages beyond it are dropped, and Raft
+/// retransmits them.
 const FRAMES_MAX: usize = 4_096;
 
-/// Why a conversation ended.
+/// The reason why a peer connection ended.
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
     Frame(#[from] FrameError),
-    #[error("it was silent for too long")]
+    #[error("timed out waiting for data from the peer")]
     Silent,
     #[error("{0}")]
     Unwanted(String),
-    #[error("it does not want this node")]
+    #[error("the peer rejected this node")]
     Refused,
     #[error("the address is this node's own")]
     Itself,
@@ -73,7 +76,7 @@ pub(super) async fn run(network: Arc<Network>, listener: Option<std::net::TcpLis
                     entering.remove(0).abort();
                 }
                 entering.push(tokio::spawn(admit(Arc::clone(&network), socket, peer)));
-                // Handshakes take turns with the heartbeats of this thread.
+                // Yield, so that handshakes do not starve the heartbeats on this thread.
                 tokio::task::yield_now().await;
             }
             Err(error) => {
@@ -102,7 +105,8 @@ async fn admit(network: Arc<Network>, socket: TcpStream, peer: SocketAddr) {
     }
 }
 
-/// Keeps a connection to a controller, and tells when nobody listens there.
+/// Maintains a connection to one controller, and reports when connections to its address are
+/// refused.
 async fn keep(network: Arc<Network>, number: usize) {
     let place = &network.places[number];
     let address = (place.address.host.as_str(), place.address.port);
@@ -124,7 +128,8 @@ async fn keep(network: Arc<Network>, number: usize) {
                         .note_refusal(&peer, error, Instant::now()),
                     why => matches!(why, End::Unwanted(_) | End::Refused),
                 };
-                // Whoever hangs up at once again and again does not want this node either.
+                // Treat a peer that keeps closing the connection immediately as having rejected
+                // this node.
                 brief = if began.elapsed() < REFUSED_PAUSE {
                     brief + 1
                 } else {
@@ -133,7 +138,8 @@ async fn keep(network: Arc<Network>, number: usize) {
                 if is_refused || brief > BRIEF_MAX {
                     sleep(REFUSED_PAUSE).await;
                 }
-                // A process that has ended is known at the next attempt.
+                // Reconnect without a further pause: the next attempt detects a process that has
+                // exited.
                 continue;
             }
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
@@ -148,8 +154,9 @@ async fn keep(network: Arc<Network>, number: usize) {
     }
 }
 
-/// The connection to a node is lost. A controller comes back by itself or is refused; of a broker
-/// only its clients' port can tell whether its process has ended.
+/// Probes a node after its connection was lost. A controller needs no probe, because the reconnect
+/// loop either reaches it or is refused. For a broker, only its client port can show whether the
+/// process has exited.
 async fn look_for(network: Arc<Network>, lost: Greeting) {
     let Some((host, port)) = lost.answers_at.filter(|_| !lost.votes) else {
         return;
@@ -164,13 +171,14 @@ async fn look_for(network: Arc<Network>, lost: Greeting) {
                 network.is_not_there(lost.node);
                 return;
             }
-            // A process that ends closes one socket after another.
+            // Try again, because an exiting process closes its sockets one after another.
             _ => sleep(PAUSE).await,
         }
     }
 }
 
-/// `place`: of the controller that this node has connected to.
+/// Runs a connection until it ends. For an outgoing connection, `place` is the index of the
+/// controller's address.
 async fn converse(network: &Arc<Network>, stream: Stream, place: Option<usize>) -> End {
     let link = network.next_number();
     let (mut reader, writer) = tokio::io::split(stream);
@@ -196,14 +204,14 @@ async fn converse(network: &Arc<Network>, stream: Stream, place: Option<usize>) 
     if let End::Unwanted(why) = &end {
         let _ = frames.try_send(Word::Refused { why: why.clone() }.frame());
     }
-    // What is queued is still written, but nobody waits for a peer that does not read.
+    // Flush the queued frames, with a timeout in case the peer is not reading.
     drop(frames);
     let _ = timeout(CONNECT_MAX, &mut writing).await;
     writing.abort();
     end
 }
 
-/// Every whole frame that has come.
+/// Handles every complete frame in `input`.
 fn hear(
     network: &Arc<Network>,
     (link, place): (u64, Option<usize>),
@@ -242,7 +250,8 @@ fn hear(
     Ok(())
 }
 
-/// Greets first and now and then, and sends what is queued; ends when nobody can queue any more.
+/// The writer task. Sends a `Greeting` at the start and periodically, as well as the queued frames.
+/// Ends when all senders of the queue are dropped.
 async fn write(
     network: Arc<Network>,
     link: u64,

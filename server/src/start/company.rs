@@ -1,5 +1,6 @@
-//! A start among other nodes: they are found first, because an empty directory must not begin a
-//! cluster of its own where there is one; and a stop, which leaves the others nothing to wait for.
+//! Startup and shutdown in a multi-node cluster. Startup discovers the quorum first, because a node
+//! with an empty directory must not form a new cluster if one already exists. A controlled shutdown
+//! hands over all leaderships, so that the other nodes need not wait for a timeout.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,17 +26,18 @@ use ottla_broker::peers::formation::{self, Beginning};
 use ottla_broker::peers::{Greeting, Standing};
 use ottla_replica::task::Notifier;
 
-/// How often a start that waits for others looks around.
+/// The polling interval while startup is waiting for other nodes.
 const LOOK: Duration = Duration::from_millis(2);
-/// A refusal that lasts so long is meant.
+/// A rejection by a peer that lasts this long is treated as permanent.
 const REFUSED_MAX: Duration = Duration::from_secs(10);
-/// How long a stop waits until others lead.
+/// How long a controlled shutdown waits for other nodes to take over its leaderships.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
-/// The other nodes of a broker that is not alone.
+/// Quorum discovery and the peer network of a node in a multi-node cluster.
 pub(super) struct Neighbours {
     node: BrokerId,
-    /// As configured; `None`: whoever answers at the configured addresses.
+    /// The configured voters. If `None`, the voters are the nodes that answer at the configured
+    /// bootstrap addresses.
     voters: Option<Vec<BrokerId>>,
     session: Duration,
     clock: Arc<dyn Clock>,
@@ -47,8 +49,8 @@ pub(super) struct Neighbours {
 }
 
 impl Neighbours {
-    /// Connects to the others, if there are any. A node without data finds out whose cluster it
-    /// belongs to.
+    /// Connects to the other nodes, if any are configured. A node without data also determines
+    /// which cluster it belongs to.
     pub(super) fn meet(
         entry: &Arc<Entry>,
         storage: Storage,
@@ -65,7 +67,7 @@ impl Neighbours {
         let listener = match config.controller_listeners.first() {
             Some(listener) => match net::bind(listener, config) {
                 Ok(bound) => Some(bound.socket),
-                // A broker of today's kind lives without.
+                // A node that is the only voter can run without the controller listener.
                 Err(error) if config.replication.is_open => {
                     tracing::warn!(%error, "no other node can join this one");
                     None
@@ -96,7 +98,7 @@ impl Neighbours {
         Ok(Some(neighbours))
     }
 
-    /// The cluster that a new directory belongs to.
+    /// Returns the cluster id with which to format a new directory.
     pub(super) fn cluster_id(&self) -> Option<String> {
         match self.beginning.as_ref()? {
             Beginning::Found(cluster_id) => cluster_id.clone(),
@@ -104,7 +106,8 @@ impl Neighbours {
         }
     }
 
-    /// The directories are there. Metadata may still be missing, if the last start did not get far.
+    /// Announces this node's state once the directories are open. If the previous startup ended
+    /// before writing metadata, first determines whether to form or join a cluster.
     pub(super) fn agree(&mut self, home: &Home) -> Result<(), StartError> {
         let has_begun = Controller::has_begun(&*home.metadata).map_err(BootError::from)?;
         if !has_begun && self.beginning.is_none() {
@@ -136,12 +139,12 @@ impl Neighbours {
         }
     }
 
-    /// Waits until it is known whether to found a cluster or to join one.
+    /// Waits until it is known whether to form a new cluster or join an existing one.
     fn begin(&mut self, cluster_id: Option<String>) -> Result<(), StartError> {
         self.network.set_standing(Standing::Empty, cluster_id);
         loop {
             if let Some(greetings) = self.greetings().map_err(BootError::Unwanted)? {
-                // Until all are known nobody founds anything.
+                // No cluster is formed until the ids of all voters are known.
                 let voters = self.voters.clone().or_else(|| self.network.controllers());
                 let voters = voters.unwrap_or_default();
                 self.beginning = formation::begin(self.node, &voters, &greetings);
@@ -154,8 +157,9 @@ impl Neighbours {
         }
     }
 
-    /// What others say of themselves. They may refuse this node for a moment, for example because
-    /// they have not noticed yet that its last process has ended; the error is a lasting refusal.
+    /// Returns the state announced by the other nodes, or `None` during a temporary rejection, for
+    /// example when they have not yet noticed that this node's previous process exited. A lasting
+    /// rejection is an error.
     fn greetings(&self) -> Result<Option<BTreeMap<BrokerId, Greeting>>, String> {
         let (now, mut refused_since) = (self.clock.now(), self.refused_since.lock());
         match self.network.greetings() {
@@ -192,7 +196,8 @@ impl Others for Neighbours {
     }
 }
 
-/// Others lead from now on what this broker led, as far as there are others.
+/// Controlled shutdown: moves this broker's partition and quorum leaderships to other nodes, if
+/// there are any.
 pub(super) fn leave(broker: &Arc<Broker>, mailbox: &Arc<Mailbox>) {
     mailbox.set_stopping();
     let image = broker.metadata.image();

@@ -1,11 +1,12 @@
-//! Who gets the process's descriptors: segment files, clients, and the rest.
+//! Divides the process's file descriptors among segment files, client connections and everything
+//! else.
 //!
-//! Few clients leave room for many open segment files: that saves opening them again, and what is
-//! written and not synced need not wait for the disk to make room. A crowd takes that room: idle
-//! files are closed as connections come, down to a floor with which the logs still work, and are
-//! opened again when the crowd has left. Logs that nobody uses close theirs anyway. A file that is
-//! written and not synced stays open; then that many fewer clients get in. So neither accepting nor
-//! opening a file fails for want of a descriptor.
+//! With few clients, many segment files can stay open. That avoids reopening them, and avoids
+//! waiting for an fsync just to close a file. As connections arrive, idle files are closed, down to
+//! a minimum with which the logs still work, and they may be reopened when the connections are
+//! gone. Unused logs close their files anyway. A file with unsynced writes stays open, which lowers
+//! the connection limit accordingly. As a result, neither accepting a connection nor opening a file
+//! fails for lack of a descriptor.
 
 use std::sync::Arc;
 
@@ -14,24 +15,25 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use ottla_config::Config;
 
-/// Descriptors that are neither segment files nor clients: listeners, HTTP, the metadata log, the
-/// image of groups, event queues, and opens that are over in a moment.
+/// Descriptors reserved for everything except segment files and clients: listeners, HTTP, the
+/// metadata log, the group state store, event queues and short-lived opens.
 const OTHER: u64 = 512;
-/// An idle broker holds about 24 of those, however low its limit is.
+/// The minimum reserve. An idle broker uses about 24 such descriptors, however low its limit is.
 const OTHER_MIN: u64 = 32;
-/// Without clients, segment files may take this share of the descriptors, and at most so many ...
+/// Without clients, segment files may use one in `FILES_SHARE` descriptors, up to `FILES_MAX`.
 const FILES_SHARE: u64 = 2;
 const FILES_MAX: u64 = 16_384;
-/// ... and in a crowd they keep this one, and at most so many.
+/// With many clients, segment files keep one in `FILES_KEPT_SHARE` descriptors, up to
+/// `FILES_KEPT_MAX`.
 const FILES_KEPT_SHARE: u64 = 32;
 const FILES_KEPT_MAX: u64 = 1024;
 
-/// The division of one process's descriptors.
+/// The allocation of the process's file descriptors.
 pub(super) struct Descriptors {
     limit: u64,
     files_max: u64,
     files_kept: u64,
-    /// `None` when there are no files.
+    /// The open-file budget, or `None` if the broker has no files.
     budget: Option<Arc<Budget>>,
 }
 
@@ -40,12 +42,12 @@ impl Descriptors {
         Descriptors::new(limit(), config.max_open_files as u64, budget)
     }
 
-    /// `files_wanted` is `ottla.max.open.files`; 0 leaves it to us.
+    /// `files_wanted` is `ottla.max.open.files`, where 0 means automatic.
     fn new(limit: u64, files_wanted: u64, budget: Option<&Arc<Budget>>) -> Descriptors {
         let files_max = files_max_of(limit, files_wanted);
         let files_kept = match files_wanted {
             0 => (limit / FILES_KEPT_SHARE).min(FILES_KEPT_MAX),
-            // Who asks for a number gets it.
+            // An explicitly configured number is always reserved.
             wanted => wanted,
         };
         Descriptors {
@@ -56,7 +58,7 @@ impl Descriptors {
         }
     }
 
-    /// Most connections, as far as descriptors go.
+    /// Returns the maximum number of connections that the available descriptors allow.
     pub(super) fn connections_max(&self) -> u32 {
         let held = self.budget.as_ref().map_or(0, |budget| budget.open_files());
         let files = self.files_kept.max(held as u64);
@@ -64,8 +66,8 @@ impl Descriptors {
         u32::try_from(left).unwrap_or(u32::MAX)
     }
 
-    /// Closes files when so many connections need their descriptors; lets them be opened again
-    /// when there are fewer.
+    /// Adjusts the open-file budget to the number of connections. Files are closed when connections
+    /// need their descriptors, and may be reopened when there are fewer connections.
     pub(super) fn give_way_to(&self, connections: u32) {
         let Some(budget) = &self.budget else {
             return;
@@ -76,19 +78,19 @@ impl Descriptors {
     }
 }
 
-/// A process with few descriptors cannot keep so many aside.
+/// Returns the reserve for other uses, which is scaled down for a process with a low limit.
 fn other(limit: u64) -> u64 {
     (limit / 4).clamp(OTHER_MIN, OTHER).min(limit / 2)
 }
 
-/// Most segment files at a time.
+/// Returns the maximum number of segment files that may be open at once.
 pub(super) fn files_max(config: &Config) -> usize {
     files_max_of(limit(), config.max_open_files as u64) as usize
 }
 
 fn files_max_of(limit: u64, files_wanted: u64) -> u64 {
     match files_wanted {
-        // A quarter is always left for clients.
+        // Always leave a quarter of the descriptors for clients.
         0 => (limit / FILES_SHARE)
             .min(FILES_MAX)
             .min(limit - other(limit) - limit / 4),
@@ -100,12 +102,12 @@ fn limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(1 << 20)
 }
 
-/// As many descriptors as the system lets this process have.
+/// Raises the process's soft limit on open files to its hard limit.
 pub(super) fn raise_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::debug!(%error, "the limit of open files stays as it is");
+        tracing::debug!(%error, "could not raise the limit on open files");
     }
 }
 

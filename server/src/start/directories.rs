@@ -1,9 +1,11 @@
-//! The directories of a broker as a start finds them: locked, checked, and known to be ours.
+//! Opens the broker's directories at startup: locks them, checks them and verifies that they belong
+//! to this node.
 //!
-//! The directory of the metadata log must work. Of the log directories one must; another one that
-//! is missing or broken is offline until the next start. One that belongs to somebody else is not
-//! broken but a mistake: then nothing starts. A directory without an identity becomes ours, unless
-//! it had one at the last start: then its file system is probably not mounted.
+//! The metadata log directory and at least one log directory must work. Any other log directory
+//! that is missing or broken stays offline until the next startup. A directory that belongs to
+//! another node or cluster is a configuration error and prevents startup. A directory without an
+//! identity is formatted, unless it had one at the last startup, in which case its file system is
+//! probably not mounted.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,10 +22,10 @@ use uuid::Uuid;
 use super::{Images, MAPS_MAX, StartError, Storage, descriptors};
 use ottla_broker::boot::{self, Home};
 
-/// The directories, or the memory that stands for them.
+/// The opened directories, or their in-memory substitute.
 pub(super) struct Directories {
     pub(super) home: Home,
-    /// Of directories on disk.
+    /// The open-file budget. Present only for directories on disk.
     pub(super) budget: Option<Arc<Budget>>,
     pub(super) locked: Vec<layout::LogDir>,
 }
@@ -65,7 +67,8 @@ fn on_disk(
 ) -> Result<Directories, StartError> {
     let budget = Budget::new(descriptors::files_max(config), MAPS_MAX);
     let metadata_path = config.metadata_dir().ok_or(StartError::NoLogDir)?;
-    // A broker that has data has metadata: without it, it would begin a new cluster.
+    // If a log directory has data, the metadata must exist too. Otherwise the broker would form a
+    // new cluster.
     let elsewhere = config
         .log_dirs
         .iter()
@@ -116,7 +119,7 @@ fn on_disk(
     })
 }
 
-/// The log directories that are open so far.
+/// The log directories opened so far.
 struct Opening {
     budget: Arc<Budget>,
     wanted: Wanted,
@@ -136,7 +139,7 @@ impl Opening {
     fn open(&mut self, path: &Path, new: &NewIds) -> Result<(), StartError> {
         let before = self.known.iter().find(|known| *known.path == *shown(path));
         let before = before.map(|known| known.id);
-        // Its file system may also have moved to another path.
+        // The directory's file system may have been mounted at another path instead.
         let moved = before.is_some_and(|id| self.log_dirs.iter().any(|dir| dir.id == id));
         self.wanted.may_be_new = before.is_none() || moved;
         match layout::open(path, &self.budget, &self.wanted, new) {
@@ -177,7 +180,8 @@ impl Opening {
         self.log_dirs.push(Arc::new(dir));
     }
 
-    /// One log directory must work; for the next start it is noted which ones there are.
+    /// Checks that at least one log directory works, and records the current directories for the
+    /// next startup.
     fn remember(&self, metadata: &layout::LogDir) -> Result<(), StartError> {
         if let Some(dir) = self.log_dirs.first()
             && self.log_dirs.iter().all(|dir| !dir.is_online())
@@ -205,7 +209,7 @@ impl Opening {
     }
 }
 
-/// What may happen to a directory that is ours: it does not work, or it is not there.
+/// Whether the error means that the directory is broken or missing, rather than misconfigured.
 fn is_broken(error: &LayoutError) -> bool {
     matches!(
         error,

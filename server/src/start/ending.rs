@@ -1,9 +1,9 @@
-//! The last part of a clean shutdown: what is queued is done, logs are closed, checkpoint files and
-//! the markers of a clean shutdown are written.
+//! The last phase of a clean shutdown: runs the queued work, closes the logs, and writes the
+//! checkpoint files and clean-shutdown markers.
 //!
-//! Each log directory is ended by a thread of its own, and nobody waits for one for ever: a disk
-//! that hangs costs its directory the marker, so that the next start checks its logs, and costs the
-//! others nothing. Deliberately absent: the end of connections and of the broker's own threads.
+//! Each log directory is closed on its own thread, with a timeout. A directory on a stalled disk
+//! gets no marker, so the next startup recovers its logs, and the other directories are unaffected.
+//! Closing connections and stopping the broker's threads happen elsewhere.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,8 +21,8 @@ use ottla_replica::manager::ReplicaManager;
 use super::{ALONE_MAX, in_parallel};
 use crate::executor::within;
 
-/// Closes everything, and waits for no part longer than `limit`; the first error, after all
-/// directories were tried.
+/// Closes the state stores and the logs, waiting at most `limit` for each phase. Tries all
+/// directories and then returns the first error.
 pub(super) fn close(
     replicas: &Arc<ReplicaManager>,
     images: impl FnOnce() + Send + 'static,
@@ -30,7 +30,7 @@ pub(super) fn close(
 ) -> Result<(), StopError> {
     let until = replicas.clock.now() + limit;
     if within(until, "end-images", images).is_none() {
-        tracing::error!("the images of the groups were left behind: a disk hangs");
+        tracing::error!("timed out closing the group state stores: a disk is stalled");
     }
     let until = replicas.clock.now() + limit;
     let ended: Vec<Result<usize, StopError>> = thread::scope(|scope| {
@@ -42,7 +42,7 @@ pub(super) fn close(
         let ended = |thread: thread::ScopedJoinHandle<'_, _>| thread.join().unwrap_or(Ok(1));
         threads.into_iter().map(ended).collect()
     });
-    // Nothing of it waits for a disk.
+    // Run the jobs that belong to no directory. None of them blocks on a disk.
     if replicas.log_dirs.are_several() {
         while replicas.flush.run_one_of(replicas.log_dirs.iter().len()) {}
     }
@@ -72,13 +72,14 @@ fn close_dir_until(
     })
 }
 
-/// Answers how many logs could not be closed.
+/// Closes one directory and returns the number of logs that could not be closed.
 fn close_dir(
     replicas: &Arc<ReplicaManager>,
     line: usize,
     dir: &Arc<LogDir>,
 ) -> Result<usize, StopError> {
-    // What was queued and not begun: write-back hints and removals; logs are closed below.
+    // Run the jobs that are still queued, such as write-back hints and deletions. The logs are
+    // closed below.
     while replicas.flush.run_one_of(line) {}
     let failed = close_logs(replicas, dir);
     if dir.is_online() {
@@ -87,8 +88,8 @@ fn close_dir(
     Ok(failed)
 }
 
-/// Closes every log of a directory, so that the next start has nothing to check. Those that find no
-/// descriptor beside others are closed after them, one by one.
+/// Closes every log of a directory, so that the next startup needs no recovery. Logs that run out
+/// of file descriptors while being closed in parallel are closed one by one afterwards.
 fn close_logs(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> usize {
     let mut partitions = replicas.partitions.all();
     partitions.retain(|partition| partition.is_in(dir));

@@ -1,9 +1,9 @@
-//! How much memory this process and its page cache may have.
+//! Determines how much memory is available to this process and its page cache.
 
 use std::fs::read_to_string;
 
-/// The machine's memory, or the limit of the process's control group if that is less; 0 if the
-/// system does not say.
+/// Returns the smaller of the machine's memory and the process's cgroup limit, or 0 if it is
+/// unknown.
 pub(super) fn limit_bytes() -> u64 {
     let read = |path: &str| read_to_string(path).unwrap_or_default();
     let groups = read("/proc/self/cgroup");

@@ -35,9 +35,9 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const REPEATS_INTERVAL: Duration = Duration::from_secs(60);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 const STOP_MAX: Duration = Duration::from_secs(2);
-/// Lines that wait for the topic.
+/// The maximum number of lines queued for the topic.
 const BACKLOG_MAX: usize = 50_000;
-/// The longest lines still fit into a batch of 1 MiB.
+/// Chosen so that a batch of the longest lines still fits in 1 MiB.
 const BATCH_LINES_MAX: usize = 150;
 
 /// The state that both tasks share.
@@ -181,7 +181,7 @@ impl AuditWriter {
 }
 
 impl TopicTask {
-    /// Sends one batch, and says how long to pause.
+    /// Sends one batch to the topic and returns how long to pause before the next.
     fn send(&self, executor: &dyn Executor) -> Result<Duration, Box<dyn Error>> {
         let name = self.topic.as_str();
         let node_id = ottla_protocol::BrokerId(self.writer.config.node_id);
@@ -240,7 +240,8 @@ impl TopicTask {
     }
 }
 
-/// The file is opened each time, so that it can be rotated by renaming it.
+/// Appends to the audit file. The file is reopened on every write, so that it can be rotated by
+/// renaming it.
 fn append(path: &Path, text: &str) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options

@@ -1,9 +1,11 @@
-//! The threads that follow leaders: one for each broker that leads something which has a replica
-//! here. The protocol is `ottla_replica::fetcher`'s; here are its connection and its waiting.
+//! The replica fetcher threads: one for each broker that leads a partition with a replica on this
+//! broker. `ottla_replica::fetcher` implements the protocol; this module provides the connection
+//! and the waiting.
 //!
-//! A leader answers a Fetch when there is something, or late. What changes meanwhile, as a
-//! partition that it leads from now on, cannot wait so long: producers wait for it. So the
-//! connection is hung up then, and the next request names everything.
+//! A leader answers a Fetch when it has data or when the maximum wait expires. A change in the
+//! meantime, such as a new partition to follow from that leader, cannot wait that long, because
+//! producers are waiting for replication. The connection is therefore closed on such a change, and
+//! the next request is a full fetch.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,13 +31,14 @@ use crate::inter_broker::Connector;
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 /// How long a shutdown waits for the fetchers.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// Beyond the time that a leader may take by itself.
+/// The response timeout, in addition to the fetch's own maximum wait.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// After a failure, and while there is nothing to ask for yet.
+/// The pause after a failure, and while there is nothing to fetch yet.
 const PAUSE: Duration = Duration::from_millis(50);
-/// A handshake or a login that has failed is dear, and will fail again.
+/// The pause after a failed TLS handshake or login, which is expensive and likely to fail again.
 const REFUSED_PAUSE: Duration = Duration::from_millis(500);
-/// An error of the disk or of a partition shows here if nobody tells it.
+/// The polling interval while waiting for a flush, in case a disk or partition error sends no
+/// notification.
 const FLUSH_LOOK: Duration = Duration::from_millis(200);
 
 /// The thread that fetches from one leader.
@@ -45,7 +48,7 @@ struct FetcherThread {
     group: TaskGroup,
 }
 
-/// The connection that is in use, for those who have to interrupt it.
+/// The connection in use, shared so that other threads can interrupt it.
 #[derive(Default)]
 struct Connection(Mutex<Option<HangUp>>);
 
@@ -154,12 +157,12 @@ struct Follower {
     fetcher: Fetcher,
     client: Option<Client>,
     connection: Arc<Connection>,
-    /// Raised when something that this thread waits for is on the disk.
+    /// Raised when a flush that this thread is waiting for has completed.
     flushed: Arc<ConnectionSignal>,
 }
 
 impl Follower {
-    /// One request and its answer; says when to go on.
+    /// Performs one fetch and returns the time at which to run again.
     fn turn(&mut self) -> Option<Instant> {
         let now = self.replicas.clock.now();
         if self.waits_for_disk() {
@@ -172,20 +175,20 @@ impl Follower {
         match self.ask(&request) {
             Ok(()) => Some(now),
             Err(error) => {
-                tracing::debug!(leader = %self.leader, %error, "a leader cannot be followed now");
+                tracing::debug!(leader = %self.leader, %error, "a fetch from the leader failed");
                 self.connection.0.lock().take();
                 self.client = None;
                 self.fetcher.reconnected();
                 if self.note_refusal(error) {
                     return Some(self.replicas.clock.now() + REFUSED_PAUSE);
                 }
-                // Hung up on purpose, there is something to do at once.
+                // Retry soon: if the connection was closed on purpose, there is new work.
                 Some(self.replicas.clock.now() + PAUSE / 10)
             }
         }
     }
 
-    /// Whether TLS or the login has failed, which an operator must hear of.
+    /// Logs a TLS or login failure for the operator, and returns whether the error was one.
     fn note_refusal(&self, error: CallError) -> bool {
         let error = match error {
             CallError::Io(error) => error,
@@ -216,7 +219,8 @@ impl Follower {
         lost.into_iter().try_for_each(|key| self.begin_anew(key))
     }
 
-    /// This broker has nothing that its leader still has.
+    /// Restarts a replica at the leader's log start offset, because the leader has none of the
+    /// replica's records any more.
     fn begin_anew(&mut self, key: Key) -> Result<(), CallError> {
         let me = self.replicas.node_id;
         let Some(request) = self.fetcher.ask_where_it_begins(&key, me) else {

@@ -1,5 +1,6 @@
-//! Keeps the keys of identity providers fresh, on a thread for each listener with OAUTHBEARER.
-//! While a provider cannot be reached its last keys stay, and the broker starts without any.
+//! Refreshes the JWKS signing keys of identity providers, with one thread per OAUTHBEARER listener.
+//! While a provider is unreachable its last known keys stay in use, and the broker can start
+//! without any keys.
 
 use std::io;
 use std::sync::Arc;
@@ -15,9 +16,9 @@ use std::path::PathBuf;
 
 const KEY: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const UNUSABLE_LOGGED_MAX: usize = 20;
-/// So often a file is read.
+/// How often a key file is read.
 const STEP: Duration = Duration::from_secs(1);
-/// However many tokens name unknown keys, a provider is left alone for so long.
+/// The minimum interval between requests to a provider, however many tokens use unknown keys.
 const PAUSE: Duration = Duration::from_secs(10);
 
 impl Task for Keeper {
@@ -70,7 +71,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Only what is new: a file is read every second.
+    /// Logs only the newly unusable keys, because a key file is read every second.
     fn log_unusable(&self, keys: &KeySet, before: Option<&KeySet>) {
         let place = &self.keys.rules.keys;
         let is_new = |key: &&Unusable| before.is_none_or(|set| !set.unusable.contains(key));

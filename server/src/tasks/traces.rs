@@ -1,5 +1,5 @@
-//! The thread that posts spans to `ottla.traces.endpoint`. What the collector does not take is
-//! counted and not sent again: newer spans are worth more.
+//! The thread that posts spans to `ottla.traces.endpoint`. Spans that the collector does not accept
+//! are counted and not retried, because newer spans are more useful.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -46,7 +46,8 @@ impl TraceExporter {
             otlp::text("service.instance.id", self.node_id),
             otlp::text("ottla.cluster.id", &self.cluster_id),
         ];
-        // The broker's wall clock counts milliseconds, and most spans are shorter.
+        // Use the system time directly: the broker's wall clock has millisecond resolution, and
+        // most spans are shorter than that.
         let wall = UNIX_EPOCH.elapsed().unwrap_or_default();
         let unix_nanos = |at: Instant| wall.saturating_sub(now - at).as_nanos() as u64;
         otlp::encode(resource, spans, unix_nanos)
@@ -79,6 +80,6 @@ impl Task for TraceExporter {
 
 fn post(agent: &ureq::Agent, url: &str, body: &[u8]) -> Result<(), ureq::Error> {
     let request = agent.post(url).content_type("application/x-protobuf");
-    // Read to its end, so that the connection can be used again.
+    // Read the response to its end, so that the connection can be reused.
     request.send(body)?.body_mut().read_to_vec().map(drop)
 }

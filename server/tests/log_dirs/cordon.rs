@@ -1,4 +1,4 @@
-//! Cordoned directories (KIP-1066): every answer here is what Apache Kafka 4.4 gives.
+//! Tests of cordoned log directories (KIP-1066). Every expected response matches Apache Kafka 4.4.
 
 use ottla_config::Config;
 use ottla_protocol::messages::create_partitions_request::{
@@ -25,7 +25,7 @@ const INVALID_REQUEST: i16 = 42;
 
 const BROKER: i8 = 4;
 
-/// Sets `cordoned.log.dirs` of a broker ("" for all of them); the error code.
+/// Sets `cordoned.log.dirs` for a broker ("" for all brokers) and returns the error code.
 fn cordon(client: &mut Client, broker: &'static str, value: &str) -> i16 {
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_static_str("cordoned.log.dirs"))
@@ -38,7 +38,7 @@ fn cordon(client: &mut Client, broker: &'static str, value: &str) -> i16 {
     client.call(1, &request).responses[0].error_code
 }
 
-/// The directories that are told to be cordoned.
+/// Returns the directories that DescribeLogDirs reports as cordoned.
 fn cordoned(client: &mut Client) -> Vec<String> {
     let request = DescribeLogDirsRequest::default().with_topics(None);
     let response: DescribeLogDirsResponse = client.call(5, &request);
@@ -98,7 +98,7 @@ fn a_cordoned_directory_keeps_what_it_has_and_gets_nothing_more() {
     );
     assert_eq!(move_to(&mut client, 0, &world.path("b")), 0);
     wait_until_in(&mut client, "b", 0);
-    // It is kept over a restart, and can be taken back.
+    // The setting survives a restart and can be reverted.
     drop(client);
     running.stop().unwrap();
     let running = world.start();
@@ -133,7 +133,7 @@ fn with_all_directories_cordoned_only_who_names_the_brokers_creates_partitions()
     );
     assert_eq!(more_partitions(&mut client, 1, 0), INVALID_PARTITIONS);
     assert_eq!(more_partitions(&mut client, 2, 1), 0);
-    // What is set for the broker outranks its file.
+    // The broker's dynamic configuration overrides its configuration file.
     assert_eq!(cordon(&mut client, "1", ""), 0);
     assert_eq!(more_partitions(&mut client, 3, 0), 0);
     client.create_topic("u", 1);

@@ -17,6 +17,6 @@ pub trait Archive: Send + Sync {
         watch: &dyn Fn(i64) -> bool,
     ) -> Result<Answer, Refusal>;
 
-    /// Ends all waits for the store, for good.
+    /// Cancels all current and future waits for the object store.
     fn stop(&self);
 }

@@ -1,6 +1,8 @@
-//! One replica's side: answers from its log, and more quickly from a snapshot or the index of keys.
+//! The replica's side of state queries. It answers from the log, or faster from a snapshot or the
+//! key index.
 //!
-//! Snapshots and indexes are never needed. Whatever is wrong with one, the log answers instead.
+//! Snapshots and indexes are only optimizations. If one is unusable for any reason, the query is
+//! answered from the log.
 
 mod footing;
 mod index;
@@ -29,34 +31,36 @@ pub use source::{Source, first_younger};
 pub use stand::commits;
 pub use survey::Limits;
 
-/// One replica, for the time of one question. Everything may wait for the disk.
+/// Access to one replica for the duration of one query. Every method may block on the disk.
 pub trait Replica: Source {
     fn id(&self) -> (TopicId, i32);
     fn bounds(&self) -> Result<Bounds, Refusal>;
-    /// Refuses unless this replica leads, and knows where its committed records end.
+    /// Fails unless this replica is the leader and knows its high watermark.
     fn check_leads(&self) -> Result<(), Refusal>;
     fn epoch_at(&self, offset: i64) -> Result<i32, Refusal>;
-    /// The end of what was appended by then; true if timestamps had to serve.
+    /// Returns the end offset of the records appended up to `time_ms`, and true if record
+    /// timestamps had to be used instead of append times.
     fn offset_at(&self, time_ms: i64) -> Result<(i64, bool), Refusal>;
-    /// Where the log began at that edge.
+    /// Returns the log start offset as it was at that edge.
     fn start_at(&self, _: Edge) -> Result<i64, Refusal> {
         Ok(self.bounds()?.log_start)
     }
-    /// Retention leaves the records from `start` on to the reader of this question for a while.
+    /// Keeps retention from deleting the records from `start` on for a while, for this query's
+    /// reader.
     fn pin(&self, _start: i64) {}
-    /// Of ascending offsets.
+    /// Returns the append times of `offsets`, which must be in ascending order.
     fn append_times(&self, offsets: &[i64]) -> Result<Vec<Option<i64>>, Refusal>;
     fn directory(&self) -> (Arc<dyn Disk>, String);
-    /// Refuses when the disk has no room for so much.
+    /// Fails if the disk has no room for `size_bytes`.
     fn admit(&self, size_bytes: u64) -> Result<(), Refusal>;
 }
 
-/// A replica with all that helps to answer for it.
+/// A replica together with the snapshots, index and limits that are used to answer its queries.
 #[derive(Clone, Copy)]
 pub struct Desk<'a> {
     pub replica: &'a dyn Replica,
     pub snapshots: &'a Snapshots,
-    /// Only for questions that name it: it is not to be held during a long pass.
+    /// Set only for queries that use the index, because it must not be held during a long scan.
     pub index: Option<&'a Index>,
     pub limits: Limits,
     pub expiry: Expiry,
@@ -79,7 +83,7 @@ impl Desk<'_> {
             Ask::Commits(stamps) => Answer::Commits(stand::commits(replica, stamps)?),
             Ask::Endings(times_ms) => Answer::Endings(markers::foreign_endings(replica, times_ms)?),
             Ask::Committing(_) | Ask::Torn(..) | Ask::Decided(_) => {
-                return Err(Refusal::Failed("only a coordinator knows that".to_owned()));
+                return Err(Refusal::Failed("only a transaction coordinator can answer this query".to_owned()));
             }
             Ask::ArchivedCut(_) => return Err(Refusal::NoShortcut),
             Ask::State(basis, via, want) => rebuild::answer(self, basis, *via, want)?,
@@ -93,7 +97,8 @@ impl Desk<'_> {
     }
 }
 
-/// A follower hears of the high watermark a little later than its leader.
+/// Checks that the replica has reached the cut. A follower learns the high watermark slightly later
+/// than its leader.
 fn check_reached(bounds: &Bounds, basis: &Basis) -> Result<(), Refusal> {
     match basis.end <= bounds.high_watermark {
         true => Ok(()),

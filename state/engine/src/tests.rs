@@ -1,4 +1,4 @@
-//! The library from a topic's side to the logs' and back.
+//! End-to-end tests of the library, from topic-level queries down to the logs.
 
 mod histories;
 mod world;
@@ -21,7 +21,7 @@ fn all(mut entries: Entries, world: &mut World) -> Vec<Entry> {
     std::iter::from_fn(|| entries.next(world).unwrap()).collect()
 }
 
-/// Read in pages, and as a digest.
+/// Asserts the state, both by reading it in pages and by its digest.
 fn assert_state(world: &mut World, moment: &Moment) {
     let mut expected: Vec<Entry> = world.map(moment).into_values().collect();
     expected.sort_by_key(|entry| (entry.partition, entry.record.offset));
@@ -51,7 +51,7 @@ fn assert_latest(world: &mut World) {
     assert_state(world, &moment);
 }
 
-/// One partition, a batch for each key.
+/// Creates one partition with one batch per key.
 fn with_keys(count: usize) -> World {
     let mut world = World::new(1);
     for n in 0..count {

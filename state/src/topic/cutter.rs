@@ -1,4 +1,4 @@
-//! From the name of a cut to offsets that lie in the window.
+//! Resolves a cut, as a user specifies it, to offsets within the window.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,19 +10,19 @@ use crate::brokers::{Leaders, Patience};
 use crate::question::{Ask, Basis, Bounds, Edge, Stand};
 use crate::{At, Brokers, Cut, Refusal, StateError, TopicLayout};
 
-/// So long a cut waits for the slower clocks, and for a link to catch up.
+/// How long a cut waits for slower clocks, and for a link to catch up.
 pub(super) const CATCH_UP: Duration = Duration::from_secs(3);
 const MIRROR_LAGS: &str = "the link has not shown that this copy has all records and transactions \
                            of that time; choose an earlier time or offsets, or ask the source";
 
-/// Makes cuts of one topic.
+/// Resolves cuts of one topic.
 pub(super) struct Cutter<'a> {
     pub(super) brokers: &'a mut dyn Brokers,
     leaders: Arc<Leaders>,
     pub(super) layout: TopicLayout,
-    /// A cut before the window gets what the logs still have.
+    /// A cut before the window is answered from the records that the logs still have.
     pub(super) allows_partial: bool,
-    /// The most partitions that a leader has told of.
+    /// The highest partition count that any leader has reported.
     partition_count: usize,
 }
 
@@ -49,7 +49,8 @@ impl<'a> Cutter<'a> {
         Ok(stands)
     }
 
-    /// A partition that is added meanwhile may have records of the cut's transactions.
+    /// Resolves a cut. It retries if partitions were added meanwhile, because they may have records
+    /// of the cut's transactions.
     pub(super) fn at(&mut self, at: &At) -> Result<Moment, StateError> {
         let mut patience = Patience::default();
         loop {
@@ -80,7 +81,7 @@ impl<'a> Cutter<'a> {
                     count: self.layout.partitions.len(),
                 })
             }
-            // Partitions that were added since were empty.
+            // Partitions that were added later were empty at this cut.
             At::Offsets(Cut(named)) => {
                 let stands = self.stands(|at| Edge::Offset(named.get(at).copied().unwrap_or(0)))?;
                 self.by_markers(&stands, None)
@@ -88,8 +89,9 @@ impl<'a> Cutter<'a> {
         }
     }
 
-    /// The high watermarks, if they were all there at one instant without an open transaction.
-    /// Otherwise, and where retention may change what they name, it is the time of now.
+    /// Resolves the latest cut. It is the high watermarks if they all held at one instant without
+    /// an open transaction. Otherwise, or if retention may change the state that they identify, the
+    /// cut is by the current time.
     fn latest(&mut self) -> Result<Moment, StateError> {
         let first = self.stands(|_| Edge::Latest)?;
         let needs_time = !is_mirror(&first) && first.iter().any(|one| one.bounds.keeps_expired);
@@ -113,13 +115,13 @@ impl<'a> Cutter<'a> {
             let clocks = self.stands(|_| Edge::Latest)?.into_iter();
             match self.by_time(clocks.map(|one| one.bounds.now_ms).max().unwrap_or(0)) {
                 Ok(moment) if moment.has_all_below(&first) => return Ok(moment),
-                // A stamp or a deletion is ahead of that time.
+                // A decision timestamp or a deletion is later than that time.
                 Ok(_) | Err(StateError::OutsideWindow { .. }) => patience.wait(self.brokers)?,
                 Err(StateError::Future { .. }) => break,
                 Err(error) => return Err(error),
             };
         }
-        // The clocks are too far apart for a time.
+        // The brokers' clocks are too far apart to cut by time.
         self.by_markers(&first, None)
     }
 
@@ -138,7 +140,7 @@ impl<'a> Cutter<'a> {
         if !has_markers {
             return Ok(plain);
         }
-        // The transactions of a mirror have their coordinators at the source.
+        // The coordinators of a mirror's transactions are in the source cluster.
         if !is_mirror(&stands) {
             let now_ms = decided::wait(self.brokers, &self.layout, time_ms)?;
             if now_ms <= time_ms {
@@ -152,7 +154,8 @@ impl<'a> Cutter<'a> {
         Ok(moment)
     }
 
-    /// The clock does not tell how far a mirror has come: a later record does, or its link.
+    /// Waits until a mirror has caught up to `time_ms`. The clock cannot show that: only a later
+    /// record or a report from its link can.
     fn caught_up_stands(&mut self, time_ms: i64) -> Result<Vec<Stand>, StateError> {
         let lags = |Stand { bounds, offset, .. }: &Stand| {
             let is_behind = *offset >= bounds.high_watermark && bounds.copied_ms < Some(time_ms);
@@ -179,7 +182,7 @@ impl<'a> Cutter<'a> {
         }
     }
 
-    /// Of leaders that have all markers which were written before this call.
+    /// Queries leaders that are confirmed to have all markers written before this call.
     fn confirmed_stands(&mut self, edge: Edge) -> Result<Vec<Stand>, StateError> {
         let mut patience = Patience::default();
         loop {
@@ -189,7 +192,8 @@ impl<'a> Cutter<'a> {
                 decided::confirm(self.brokers, &self.leaders, latest)?;
             }
             let stands = self.stands(|_| edge)?;
-            // Who was confirmed may not be who answered.
+            // After a leader change, the broker that answered may not be the one that was
+            // confirmed.
             if self.leaders.changes() == before {
                 return Ok(stands);
             }
@@ -199,7 +203,7 @@ impl<'a> Cutter<'a> {
         }
     }
 
-    /// A transaction counts if all its markers lie below the cut.
+    /// Builds a cut in which a transaction counts only if all its markers are below the cut.
     pub(super) fn by_markers(
         &mut self,
         stands: &[Stand],
@@ -287,7 +291,7 @@ fn is_mirror(stands: &[Stand]) -> bool {
     stands.iter().any(|stand| stand.bounds.is_mirror)
 }
 
-/// Its link had caught up a moment ago, so waiting may help.
+/// Returns true if the mirror's link had caught up recently, so that waiting may help.
 pub(super) fn is_following(bounds: &Bounds) -> bool {
     bounds.copied_ms >= Some(bounds.now_ms.saturating_sub(CATCH_UP.as_millis() as i64))
 }

@@ -1,7 +1,7 @@
-//! Waits until the transactions of a time have all their markers in a topic.
+//! Waits until all transactions up to a time have written their markers to a topic.
 //!
-//! A transaction counts at a time if its coordinator's stamp is not after it. That is the same in
-//! every topic, so no other topic is looked at.
+//! A transaction counts at a time if its coordinator's decision timestamp is not later. That
+//! timestamp is the same in every topic, so no other topic needs to be read.
 
 use std::time::Duration;
 
@@ -12,8 +12,9 @@ use crate::{Brokers, Refusal, StateError, TopicLayout};
 
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// Answers the time of the slowest coordinator. Unless that is after `time_ms`, nothing was waited
-/// for: more transactions of that time may come.
+/// Waits for the markers, and returns the time of the coordinator with the slowest clock. If that
+/// is not after `time_ms`, the function has not waited, and more transactions of that time may
+/// follow.
 pub fn wait(
     brokers: &mut dyn Brokers,
     topic: &TopicLayout,
@@ -39,8 +40,8 @@ pub fn wait(
     Ok(now_ms)
 }
 
-/// A broker sees all topics, so that a cut has one state whoever asks. `None`: it has no
-/// authorizer, and hides nothing.
+/// Delegates a query to a broker, which sees all topics, so that a cut has the same state for every
+/// user. Returns `None` if the broker has no authorizer and therefore hides nothing.
 pub(super) fn by_broker<T: crate::question::Expected>(
     brokers: &mut dyn Brokers,
     topic: &TopicLayout,
@@ -62,7 +63,8 @@ pub(super) fn by_broker<T: crate::question::Expected>(
     }
 }
 
-/// Of the commits with records in that topic and stamps up to that time, which are on their way.
+/// Waits for the pending markers of all commits that have records in the topic and decision
+/// timestamps up to `time_ms`.
 pub(super) fn await_markers(
     brokers: &mut dyn Brokers,
     leaders: &Leaders,
@@ -89,8 +91,9 @@ pub(super) fn await_markers(
     Ok(())
 }
 
-/// A leader that was replaced without knowing it lacks its successor's markers. It answers for a
-/// time only when its followers have fetched since.
+/// Confirms that the leaders are current. A leader that was replaced without noticing lacks its
+/// successor's markers. A leader answers a query for a time only after its followers have fetched
+/// since that time.
 pub(super) fn confirm(
     brokers: &mut dyn Brokers,
     leaders: &Leaders,

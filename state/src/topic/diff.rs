@@ -1,4 +1,5 @@
-//! What changed between two states of a topic. A record that is in both is not even read.
+//! Computes the difference between two states of a topic. Records that are in both states are not
+//! read.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, DefaultHasher};
@@ -6,27 +7,28 @@ use std::hash::{BuildHasherDefault, DefaultHasher};
 use super::{Entries, Entry, Moment, Pages, Place, Share, State};
 use crate::{Brokers, Digest, Offsets, StateError};
 
-/// No more than the comparison of keys takes before.
+/// The read-ahead limit. It is no more than the memory that the preceding comparison of keys uses.
 const READ_AHEAD_BYTES: usize = if cfg!(test) { 1 << 10 } else { 128 << 20 };
 
-/// Of one key; at least one side is there.
+/// The change of one key. At least one side is present.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub before: Option<Entry>,
     pub after: Option<Entry>,
 }
 
-/// A key that was written again with the same value and headers has not changed.
+/// The difference between two states. A key that was rewritten with the same value and headers
+/// counts as unchanged.
 pub struct Diff {
     pub added: u64,
     pub changed: u64,
     pub removed: u64,
     from: Moment,
-    /// Of added and changed keys.
+    /// The new records of added and changed keys.
     afters: Entries,
-    /// Of changed keys, in the same order.
+    /// The positions of the changed keys' records, in the order of `afters`.
     pairs: VecDeque<Pair>,
-    /// Read ahead for the next pairs, in their order.
+    /// The old records of the next pairs, read ahead and in the same order.
     befores: VecDeque<Option<Entry>>,
     gone: Entries,
 }
@@ -90,7 +92,8 @@ impl Diff {
         })
     }
 
-    /// Added and changed keys by partition and offset, then removed ones.
+    /// Returns the next change: first added and changed keys by partition and offset, then removed
+    /// keys.
     pub fn next(&mut self, brokers: &mut dyn Brokers) -> Result<Option<Change>, StateError> {
         let Some(after) = self.afters.next(brokers)? else {
             let gone = self.gone.next(brokers)?;
@@ -113,8 +116,8 @@ impl Diff {
         }))
     }
 
-    /// Earlier values lie anywhere in the log: the more are read together, the fewer batches are
-    /// opened twice.
+    /// Reads the old records of the next pairs. They are scattered over the log, so reading many
+    /// together decodes fewer batches twice.
     fn read_ahead(&mut self, brokers: &mut dyn Brokers) -> Result<(), StateError> {
         let mut size_bytes = 0;
         let next = self.pairs.iter().take_while(|pair| {
@@ -142,19 +145,19 @@ impl Diff {
     }
 }
 
-/// The records of one state that the other does not have.
+/// Returns the records of one state that the other state does not have.
 fn only_in(this: &State, other: &State) -> Result<Vec<Offsets>, StateError> {
     if this.moment.topic_id == other.moment.topic_id {
         Ok(without(&this.values, &other.values))
     } else if this.moment.is_archived || other.moment.is_archived {
-        // An earlier topic of the name had other records at the same offsets.
+        // An earlier topic of the same name had different records at the same offsets.
         Ok(this.values.to_vec())
     } else {
         Err(StateError::UnknownTopic(this.moment.topic.clone()))
     }
 }
 
-/// By partition. The topic may have got more of them between two cuts.
+/// Subtracts offsets by partition. The topic may have gained partitions between the two cuts.
 fn without(these: &[Offsets], those: &[Offsets]) -> Vec<Offsets> {
     let none = Offsets::default();
     let these = these.iter().enumerate();

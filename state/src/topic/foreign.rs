@@ -1,9 +1,9 @@
-//! Times at which no transaction of Apache Kafka is ambiguous.
+//! Finds times at which no transaction written by Apache Kafka is ambiguous.
 //!
-//! Kafka gives each marker the time of its own append, and nothing says which markers belong
-//! together. But a producer's transactions follow one another, so those of one transaction are
-//! neighbours in time. A cut between two neighbours is taken only if something shows that they are
-//! of different transactions.
+//! Kafka gives each marker its own append time, and does not record which markers belong together.
+//! However, a producer's transactions are sequential, so the markers of one transaction are
+//! adjacent in time. A cut between two adjacent markers is allowed only if there is evidence that
+//! they belong to different transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -14,20 +14,20 @@ use crate::brokers::Leaders;
 use crate::question::{Ask, Ending, MARKER_SPREAD_MS};
 use crate::{Brokers, Refusal, StateError, TopicLayout};
 
-/// Markers that are further apart are no tight group.
+/// Markers further apart than this do not form a tight group.
 const GROUP_MS: i64 = 10;
 
-/// The end of a transaction in the partition with this number.
+/// The end of a transaction in one partition.
 #[derive(Clone, Copy)]
 struct End {
     partition: usize,
     ending: Ending,
-    /// Of its marker; `i64::MAX` while there is none.
+    /// The timestamp of the marker, or `i64::MAX` if there is none yet.
     time_ms: i64,
 }
 
-/// The latest such time up to `time_ms`, the same for all topics that have such transactions then.
-/// `None`: this topic has none near that time.
+/// Returns the latest unambiguous time up to `time_ms`. It is the same for all topics that have
+/// Kafka transactions at that time. Returns `None` if this topic has none near that time.
 pub fn unambiguous(
     brokers: &mut dyn Brokers,
     topic: &TopicLayout,
@@ -70,7 +70,8 @@ fn latest_outside(mut times: Vec<Range<i64>>, time_ms: i64) -> i64 {
     times.iter().fold(time_ms, back)
 }
 
-/// `endings`: by partition.
+/// Returns the time ranges in which a cut might tear a transaction. `endings` is indexed by
+/// partition.
 fn ambiguous_times(endings: &[Vec<Ending>]) -> Vec<Range<i64>> {
     let mut by_producer = BTreeMap::<i64, Vec<End>>::new();
     for (partition, endings) in endings.iter().enumerate() {
@@ -99,8 +100,8 @@ fn ambiguous_times(endings: &[Vec<Ending>]) -> Vec<Range<i64>> {
     times
 }
 
-/// Whether the last marker of `before` and the first ones of `after` may end one committed
-/// transaction. Both are of one producer, in the order of time.
+/// Returns true if the last marker of `before` and the first markers of `after` may belong to the
+/// same committed transaction. Both slices are from one producer and sorted by time.
 fn may_belong_together(before: &[End], after: &[End]) -> bool {
     let (last, next_ms) = (before[before.len() - 1], after[0].time_ms);
     let gap_ms = next_ms.saturating_sub(last.time_ms);
@@ -108,7 +109,7 @@ fn may_belong_together(before: &[End], after: &[End]) -> bool {
         let (epoch, its_epoch) = (last.ending.epoch, next.ending.epoch);
         let fits = match next.ending.marker {
             Some((_, commits)) => commits && its_epoch == epoch && gap_ms <= MARKER_SPREAD_MS,
-            // With KIP-890 a marker has the epoch after that of its records.
+            // With KIP-890, a marker's epoch is one higher than that of its records.
             None => its_epoch == epoch || Some(its_epoch) == epoch.checked_sub(1),
         };
         // All records of a transaction precede all its markers.
@@ -125,7 +126,7 @@ fn may_belong_together(before: &[End], after: &[End]) -> bool {
     if next_ms == i64::MAX {
         return true;
     }
-    // Two tight groups of markers with a partition in common are two transactions.
+    // Two tight groups of markers that share a partition belong to two different transactions.
     let within_ms = GROUP_MS.min(gap_ms / 4);
     let is_after_records = |end: &&End| Some(end.time_ms) >= last.ending.last_record_ms;
     let has_records_before = |end: &&End| end.ending.last_record_ms <= Some(next_ms);
@@ -144,7 +145,8 @@ fn may_belong_together(before: &[End], after: &[End]) -> bool {
         .is_none_or(|(one, other)| one.is_disjoint(&other))
 }
 
-/// `None` if one comes twice: then these are several transactions, and no group.
+/// Returns the partitions of the markers near `time_ms`. Returns `None` if a partition occurs
+/// twice, because the markers then belong to several transactions.
 fn partitions_near<'a>(
     ends: impl Iterator<Item = &'a End>,
     time_ms: i64,
@@ -163,8 +165,8 @@ mod tests {
 
     use super::*;
 
-    /// Producers commit in tight loops or at intervals, to some of four partitions, with markers
-    /// that are now and then far apart. No time that is chosen lies inside a transaction.
+    /// Producers commit in tight loops or at intervals to some of four partitions, and their
+    /// markers are occasionally far apart. The chosen time must never fall within a transaction.
     #[test]
     fn a_chosen_time_tears_no_transaction_and_lies_near() {
         let (mut asked, mut moved_ms, mut would_tear) = (0, 0, 0);

@@ -1,4 +1,5 @@
-//! How much of each log a copy needs, so that every cut up to now can be made from it alone.
+//! Determines how much of each log a copy must contain, so that every cut up to now can be rebuilt
+//! from the copy alone.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +12,17 @@ use crate::brokers::{Leaders, Patience};
 use crate::question::{Ask, Bounds, Edge, Stand};
 use crate::{Brokers, Refusal, StateError, TopicLayout};
 
-/// So long the slowest clock is given to reach the fastest.
+/// The maximum time to wait for the slowest clock to reach the time of the fastest.
 const SKEW_MAX_MS: i64 = 500;
 
 #[derive(Default)]
 pub struct Horizon {
-    /// `None` without topics: only partitions tell the time.
+    /// `None` if there are no topics, because the time comes from the partitions' leaders.
     pub time_ms: Option<i64>,
-    /// Below the high watermarks lies all that was appended by that time, and each marker of a
-    /// commit that was decided by then.
+    /// The bounds of each topic's partitions. All records appended up to `time_ms`, and all markers
+    /// of commits decided by then, are below the high watermarks.
     pub topics: Vec<(TopicLayout, Vec<Bounds>)>,
-    /// Those that gave no answer.
+    /// The topics that did not answer, with their errors.
     pub left_out: BTreeMap<TopicId, (String, StateError)>,
 }
 
@@ -32,7 +33,7 @@ impl Horizon {
     ) -> Result<Horizon, StateError> {
         loop {
             match Horizon::attempt(brokers, wanted) {
-                // It was deleted meanwhile.
+                // A topic was deleted meanwhile, so retry.
                 Err(StateError::UnknownTopic(_)) => {}
                 done => return done,
             }
@@ -87,7 +88,8 @@ impl Horizon {
         Ok(horizon)
     }
 
-    /// Links copy each partition by itself, so only a time that all have reached is whole.
+    /// Waits for the links to reach the horizon's time. Links copy each partition independently, so
+    /// only a time that all partitions have reached is consistent.
     fn await_links(
         &mut self,
         brokers: &mut dyn Brokers,
@@ -103,7 +105,8 @@ impl Horizon {
         Ok(())
     }
 
-    /// A coordinator whose clock is behind could still decide transactions of this time.
+    /// Waits for the coordinators' clocks to pass the horizon's time. A coordinator whose clock is
+    /// behind could still decide transactions of that time.
     fn await_clocks(
         &mut self,
         brokers: &mut dyn Brokers,

@@ -1,4 +1,4 @@
-//! One key. Every partition is asked, since no partitioner is binding.
+//! Looks up one key. Every partition is queried, because producers may use any partitioner.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use crate::{Brokers, Offsets, StateError};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// `None`: the key is absent at the cut.
+    /// `None` if the key is absent at the cut.
     pub entry: Option<Entry>,
-    /// Its last records in other partitions, which were appended no later.
+    /// The key's last records in other partitions, which were appended no later than `entry`.
     pub others: Vec<Place>,
-    /// The last of those has the append time of the one that counts.
+    /// The last of `others` has the same append time as the winning record.
     pub is_tied: bool,
 }
 
@@ -21,12 +21,13 @@ pub struct Found {
 pub struct History {
     moment: Moment,
     entries: Entries,
-    /// By partition: all its offsets, and the times of a page of them.
+    /// By partition: all offsets of the key, and the cached times of one page of them.
     times: BTreeMap<i32, (Offsets, BTreeMap<i64, Option<i64>>)>,
 }
 
 impl History {
-    /// With the time from which on the record is in states, if the brokers tell it.
+    /// Returns the next record, with the time from which it is part of the state if the brokers
+    /// support that.
     pub fn next(
         &mut self,
         brokers: &mut dyn Brokers,
@@ -50,17 +51,17 @@ impl History {
     }
 }
 
-/// Offsets in the order of their appends.
+/// Offsets in append order.
 struct Appends {
-    /// Those of one partition that follow one another.
+    /// Runs of consecutive records from the same partition.
     runs: Vec<(i32, Offsets)>,
-    /// The last two are of different partitions and of one millisecond.
+    /// The last two records are in different partitions and were appended in the same millisecond.
     ends_in_tie: bool,
 }
 
 impl Moment {
-    /// `keys`: the bytes of one key, or of several that mean the same, as in two versions of a
-    /// schema.
+    /// Returns a key's value at the cut. `keys` holds the bytes of one key, or several equivalent
+    /// encodings of it, such as those of two schema versions.
     pub fn get(&self, brokers: &mut dyn Brokers, keys: &[&[u8]]) -> Result<Found, StateError> {
         let mut found = self.offsets_of(brokers, keys, Want::Key)?;
         for offsets in found.values_mut() {
@@ -83,7 +84,7 @@ impl Moment {
         })
     }
 
-    /// `keys` as in [`Moment::get`].
+    /// Returns a key's history. `keys` is as in [`ResolvedCut::get`].
     pub fn history(
         &self,
         brokers: &mut dyn Brokers,
@@ -99,7 +100,7 @@ impl Moment {
         })
     }
 
-    /// Of the partitions that have any.
+    /// Returns the keys' offsets by partition, for the partitions that have any.
     fn offsets_of(
         &self,
         brokers: &mut dyn Brokers,
@@ -131,7 +132,8 @@ impl Moment {
         Pages::new(self, found)
             .keys_only()
             .visit(brokers, |place, record| {
-                // Timestamps that stand in for append times may go back; offsets decide then.
+                // Timestamps that substitute for append times may go backwards. The offset order
+                // then takes precedence.
                 let before = appends
                     .last()
                     .filter(|(_, last)| last.partition == place.partition);

@@ -1,5 +1,5 @@
-//! `latest` of a copy with transactions. Its partitions are copied independently, so only what its
-//! link has shown to be whole is a state.
+//! Resolves `latest` for a mirror with transactions. Its partitions are copied independently, so a
+//! valid state exists only up to the time that its link has reported as complete.
 
 use super::cutter::{CATCH_UP, Cutter, is_following};
 use super::moment::Moment;
@@ -8,7 +8,7 @@ use crate::brokers::Patience;
 use crate::question::{Edge, Stand};
 use crate::{Refusal, StateError};
 
-/// No transaction is looked for that has been open for longer.
+/// The search for open transactions goes back at most this far.
 const OPEN_MAX_MS: i64 = 24 * 60 * 60 * 1_000;
 
 fn copied_ms(stands: &[Stand]) -> Option<i64> {
@@ -22,7 +22,8 @@ impl Cutter<'_> {
         mut stands: Vec<Stand>,
     ) -> Result<Moment, StateError> {
         let (until, mut patience) = (self.brokers.now() + CATCH_UP, Patience::default());
-        // One partition is whole by itself, unless its link finds that the source has more.
+        // A single partition is consistent by itself, unless the link finds that the source has
+        // more partitions.
         let is_alone = |all: &[Stand]| matches!(all, [only] if only.bounds.counted_ms.is_none());
         while !is_alone(&stands) && copied_ms(&stands).is_none() && self.brokers.now() < until {
             patience.wait(self.brokers)?;
@@ -32,7 +33,7 @@ impl Cutter<'_> {
         if stands.iter().all(|one| is_following(&one.bounds))
             && let Some(moment) = self.if_copied(window.to_ms)?
         {
-            // Timestamps may lie in the future.
+            // The cut may not include all records, because timestamps can be in the future.
             return match !moment.has_all_below(&stands) && self.is_at_rest(&stands)? {
                 true => self.by_markers(&stands, None),
                 false => Ok(moment),
@@ -73,8 +74,8 @@ impl Cutter<'_> {
         }
     }
 
-    /// What retention has removed since that time is in no latest state. Compaction must not have
-    /// passed it.
+    /// Resolves the cut at `time_ms` without the records that retention has removed since, which
+    /// are not part of the latest state anyway. Returns `None` if compaction has passed the cut.
     fn without_expired(&mut self, time_ms: i64) -> Result<Option<Moment>, StateError> {
         let allowed = std::mem::replace(&mut self.allows_partial, true);
         let moment = self.if_copied(time_ms);
@@ -89,7 +90,8 @@ impl Cutter<'_> {
         Ok(moment.filter(|moment| allowed || is_exact(moment)))
     }
 
-    /// The source had these ends at one instant, and no open transaction.
+    /// Returns true if the source had these end offsets at one instant, without an open
+    /// transaction.
     fn is_at_rest(&mut self, before: &[Stand]) -> Result<bool, StateError> {
         let again = self.stands(|_| Edge::Latest)?;
         let is_same = |(now, then): (&Stand, &Stand)| {
@@ -99,7 +101,7 @@ impl Cutter<'_> {
         Ok(copied_ms(&again) >= since_ms && again.iter().zip(before).all(is_same))
     }
 
-    /// The last time up to `high_ms` that lies before the transactions that are still open.
+    /// Returns the latest time up to `high_ms` that precedes all transactions that are still open.
     fn last_settled(&mut self, mut high_ms: i64) -> Result<i64, StateError> {
         let (mut low_ms, mut time_ms) = (high_ms.saturating_sub(OPEN_MAX_MS), high_ms);
         while low_ms < high_ms {

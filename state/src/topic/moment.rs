@@ -1,4 +1,4 @@
-//! A topic at one cut, from the logs or else from the archive of the cluster.
+//! A resolved cut of a topic, from the logs or else from the cluster's archive.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub(super) fn find(
     topic: &str,
 ) -> Result<(Leaders, TopicLayout), StateError> {
     let leaders = Leaders::of(brokers, Some(topic))?;
-    // The metadata knows views, too; they have no history of their own.
+    // The metadata also lists views, which have no history of their own.
     let layout = leaders.topics().pop().filter(|_| !topic.contains('@'));
     Ok((
         leaders,
@@ -24,7 +24,7 @@ pub(super) fn find(
     ))
 }
 
-/// A question for the leader of each partition.
+/// Builds one query for the leader of each partition.
 pub(super) fn of_each(topic: &TopicLayout, ask: impl Fn(usize) -> Ask) -> Vec<Addressed> {
     let question = |partition| Question {
         topic_id: topic.id,
@@ -36,25 +36,26 @@ pub(super) fn of_each(topic: &TopicLayout, ask: impl Fn(usize) -> Ask) -> Vec<Ad
         .collect()
 }
 
-/// A topic at one cut. Equal moments have equal states.
+/// A topic at one cut. Equal resolved cuts have equal states.
 #[derive(Clone, Debug)]
 pub struct Moment {
     pub topic: String,
     pub topic_id: TopicId,
-    /// Unless offsets name the cut. Among Apache Kafka's transactions it may be earlier than the
-    /// time that was asked for.
+    /// The cut's time, unless the cut is by offsets. Near transactions written by Apache Kafka it
+    /// may be earlier than the requested time.
     pub time_ms: Option<i64>,
-    /// Append times are not known there: the timestamps of the records served.
+    /// Append times are unknown at the cut, so record timestamps were used.
     pub by_timestamps: bool,
     /// False when no transaction can be open at the cut.
     pub may_have_open_transactions: bool,
-    /// Its records are read from an archive.
+    /// The records are read from an archive.
     pub is_archived: bool,
-    /// Before these offsets, records had been removed when the cut was made.
+    /// Records below these offsets may already have been removed when the cut was resolved.
     pub complete_from: Cut,
-    /// The archive does not know when between two backups retention removed its oldest records.
+    /// Some records may have expired before the cut: the archive does not know exactly when,
+    /// between two backups, retention removed its oldest records.
     pub may_have_expired: bool,
-    /// The brokers take [`Want::Times`].
+    /// The brokers support [`Want::Times`].
     pub(super) has_times: bool,
     pub(super) bases: Arc<[Basis]>,
     pub(super) leaders: Arc<Leaders>,
@@ -73,7 +74,8 @@ impl Moment {
         let mut patience = Patience::default();
         loop {
             match Cutter::new(brokers, topic)?.at(at) {
-                // It tore a transaction below the window: a marker was late, or a leader deposed.
+                // The cut tore a transaction below the window, because a marker was late or a
+                // leader was replaced. Retry.
                 Err(StateError::OutsideWindow { .. }) if *at == At::Latest => {}
                 Err(StateError::OutsideWindow { topic, window }) if window.has_archive => {
                     return Moment::before(brokers, topic, window, at);
@@ -87,7 +89,8 @@ impl Moment {
         }
     }
 
-    /// The same; but a cut that nobody has exactly gets what the logs still have.
+    /// Like `at`, but a cut that neither the logs nor the archive can rebuild exactly is answered
+    /// from the records that the logs still have.
     pub fn partial_at(
         brokers: &mut dyn Brokers,
         topic: &str,
@@ -103,17 +106,19 @@ impl Moment {
         }
     }
 
-    /// Its state may lack keys, and have older values of others: see [`Moment::complete_from`].
+    /// Returns true if the state may lack keys, or have older values for some. See
+    /// [`ResolvedCut::complete_from`].
     pub fn is_partial(&self) -> bool {
         self.bases.iter().any(|basis| basis.is_partial)
     }
 
-    /// A commit was under way: only its time names this state, and its offsets may name another.
+    /// Returns true if a commit was in progress at the cut. Only the time then identifies this
+    /// state, and the offsets may identify a different one.
     pub fn needs_time(&self) -> bool {
         self.time_ms.is_some() && self.bases.iter().any(|basis| basis.whole_to() < basis.end)
     }
 
-    /// A cut before the window, from the archive that the brokers read.
+    /// Resolves a cut before the window from the brokers' archive.
     fn before(
         brokers: &mut dyn Brokers,
         topic: String,
@@ -153,7 +158,8 @@ impl Moment {
         }
     }
 
-    /// The leaders in `layout` are who reads the archive.
+    /// Builds a resolved cut from an archived one. The leaders in `layout` are the brokers that
+    /// read the archive.
     pub fn archived(layout: TopicLayout, cut: ArchivedCut) -> Moment {
         let (topic, topic_id) = (layout.name.clone(), layout.id);
         Moment {
@@ -184,7 +190,7 @@ impl Moment {
         }
     }
 
-    /// The same of every partition.
+    /// Sends the same query to every partition.
     pub(super) fn ask_all<T: Expected>(
         &self,
         brokers: &mut dyn Brokers,

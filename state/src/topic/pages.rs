@@ -1,5 +1,6 @@
-//! The records at given offsets, a page at a time. Each is a question of its own, so a new leader
-//! goes on where the last one stopped. The broker packs the next page while this one is read.
+//! Reads the records at given offsets, one page at a time. Each page is a separate query, so a new
+//! leader can continue where the old one stopped. The broker prepares the next page while the
+//! caller reads the current one.
 
 use std::collections::VecDeque;
 
@@ -15,7 +16,7 @@ use crate::{Brokers, Offsets, StateError};
 
 pub struct Page {
     pub partition: i32,
-    /// Plain Kafka batches.
+    /// Uncompressed Kafka record batches.
     pub batches: Bytes,
 }
 
@@ -46,7 +47,7 @@ pub struct Pages {
     /// Partitions and their offsets, in the order in which they are read.
     parts: VecDeque<(i32, Offsets)>,
     next_offset: i64,
-    /// The question for the page at `next_offset`.
+    /// The prefetch of the page at `next_offset`.
     ahead: Option<Begun>,
     keys_only: bool,
     replica: Option<BrokerId>,
@@ -71,7 +72,7 @@ impl Pages {
         }
     }
 
-    /// `offsets` by partition.
+    /// Reads `offsets`, which is indexed by partition.
     pub(super) fn of(moment: &Moment, offsets: &[Offsets]) -> Pages {
         Pages::new(moment, (0..).zip(offsets.iter().cloned()))
     }
@@ -102,7 +103,7 @@ impl Pages {
             page => page,
         };
         let page = page.filter(|page| page.next_offset > first.offset);
-        let page = page.ok_or_else(|| StateError::garbled("a page leads nowhere"))?;
+        let page = page.ok_or_else(|| StateError::garbled("a page does not advance the offset"))?;
         self.done += self.parts[0].1.count_in(first.offset..page.next_offset);
         self.next_offset = page.next_offset;
         if let Some(next) = self.seek() {
@@ -114,7 +115,7 @@ impl Pages {
         }))
     }
 
-    /// Where the next page begins. Its part is then the first.
+    /// Returns the position at which the next page starts, and drops the finished parts before it.
     fn seek(&mut self) -> Option<Place> {
         loop {
             let &(partition, ref offsets) = self.parts.front()?;
@@ -173,7 +174,7 @@ pub(super) fn page_of(offsets: &Offsets, first: i64) -> Offsets {
     Offsets::ascending(offsets.iter_from(first).take(PAGE_RECORDS_MAX))
 }
 
-/// The records of pages one by one, each with its own bytes.
+/// Iterates over the records of pages one by one, as owned records.
 pub struct Entries {
     pages: Pages,
     at_hand: VecDeque<Entry>,

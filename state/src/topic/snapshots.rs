@@ -1,4 +1,5 @@
-//! The snapshots of a topic. Each replica in sync takes its own, so that a new leader has one.
+//! Manages the snapshots of a topic. Each in-sync replica takes its own, so that a new leader has
+//! one.
 
 use ottla_protocol::types::BrokerId;
 
@@ -14,7 +15,7 @@ pub struct SnapshotOn {
     pub snapshot: SnapshotInfo,
 }
 
-/// Those that were taken; a partition without records takes none.
+/// Takes snapshots and returns them. A partition without records takes none.
 pub fn take_snapshots(
     brokers: &mut dyn Brokers,
     topic: &str,
@@ -32,7 +33,7 @@ pub fn snapshots(brokers: &mut dyn Brokers, topic: &str) -> Result<Vec<SnapshotO
     of_replicas(brokers, topic, |_| Ask::Snapshots)
 }
 
-/// Those that were deleted.
+/// Deletes the topic's snapshots and returns the deleted ones.
 pub fn delete_snapshots(
     brokers: &mut dyn Brokers,
     topic: &str,

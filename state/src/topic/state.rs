@@ -1,4 +1,5 @@
-//! The whole state: each partition's, less the keys that have a later record in another partition.
+//! The whole state of a topic: each partition's state, without the keys that have a later record in
+//! another partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,33 +10,35 @@ use crate::placement::Placements;
 use crate::question::{Question, Survey, Via, Want};
 use crate::{Brokers, Cut, Digest, Offsets, StateError};
 
-/// Which records a state consists of. Cheap to clone.
+/// The set of records that make up a state. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct State {
     pub moment: Moment,
-    /// Records that belong to no state.
+    /// The number of records without a key, which belong to no state.
     pub keyless: u64,
-    /// Values that are left out because their key has a later record in another partition.
+    /// The number of values that are omitted because their key has a later record in another
+    /// partition.
     pub shadowed: u64,
-    /// Keys whose latest records in two partitions have one append time. The higher partition wins.
+    /// The number of keys whose latest records in two partitions have the same append time. The
+    /// higher partition wins.
     pub tied: u64,
     pub(super) values: Arc<[Offsets]>,
-    /// The last records of their keys in their partitions.
+    /// The tombstones that are the last record of their key within their partition.
     pub(super) tombstones: Arc<[Offsets]>,
     undecided: Arc<[Offsets]>,
     scattered: Arc<[Offsets]>,
 }
 
-/// Of keys that lie in several partitions, by partition.
+/// The last records of the keys that occur in several partitions, by partition.
 struct Scattered {
     lasts: Vec<Offsets>,
-    /// Those among them that are values and not the latest.
+    /// The records in `lasts` that are values and not their key's latest record.
     shadowed: Vec<Offsets>,
     tied: u64,
 }
 
 impl Moment {
-    /// Of the keys that begin with `prefix`.
+    /// Returns the state of the keys that start with `prefix`.
     pub fn state(&self, brokers: &mut dyn Brokers, prefix: &[u8]) -> Result<State, StateError> {
         let surveys: Vec<Survey> = self.ask_all(
             brokers,
@@ -63,13 +66,13 @@ impl Moment {
         })
     }
 
-    /// By partition.
+    /// Returns the digest of each partition.
     pub fn digest(&self, brokers: &mut dyn Brokers) -> Result<Vec<Digest>, StateError> {
         let own: Vec<(Digest, Placements)> = self.ask_all(brokers, &Want::Digest)?;
         self.without_shadowed(brokers, &own)
     }
 
-    /// From the digests that partitions have by themselves.
+    /// Subtracts the shadowed values from the digests that the partitions computed independently.
     pub(super) fn without_shadowed(
         &self,
         brokers: &mut dyn Brokers,
@@ -135,7 +138,7 @@ impl Moment {
 }
 
 impl State {
-    /// Whether this record is the value of its key.
+    /// Returns true if the record at this position is its key's value in the state.
     pub fn has(&self, Place { partition, offset }: Place) -> bool {
         self.values
             .get(partition as usize)
@@ -146,7 +149,7 @@ impl State {
         self.values.iter().map(Offsets::len).sum()
     }
 
-    /// What it holds in memory, about.
+    /// Returns the approximate size in memory.
     pub fn size_bytes(&self) -> usize {
         self.values
             .iter()
@@ -156,12 +159,13 @@ impl State {
             .sum()
     }
 
-    /// Panics for a partition that the cut does not have.
+    /// Returns the offsets of a partition's values. Panics if the cut does not have that partition.
     pub fn offsets(&self, partition: i32) -> &Offsets {
         &self.values[partition as usize]
     }
 
-    /// Where a reader goes on to miss nothing: before the cut, where transactions are open at it.
+    /// Returns the offsets from which a consumer must continue to miss no record. They are before
+    /// the cut in partitions with transactions that are open at the cut.
     pub fn resume(&self) -> Cut {
         let all = self.undecided.iter().zip(self.moment.cut().0);
         Cut(all
@@ -169,17 +173,19 @@ impl State {
             .collect())
     }
 
-    /// The records below the cut that count only at a later one.
+    /// Returns the records below the cut that become visible only at a later cut.
     pub fn undecided(&self, partition: i32) -> &Offsets {
         &self.undecided[partition as usize]
     }
 
-    /// Of each key that lies in several partitions its last record in each, tombstones too.
+    /// For each key that occurs in several partitions, reads its last record in each of them,
+    /// including tombstones.
     pub fn scattered(&self) -> Pages {
         Pages::of(&self.moment, &self.scattered)
     }
 
-    /// The first `limit` records behind `after`; and the last of them, if more follow.
+    /// Returns the first `limit` records after `after`, and the position of the last of them if
+    /// more follow.
     pub fn page(&self, after: Option<Place>, limit: u64) -> (State, Option<Place>) {
         let mut places = (0..).zip(&*self.values).flat_map(|(partition, offsets)| {
             let first = match after {
@@ -205,12 +211,12 @@ impl State {
         )
     }
 
-    /// By partition and offset.
+    /// Reads the state's records, ordered by partition and offset.
     pub fn records(&self) -> Pages {
         Pages::of(&self.moment, &self.values)
     }
 
-    /// For one page, from offset `first` on.
+    /// Builds the query for one page of records, starting at offset `first`.
     pub fn question(&self, partition: i32, first: i64, max_bytes: u32) -> Question {
         let offsets = page_of(self.offsets(partition), first);
         self.moment

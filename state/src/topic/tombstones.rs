@@ -1,5 +1,6 @@
-//! Which tombstones must outlive their time: those whose key has a record in another
-//! partition, as after partitions were added. Without them that record would count again.
+//! Finds the tombstones that must be kept beyond their retention time: those whose key has a record
+//! in another partition, as happens after partitions are added. Without the tombstone, that record
+//! would become visible again.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,9 @@ use crate::{At, Brokers, Offsets, StateError};
 
 /// The tombstones of one partition that no state needs.
 pub struct Expendable {
-    /// Compaction may let these expire. One that has a later record of its key behind it is not
-    /// among them: states before that record may need it, and compaction takes it in its time.
+    /// The tombstones that compaction may expire. A tombstone that is followed by a later record of
+    /// its key is not included: states before that record may need it, and compaction removes it in
+    /// due course.
     pub offsets: Offsets,
     /// No tombstone below this offset hides a value in another partition.
     pub cleared_to: i64,
@@ -24,7 +26,7 @@ struct Key {
     tombstones: Vec<Place>,
 }
 
-/// By partition.
+/// Returns the expendable tombstones of each partition.
 pub fn expendable_tombstones(
     brokers: &mut dyn Brokers,
     topic: &str,
@@ -35,7 +37,7 @@ pub fn expendable_tombstones(
     state.scattered().visit(brokers, |place, record| {
         let key = crate::digest::fingerprint(record.key().unwrap_or_default());
         let key = keys.entry(key).or_default();
-        // Until its partition is compacted, a tombstone has older values before it.
+        // Until its partition is compacted, a tombstone may be preceded by older values of its key.
         let compacted_to = stands
             .get(place.partition as usize)
             .map_or(0, |one| one.bounds.compacted_to);

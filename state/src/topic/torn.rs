@@ -1,9 +1,11 @@
-//! Transactions that a cut tears: one marker lies below it and another one does not.
+//! Finds the transactions that a cut tears: those with one marker below the cut and another beyond
+//! it.
 //!
-//! All markers of a transaction carry one stamp, and each partition knows how far from their stamps
-//! its markers were appended. So only the stretch of each log around the cut is looked through.
-//! Offsets cut only their own topic. A time cuts every topic of the cluster: that is how release
-//! 46b5426 asks, and how a cluster answers until it has finalised level 1.
+//! All markers of a transaction carry the same decision timestamp, and each partition knows how far
+//! its markers' append times are from those timestamps. Only the part of each log around the cut
+//! therefore needs to be scanned. A cut by offsets applies only to its own topic. A cut by time
+//! applies to every topic of the cluster: release 46b5426 queries that way, and a cluster answers
+//! that way until it has finalized feature level 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -14,7 +16,7 @@ use crate::brokers::{Addressed, Leaders, Patience};
 use crate::question::{Ask, Basis, Commit, Edge, Question, Stand};
 use crate::{Brokers, StateError, TopicLayout};
 
-/// Notes their markers in `bases`.
+/// Records the markers of torn transactions in `bases`.
 pub fn find(
     brokers: &mut dyn Brokers,
     topic: &TopicLayout,
@@ -41,11 +43,12 @@ pub fn find(
     loop {
         let before = leaders.changes();
         match attempt(brokers, &leaders, topic, time_ms, bases) {
-            // Some other topic was deleted meanwhile.
+            // Another topic was deleted meanwhile.
             Err(StateError::UnknownTopic(other)) if other != topic.name => {
                 leaders = Leaders::of(brokers, None)?;
             }
-            // Who was confirmed may not be who answered.
+            // After a leader change, the broker that answered may not be the one that was
+            // confirmed.
             Ok(()) if leaders.changes() != before => {}
             done => return done,
         }
@@ -89,7 +92,7 @@ fn attempt(
     };
     let markers: Vec<Vec<(Commit, i64)>> =
         leaders.ask(brokers, &again(&partitions, &Ask::Commits(stamps)))?;
-    // A marker may have been written twice: the first one ended the transaction.
+    // A marker may have been written twice. The first copy ended the transaction.
     let firsts = |all: Vec<_>| all.into_iter().rev().collect();
     let markers: Vec<BTreeMap<Commit, i64>> = markers.into_iter().map(firsts).collect();
     let mut late = BTreeSet::<&Commit>::new();
@@ -126,7 +129,7 @@ fn with_transactions(
         .unzip())
 }
 
-/// Another question for the same partitions.
+/// Builds the query `ask` for the same partitions as `questions`.
 fn again(questions: &[Addressed], ask: &Ask) -> Vec<Addressed> {
     let other = |question: &Question| Question {
         ask: ask.clone(),
@@ -138,7 +141,8 @@ fn again(questions: &[Addressed], ask: &Ask) -> Vec<Addressed> {
         .collect()
 }
 
-/// From the earliest stamp that may lie beyond the cut to the latest that may lie below it.
+/// Returns the range from the earliest decision timestamp that may be beyond the cut to the latest
+/// that may be below it.
 fn stamps_in_doubt(stands: &[Stand]) -> Option<RangeInclusive<i64>> {
     let (mut earliest, mut latest) = (i64::MAX, i64::MIN);
     for stand in stands {

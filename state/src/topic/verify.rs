@@ -1,4 +1,5 @@
-//! The proof: every replica's log, snapshot and index beside a plain replay of the leader's log.
+//! Verifies a state by comparing every replica's log, snapshot and index with a plain replay of the
+//! leader's log.
 
 use bytes::Bytes;
 use ottla_protocol::types::BrokerId;
@@ -8,7 +9,8 @@ use crate::placement::Placements;
 use crate::question::{Survey, Via, Want};
 use crate::{Brokers, Digest, Refusal, StateError};
 
-/// One way to one partition's state. A partition's first is its leader's log, the measure.
+/// The result of computing one partition's state from one source. A partition's first check is its
+/// leader's log, which is the reference.
 #[derive(Clone, Debug)]
 pub struct Check {
     pub partition: i32,
@@ -20,16 +22,17 @@ pub struct Check {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Equal(Digest),
-    /// The first key that differs. An index holds no keys, and names none.
+    /// The state differs, with the first differing key. An index stores no keys, so it gives
+    /// `None`.
     Differs(Option<Bytes>),
-    /// What is stored cannot be read.
+    /// The stored data cannot be read.
     Damaged(String),
-    /// The replica is away, or no longer has the cut.
+    /// The replica is unavailable, or no longer has the cut.
     Unchecked(String),
 }
 
 impl Moment {
-    /// Snapshots and indexes that do not exist for this cut are left out.
+    /// Runs all checks. Snapshots and indexes that do not exist for this cut are omitted.
     pub fn verify(&self, brokers: &mut dyn Brokers) -> Result<Vec<Check>, StateError> {
         let replay = |partition| (None, self.question(partition, Via::Log, Want::Digest));
         let replays: Vec<_> = (0..self.bases.len() as i32).map(replay).collect();

@@ -1,4 +1,5 @@
-//! The cuts that a topic's logs have exactly, and why one is refused.
+//! The range of cuts that a topic's logs can rebuild exactly, and the validation of a cut against
+//! it.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,7 @@ pub struct Window {
     pub from_ms: i64,
     pub to: Cut,
     pub to_ms: i64,
-    /// Older cuts are looked for in the archive of the cluster.
+    /// Older cuts are looked up in the cluster's archive.
     pub has_archive: bool,
 }
 
@@ -60,7 +61,7 @@ pub(super) fn check(
             });
         }
     }
-    // Nothing can be missing below offset 0, where a partition that was added later is cut.
+    // A partition that was added later is cut at offset 0, below which nothing can be missing.
     let lacks = |(basis, stand): (&Basis, &Stand)| {
         let kept = stand.bounds.kept();
         basis.end > 0 && (basis.end < kept.window_offset || basis.whole_to() < kept.exact_from)

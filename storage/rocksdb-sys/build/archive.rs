@@ -1,7 +1,7 @@
-//! Compiles RocksDB in groups of files into one static archive.
+//! Compiles RocksDB into one static archive, as a unity build.
 //!
-//! One by one its 342 files cost 25 CPU-minutes, nearly all of it in parsing the same headers. So a
-//! few files are compiled that only `#include` many of them each.
+//! Compiled separately, its 342 files take 25 CPU-minutes, nearly all of it spent parsing the same
+//! headers. The build therefore compiles a few files that each `#include` many sources.
 
 use std::env;
 use std::fs::{self, File};
@@ -12,8 +12,9 @@ use cc::Build;
 
 pub(crate) const NAME: &str = "librocksdb.a";
 
-/// Files that only functions which Ottla never calls refer to. They are not compiled. The linker
-/// drops those functions, and reports an undefined symbol if one of them is called after all.
+/// Files that are referenced only by functions that Ottla never calls, and are not compiled. The
+/// linker drops those functions, and reports an undefined symbol if one of them is called after
+/// all.
 const UNUSED: &[&str] = &[
     "db/db_impl/db_impl_debug",
     "db/db_impl/db_impl_follower",
@@ -95,7 +96,7 @@ const INNER_LOOPS: &[&str] = &[
     "util/xxhash.cc",
 ];
 
-/// How many files a group has, and its optimisation level.
+/// The number of files per group, and the group's optimisation level.
 const OPTIMISED_GROUPS: (usize, u32) = (20, 2);
 const PLAIN_GROUPS: (usize, u32) = (70, 0);
 
@@ -104,8 +105,8 @@ fn is_quick() -> bool {
     matches!(env::var("OPT_LEVEL").as_deref(), Ok("0" | "1"))
 }
 
-/// What RocksDB's own build sets for Linux with LZ4. No instructions beyond the platform's
-/// baseline: the binary must run on every machine that the package fits.
+/// The macros that RocksDB's own build defines for Linux with LZ4. None enables instructions beyond
+/// the platform's baseline, because the binary must run on every machine of that platform.
 const DEFINED: &[&str] = &[
     "HAVE_ALIGNED_NEW",
     "HAVE_UINT128_EXTENSION",
@@ -120,7 +121,7 @@ const DEFINED: &[&str] = &[
     "ROCKSDB_SCHED_GETCPU_PRESENT",
 ];
 
-/// The compiler with its flags, but for the optimisation.
+/// Returns the compiler and its flags, except for the optimisation level.
 pub(crate) fn settings(sources: &Path) -> Build {
     let mut build = Build::new();
     build.cpp(true).std("c++20").warnings(false).debug(false);
@@ -138,8 +139,8 @@ pub(crate) fn settings(sources: &Path) -> Build {
     build
 }
 
-/// clang needs a quarter less time than g++. It is taken where nobody chose a compiler, and where
-/// it finds the headers of a C++ library.
+/// Whether to use clang, which takes a quarter less time than g++. It is used if no compiler was
+/// chosen explicitly and it finds the C++ library headers.
 fn prefers_clang() -> bool {
     let chosen = env::vars_os().any(|(name, _)| name.to_string_lossy().contains("CXX"));
     if chosen || env::var("HOST") != env::var("TARGET") {
@@ -170,7 +171,7 @@ pub(crate) fn compile(build: &Build, sources: &Path) -> PathBuf {
     };
     let (mut optimised, plain) = (paths(optimised), paths(plain));
     optimised.push(sources.join("build_version.cc"));
-    // The linker takes the first copy of what is in both: the optimised one.
+    // If both groups define a symbol, the linker takes the first, optimised copy.
     let mut objects = groups(build, "optimised", &optimised, OPTIMISED_GROUPS);
     objects.extend(groups(build, "plain", &plain, PLAIN_GROUPS));
     build.create_archive(NAME, objects)
@@ -195,9 +196,9 @@ fn groups(
     build.compile_intermediates()
 }
 
-/// The archive below `cache`, compiled if it is not there. Its folder is named after what
-/// determines its content. Two builds at once would only take turns on the same cores: the second
-/// one waits.
+/// Returns the archive under `cache`, compiling it if it is missing. Its folder is named after the
+/// build's inputs. A concurrent second build waits for the first, since both would only compete for
+/// the same cores.
 pub(crate) fn cached(build: &Build, sources: &Path, cache: &Path) -> PathBuf {
     let folder = cache.join(key(build));
     let kept = || -> std::io::Result<PathBuf> {
@@ -215,13 +216,14 @@ pub(crate) fn cached(build: &Build, sources: &Path, cache: &Path) -> PathBuf {
     kept().unwrap_or_else(|error| panic!("OTTLA_CACHE: {}: {error}", folder.display()))
 }
 
-/// Version, compiler, and how it is called.
+/// Returns the cache key, made of the crate version, the compiler and its flags.
 fn key(build: &Build) -> String {
     let mut build = build.clone();
     let compiler = build.opt_level(0).get_compiler();
     let version = compiler.to_command().arg("--version").output();
     let version = version.expect("the C++ compiler starts").stdout;
-    // Folders differ between machines and target folders, their content does not.
+    // Leave paths out of the key: they differ between machines and target folders, but their
+    // content does not.
     let flags = compiler.args().iter().map(|flag| flag.to_string_lossy());
     let flags = flags
         .filter(|flag| flag.starts_with('-'))

@@ -1,16 +1,16 @@
-//! Where the sources of RocksDB lie: bundled in the original crate librocksdb-sys.
+//! Locates RocksDB's sources, which are bundled in the original librocksdb-sys crate.
 
 use std::env;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-/// The folder of the original crate. Cargo finds it, after downloading it if need be, because cargo
-/// knows about mirrors, vendored folders and checksums.
+/// Returns the folder of the original crate. Cargo locates it, downloading it if necessary, because
+/// cargo handles mirrors, vendoring and checksums.
 pub(crate) fn folder(version: &str) -> PathBuf {
     let output = Command::new(env::var_os("CARGO").expect("cargo sets CARGO"))
         .args(["metadata", "--format-version=1", "--locked"])
         .current_dir("sources")
-        // These are for the crate that is being built, clippy's among them.
+        // These wrappers, such as clippy, apply only to the crate being built.
         .env_remove("RUSTC_WRAPPER")
         .env_remove("RUSTC_WORKSPACE_WRAPPER")
         .stderr(Stdio::inherit())

@@ -1,1 +1,1 @@
-//! Nothing: cargo wants a package to have a target.
+//! Intentionally empty: cargo requires a package to have a target.

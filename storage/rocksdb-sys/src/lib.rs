@@ -3,7 +3,7 @@
 //! `build/main.rs` makes both from the sources that the original crate of this name bundles. This
 //! one exists because the original compiles them one by one (docs/adr/0008-*).
 
-// RocksDB's archive refers to its functions.
+// RocksDB's archive refers to the LZ4 functions.
 extern crate lz4_sys;
 
 include!(concat!(env!("OUT_DIR"), "/bindings.rs"));

@@ -1,12 +1,13 @@
-//! A log directory that cannot be used: every operation fails, and says what was wrong with it.
-//! So a broker that goes on without one of its directories needs no second kind of directory.
+//! A placeholder disk for a log directory that cannot be used: every operation fails with the
+//! original reason. A broker that runs without one of its directories thus needs no special
+//! directory type.
 
 use std::io;
 use std::sync::Arc;
 
 use super::{DirEntry, Disk, DiskFile};
 
-/// Stands where a disk should be.
+/// A disk on which every operation fails.
 #[derive(Debug)]
 pub struct AbsentDisk {
     why: String,

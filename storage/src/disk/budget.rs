@@ -1,15 +1,15 @@
-//! How many descriptors and maps the log directories of a process may hold, shared by all of them.
+//! The process-wide budget of file descriptors and memory maps, shared by all log directories.
 //!
-//! A limited kernel resource is held through a [`Permit`]; when more are held than allowed, those
-//! used longest ago are given back by their owners. Owners stamp a use with one relaxed store, so
-//! the price of the order is paid at eviction (every sixteenth of the budget) and not per read.
-//! What costs a sync to give back goes last, and then the disk works on all of it at once.
+//! A limited kernel resource is held through a [`Permit`]. When more are held than allowed, the
+//! least recently used holders are evicted. A holder records a use with one relaxed store, so the
+//! cost of ordering is paid at eviction (once per sixteenth of the budget) and not per read. Files
+//! that need a sync to be closed are evicted last, and their write-backs are started together.
 //!
-//! The limit of descriptors is soft: what is in use cannot be evicted, and an open never fails
-//! here. It moves while the process runs, as clients come and go: files that are idle give way to
-//! sockets. Maps are only held while somebody looks at them, and whoever finds none left reads
-//! instead. Deliberately absent: bytes; mapped pages belong to the page cache, which the kernel
-//! bounds itself.
+//! The descriptor limit is soft: a descriptor in use cannot be evicted, and an open never fails
+//! here. The limit changes at runtime as clients connect and disconnect, so that idle files make
+//! way for sockets. A map is held only while a view of it exists, and when the map budget is used
+//! up, readers fall back to `pread`. Bytes are deliberately not budgeted: mapped pages belong to
+//! the page cache, which the kernel limits.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -17,25 +17,25 @@ use std::time::Duration;
 
 use crate::sync::{AtomicU64, AtomicUsize, Mutex};
 
-/// Something that can be closed now and opened again at its next use.
+/// A resource holder that can be closed now and reopened at its next use.
 pub(super) trait Evict: Send + Sync {
-    /// The stamp of the last use.
+    /// Returns the logical time of the last use.
     fn last_used(&self) -> u64;
-    /// True when giving it back may have to wait for the disk.
+    /// Whether eviction may have to wait for the disk.
     fn is_costly(&self) -> bool {
         false
     }
-    /// It is about to be asked to give the resource back: a disk can begin with what that takes.
+    /// Called shortly before eviction, so that the necessary write-back can start.
     fn prepare(&self) {}
-    /// Gives the resource back; `false` when it is in use, or not held at all.
+    /// Releases the resource. Returns `false` if it is in use or not held.
     fn evict(&self) -> bool;
 }
 
 /// The limits of one process.
 pub struct Budget {
     pub(super) files: Arc<Pool>,
-    /// Files that a journal leaves unsynced. They cannot be closed without a sync, so they may have
-    /// only a part of the descriptors.
+    /// Files that a journal leaves unsynced. They cannot be closed without a sync, so they may use
+    /// only part of the descriptors.
     pub(super) unsynced: Arc<Pool>,
     pub(super) maps: Arc<Pool>,
 }
@@ -51,7 +51,7 @@ impl Budget {
         })
     }
 
-    /// Half of what this process may open, half of what it may map.
+    /// Returns a budget of half the process's limits on open files and memory maps.
     pub fn for_process() -> Arc<Budget> {
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         let open_files_max = limit.map_or(usize::MAX, |limit| limit as usize) / 2;
@@ -59,7 +59,7 @@ impl Budget {
         Budget::new(open_files_max.min(100_000), 32_000)
     }
 
-    /// Changes how many descriptors of data files may be held, and closes those that are too many.
+    /// Changes the limit on descriptors for data files, and closes any excess.
     pub fn set_open_files_max(&self, max: usize) {
         self.files.set_max(max);
         self.unsynced.set_max(unsynced_max(max));
@@ -84,34 +84,35 @@ fn unsynced_max(open_files_max: usize) -> usize {
     open_files_max - open_files_max / 8
 }
 
-/// So many holders that are gone are not worth looking for.
+/// Up to this many dropped holders are not worth a cleanup scan.
 const HOLDERS_SLACK: usize = 64;
 
-/// Nobody waits longer for others who make room: what they close may be on a disk that hangs.
+/// The maximum wait for another thread's eviction, which may be closing files on a stalled disk.
 const TURN_MAX: Duration = Duration::from_millis(100);
 
-/// One kind of resource.
+/// The budget for one kind of resource.
 pub(super) struct Pool {
     max: AtomicUsize,
     held: AtomicUsize,
-    /// Ticks at every acquisition: coarse, and enough to tell idle from busy.
+    /// A logical clock that ticks at every acquisition. It is coarse, but distinguishes idle from
+    /// busy holders.
     clock: AtomicU64,
     holders: Mutex<Holders>,
-    /// Of those who make room: it takes the holders away for a while, and whoever finds none then
-    /// would believe that nobody has anything to give.
+    /// Serialises evictions. An eviction temporarily takes the list of holders, and a concurrent
+    /// one would wrongly conclude that there is nothing to evict.
     turn: Mutex<()>,
 }
 
-/// Who may be asked.
+/// The candidates for eviction.
 #[derive(Default)]
 struct Holders {
     list: Vec<Weak<dyn Evict>>,
-    /// So many were left when those that are gone were last looked for. Most of them may hold
-    /// nothing at the moment: it takes as many more until looking again is worth it.
+    /// The list's length after the last cleanup. Most entries may hold nothing at the moment, so
+    /// the next cleanup is worthwhile only once the list has doubled.
     left: usize,
 }
 
-/// One unit of a resource; given back when dropped.
+/// One unit of a resource, released on drop.
 pub(super) struct Permit {
     pool: Arc<Pool>,
 }
@@ -133,8 +134,8 @@ impl Pool {
         })
     }
 
-    /// Counts one more unit, held by `holder`, and makes room if that is too many. The caller
-    /// holds none of its own locks, as others' `evict` runs here.
+    /// Counts one more unit for `holder`, and evicts others if the limit is exceeded. The caller
+    /// must hold none of its own locks, because other holders' `evict` runs here.
     pub(super) fn acquire(self: &Arc<Pool>, holder: Weak<dyn Evict>) -> Permit {
         self.clock.fetch_add(1, Relaxed);
         let held = self.held.fetch_add(1, Relaxed) + 1;
@@ -151,7 +152,7 @@ impl Pool {
         permit
     }
 
-    /// One unit, if there is one left.
+    /// Takes one unit, unless the limit is reached.
     pub(super) fn take(self: &Arc<Pool>) -> Option<Permit> {
         let held = self.held.fetch_add(1, Relaxed);
         let permit = Permit {
@@ -167,7 +168,8 @@ impl Pool {
         }
     }
 
-    /// The limit is soft: where somebody makes room already, nobody waits for that.
+    /// Evicts holders if the limit is exceeded. The limit is soft, so this does not wait for an
+    /// eviction that is already running.
     fn keep_within(&self, held: usize, max: usize) {
         if held > max
             && let Some(_turn) = self.turn.try_lock()
@@ -176,18 +178,18 @@ impl Pool {
         }
     }
 
-    /// The stamp of a use that happens now.
+    /// Returns the current logical time.
     pub(super) fn now(&self) -> u64 {
         self.clock.load(Relaxed)
     }
 
-    /// A later time than that of every use so far.
+    /// Advances the logical clock past every use so far, and returns the new time.
     pub(super) fn tick(&self) -> u64 {
         self.clock.fetch_add(1, Relaxed) + 1
     }
 
-    /// Has so many units given back, as far as there are idle ones; answers how many. The caller
-    /// holds none of its own locks.
+    /// Evicts up to `wanted` idle holders, and returns how many were evicted. The caller must hold
+    /// none of its own locks.
     pub(super) fn make_room(&self, wanted: usize) -> usize {
         match self.turn.try_lock_for(TURN_MAX) {
             Some(_turn) => self.evict_idle(wanted),
@@ -198,7 +200,7 @@ impl Pool {
     fn evict_idle(&self, wanted: usize) -> usize {
         let holders = std::mem::take(&mut self.holders.lock().list);
         let mut live: Vec<Arc<dyn Evict>> = holders.iter().filter_map(Weak::upgrade).collect();
-        // Asked once each: it changes while others use their files.
+        // Cache the sort keys, because they change while other threads use their files.
         live.sort_by_cached_key(|holder| (holder.is_costly(), holder.last_used()));
         live.iter().take(wanted).for_each(|holder| holder.prepare());
         let mut kept = Vec::with_capacity(live.len());
@@ -216,8 +218,8 @@ impl Pool {
 }
 
 impl Holders {
-    /// Drops what is left of holders that are gone: it keeps their memory. One that closed and
-    /// opened again without being asked is there twice.
+    /// Removes the entries of dropped holders, which keep their memory allocated. Also removes
+    /// duplicates, which arise when a holder closes and reopens on its own.
     fn forget_gone(&mut self) {
         self.list.retain(|holder| holder.strong_count() > 0);
         self.list.sort_by_key(|holder| holder.as_ptr().addr());
@@ -303,8 +305,8 @@ mod tests {
         kept
     }
 
-    /// Planted and caught: the holders that came while room was made are forgotten; a permit that
-    /// is counted twice.
+    /// This test catches two injected bugs: losing holders that were added during an eviction, and
+    /// counting a permit twice.
     #[test]
     fn under_any_schedule_permits_are_counted_and_every_holder_can_be_found_again() {
         explore(|| {

@@ -1,8 +1,9 @@
-//! One process per log directory: a lock file that names its holder.
+//! Ensures one process per log directory, with a lock file that contains the holder's pid.
 //!
-//! Two kernel locks are taken on it. `flock` belongs to the open file, so it also keeps a second
-//! opener in the same process out; the record lock is the one Kafka takes, so neither a broker of
-//! ours nor one of Kafka's starts on a directory the other is using. Both end with the process.
+//! Two kernel locks are taken on the file. `flock` belongs to the open file, so it also excludes a
+//! second open within the same process. The record lock is the one that Kafka takes, so neither
+//! Ottla nor Kafka starts on a directory that the other is using. Both are released when the
+//! process exits.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -11,11 +12,11 @@ use std::path::Path;
 use rustix::fs::{CWD, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
-/// Kafka's name for it.
+/// The lock file's name, as in Kafka.
 const LOCK_FILE: &str = ".lock";
 const PID_SIZE_BYTES_MAX: usize = 20;
 
-/// Held as long as it lives.
+/// The lock on a log directory, released on drop.
 #[derive(Debug)]
 pub struct DirectoryLock {
     _file: OwnedFd,
@@ -37,7 +38,7 @@ fn describe(pid: Option<u32>) -> String {
 }
 
 impl DirectoryLock {
-    /// Locks an existing directory, or says who holds it.
+    /// Locks an existing directory. If it is already locked, the error names the holder.
     pub fn acquire(root: &Path) -> Result<DirectoryLock, LockError> {
         let path = root.join(LOCK_FILE);
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
@@ -54,7 +55,7 @@ impl DirectoryLock {
                 Err(error) => return Err(error),
             }
             rustix::fs::ftruncate(&file, 0)?;
-            // On a full disk the lock holds all the same, it only cannot say whose it is.
+            // On a full disk the lock still holds; only the pid cannot be written.
             match rustix::io::pwrite(&file, std::process::id().to_string().as_bytes(), 0) {
                 Ok(_) | Err(Errno::NOSPC | Errno::DQUOT) => {}
                 Err(error) => return Err(error),
@@ -69,7 +70,7 @@ impl DirectoryLock {
     }
 }
 
-/// What the holder wrote; nothing when it was no broker of ours.
+/// Reads the holder's pid. Returns `None` if the holder is not an Ottla broker.
 fn holder(file: &OwnedFd) -> Option<u32> {
     let mut text = [0; PID_SIZE_BYTES_MAX];
     let len = rustix::io::pread(file, &mut text, 0).ok()?;

@@ -1,14 +1,15 @@
-//! A disk in memory that can lose power, by seed: for the simulator, for tests, and (without the
-//! bookkeeping of faults) for a broker that is told to keep nothing.
+//! An in-memory disk with seeded power failures, for the simulator and tests. Without the fault
+//! model it also serves a broker that is configured to store nothing.
 //!
-//! Owns a tree of directories and files, each with what is visible now and what would survive a
-//! power cut. A crash makes every handle of before fail, as the process that held it is gone.
+//! It holds a tree of directories and files, each with its visible state and the state that would
+//! survive a power failure. After a crash all earlier handles fail, because the process that held
+//! them is gone.
 //!
-//! The model is stricter than ext4: syncing a file does not sync its name, names of one directory
-//! survive independently of each other, and unsynced writes survive in any combination, torn at
-//! 512 bytes, 4 KiB or one byte. The same seed and the same operations give the same outcome;
-//! [`MemoryDisk::trace_hash`] proves it. Syncs can be made to hang until told. Deliberately absent:
-//! time, slow operations.
+//! The model is stricter than ext4: syncing a file does not sync its name, the names in a directory
+//! survive independently of each other, and unsynced writes survive in any combination, torn at 512
+//! bytes, 4 KiB or single bytes. The same seed and operations give the same outcome, which
+//! [`MemoryDisk::trace_hash`] verifies. Syncs can be made to block until released. Time and slow
+//! operations are deliberately not modelled.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -40,19 +41,19 @@ pub struct MemoryDisk {
 }
 
 struct Shared {
-    /// False: nothing is recorded for crashes and no fault can be injected.
+    /// If false, nothing is recorded for crashes and no fault can be injected.
     tracked: bool,
     resident: AtomicBool,
     coldness: Coldness,
     /// Incremented by each crash; a handle of an older generation is dead.
     generation: AtomicU64,
     state: Mutex<State>,
-    /// Syncs of files and directories hang while it is true.
+    /// While true, syncs of files and directories block.
     hangs: Mutex<bool>,
     goes_on: Condvar,
 }
 
-/// What is not in memory, as far as this disk pretends that something is not.
+/// The simulation of page cache misses.
 #[derive(Default)]
 struct Coldness {
     every: AtomicU64,
@@ -66,7 +67,7 @@ impl Coldness {
         if every == 0 {
             return false;
         }
-        // A Weyl sequence, mixed: as random as a page cache.
+        // A mixed Weyl sequence is random enough to simulate a page cache.
         let step = 0x9E37_79B9_7F4A_7C15_u64;
         let drawn = self.drawn.fetch_add(step, Relaxed).wrapping_add(step);
         let mixed = (drawn ^ (drawn >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -107,12 +108,13 @@ impl MemoryDisk {
         MemoryDisk::with_seed(0)
     }
 
-    /// `seed` decides what a failed sync leaves on the disk; a crash brings its own seed.
+    /// Creates a disk whose `seed` determines what a failed sync leaves on it. A crash has its own
+    /// seed.
     pub fn with_seed(seed: u64) -> MemoryDisk {
         MemoryDisk::build(true, seed)
     }
 
-    /// A disk for use, not for tests: no fault model, syncs cost nothing.
+    /// Creates a disk for real use rather than tests: it has no fault model, and syncs are free.
     pub fn volatile() -> MemoryDisk {
         MemoryDisk::build(false, 0)
     }
@@ -135,8 +137,8 @@ impl MemoryDisk {
         }
     }
 
-    /// Ends the process, or the power, and starts over: handles of before fail from now on,
-    /// injected errors and a pending [`MemoryDisk::halt_after`] are forgotten.
+    /// Simulates a process crash or power failure, and a restart. Earlier handles fail from now on,
+    /// and injected errors and a pending [`MemoryDisk::halt_after`] are cleared.
     pub fn crash(&self, crash: Crash) {
         assert!(
             self.shared.tracked,
@@ -156,9 +158,9 @@ impl MemoryDisk {
         self.shared.state.lock().faults.operations()
     }
 
-    /// Lets `count` more changing operations through; every operation after them fails as if the
-    /// process were gone, until [`MemoryDisk::crash`]. To visit every crash point of a story: run
-    /// it once, take the difference of [`MemoryDisk::operations`], then run it for each count.
+    /// Allows `count` more modifying operations. Every later operation fails as if the process had
+    /// died, until [`MemoryDisk::crash`]. To test every crash point of a scenario, run it once,
+    /// take the difference of [`MemoryDisk::operations`], and run it again for each count.
     pub fn halt_after(&self, count: u64) {
         self.shared.state.lock().faults.halt_after(count);
     }
@@ -181,7 +183,7 @@ impl MemoryDisk {
         self.shared.state.lock().faults.set_read_only(read_only);
     }
 
-    /// While set, a sync of a file or directory does not return: a disk that has stopped answering.
+    /// Simulates a stalled disk: while set, syncs of files and directories block.
     pub fn set_hanging(&self, hangs: bool) {
         *self.shared.hangs.lock() = hangs;
         self.shared.goes_on.notify_all();
@@ -196,31 +198,32 @@ impl MemoryDisk {
             .set_capacity_bytes(capacity_bytes);
     }
 
-    /// What `is_resident` answers, and whether reads that must not wait find anything.
+    /// Sets the result of `is_resident`, and whether non-blocking reads find any data.
     pub fn set_resident(&self, resident: bool) {
         self.shared.resident.store(resident, Relaxed);
     }
 
-    /// From now on one of so many reads that must not wait finds nothing, by seed; 0: none.
+    /// Makes one in `every` non-blocking reads miss the cache, chosen by `seed`. 0 disables this.
     pub fn set_cold_every(&self, every: u64, seed: u64) {
         self.shared.coldness.drawn.store(seed, Relaxed);
         self.shared.coldness.every.store(every, Relaxed);
     }
 
-    /// How many reads so far would have waited for a real disk if nothing was in memory.
+    /// Returns the number of blocking reads so far, which would have waited for a real disk if
+    /// nothing was cached.
     pub fn waiting_reads(&self) -> u64 {
         self.shared.coldness.waiting_reads.load(Relaxed)
     }
 
-    /// Changes bytes behind everybody's back, synced and unsynced alike: bit rot, a misdirected
-    /// write. Not an operation: nothing is counted and no fault applies.
+    /// Silently changes bytes, both synced and unsynced, to simulate bit rot or a misdirected
+    /// write. It is not counted as an operation, and no fault applies to it.
     pub fn corrupt(&self, path: &str, position: u64, bytes: &[u8]) -> io::Result<()> {
         let content = self.shared.state.lock().tree.file(path)?;
         content.lock().overwrite(position, bytes);
         Ok(())
     }
 
-    /// A hash over everything that was asked of this disk; equal for equal histories.
+    /// Returns a hash of all operations on this disk, which is equal for equal histories.
     pub fn trace_hash(&self) -> u64 {
         self.shared.state.lock().faults.trace_hash()
     }
@@ -234,7 +237,7 @@ impl MemoryDisk {
         })
     }
 
-    /// Runs a change of the tree, after the faults had their say.
+    /// Applies a change to the tree, unless an injected fault fails it.
     fn change<T>(
         &self,
         operation: Operation,
@@ -260,7 +263,7 @@ impl MemoryDisk {
     }
 }
 
-/// What a disk without a capacity says it has.
+/// The capacity that a disk without a limit reports.
 const ENDLESS_BYTES: u64 = 1 << 50;
 
 impl Disk for MemoryDisk {
@@ -312,7 +315,8 @@ impl Disk for MemoryDisk {
         })
     }
 
-    /// One operation per name, innermost first, so that a crash can leave a part of it.
+    /// Removes one name per operation, innermost first, so that a crash can leave the removal
+    /// incomplete.
     fn remove_dir_all(&self, path: &str) -> io::Result<()> {
         for entry in self.list(path)? {
             let child = format!("{path}/{}", entry.name);
@@ -403,7 +407,7 @@ impl DiskFile for MemoryFile {
                 Ok(())
             }
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                // A full disk takes a part of the write before it says so.
+                // A full disk accepts part of the write before it fails.
                 let all = content::joined(parts);
                 let half = [IoSlice::new(&all[..len / 2])];
                 let sequence = self.shared.state.lock().faults.operations();
@@ -455,11 +459,11 @@ impl DiskFile for MemoryFile {
                 self.content.lock().sync();
                 Ok(())
             }
-            // A file that could not be opened again: nothing was tried.
+            // The file could not be reopened, so no sync was attempted.
             Err(error) if super::is_out_of_descriptors(&error) => Err(error),
             Err(error) => {
-                // A sync that failed for the disk's reasons (not because the process is gone)
-                // leaves some of the data and calls all of it clean.
+                // A sync that fails because of the disk, and not because the process died, persists
+                // some of the data and marks all of it clean.
                 if self.shared.tracked && self.check_alive().is_ok() {
                     let state = &mut *self.shared.state.lock();
                     if !state.faults.halted() {

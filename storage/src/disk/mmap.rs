@@ -1,15 +1,16 @@
-//! Read-only maps of sealed file ranges as `Bytes`. The only file of the workspace with `unsafe`:
-//! the map itself, and one system call that rustix does not offer.
+//! Read-only memory maps of sealed file ranges, exposed as `Bytes`. This is the only file in the
+//! workspace with `unsafe`: the map itself, and one system call that rustix does not offer.
 //!
-//! A map can kill the process: touching a page behind the end of its file, or one that the disk
-//! cannot read, raises SIGBUS. Three rules keep that away:
-//! - A file with live maps is never shortened in place (`real.rs` replaces it by a copy).
-//! - A range is populated (`MADV_POPULATE_READ`) before anybody gets to see it; there the same
-//!   faults are plain errors, and the caller falls back to reading, which names the error.
-//! - Nobody else writes into a log directory: it is locked.
+//! A map can kill the process: touching a page beyond the end of its file, or one that the disk
+//! cannot read, raises SIGBUS. Three rules prevent that:
 //!
-//! What remains: a page that the kernel drops after it was populated, and that the disk cannot
-//! read a second time. Plaintext fetches do not map; they use `sendfile`.
+//! - A file with live maps is never truncated in place (`real.rs` replaces it with a copy).
+//! - A range is populated (`MADV_POPULATE_READ`) before it is handed out. At that point the same
+//!   faults are ordinary errors, and the caller falls back to a read, which reports the cause.
+//! - No other process writes to a log directory, because it is locked.
+//!
+//! One risk remains: a page that the kernel evicts after it was populated, and that the disk cannot
+//! read again. Plaintext fetches do not use maps; they use `sendfile`.
 
 #![allow(unsafe_code)]
 
@@ -35,12 +36,13 @@ pub(super) struct Map {
 }
 
 impl Map {
-    /// Maps the chunk that contains `position`, also where the file does not reach yet.
+    /// Maps the chunk that contains `position`, including any part beyond the current end of the
+    /// file.
     pub(super) fn new(fd: BorrowedFd<'_>, position: u64, permit: Permit) -> io::Result<Map> {
         let start = chunk_start(position);
         // SAFETY: the mapping is private to this process and read-only. Its bytes do not change
-        // while somebody looks at them: `DiskFile::view` is only asked for bytes that are written
-        // and will not be rewritten, `RealFile::truncate` does not shorten a mapped file, and the
+        // while they are borrowed: `DiskFile::view` is called only for bytes that are written and
+        // will not be rewritten, `RealFile::truncate` does not shorten a mapped file, and the
         // directory lock keeps other processes out.
         let map = unsafe {
             MmapOptions::new()
@@ -55,8 +57,9 @@ impl Map {
         })
     }
 
-    /// The bytes of `range`, which lies in this chunk and within the file, read into memory.
-    /// An error means that the range cannot be mapped safely now: read it instead.
+    /// Populates and returns the bytes of `range`, which must lie in this chunk and within the
+    /// file. After an error the range cannot be mapped safely, and the caller should read it
+    /// instead.
     pub(super) fn view(self: &Arc<Map>, range: Range<u64>) -> io::Result<Bytes> {
         assert!(
             chunk_start(range.start) == self.start,
@@ -99,8 +102,8 @@ pub(super) fn start_write_back(fd: BorrowedFd<'_>, range: Range<u64>) -> io::Res
     sync_file_range(fd, range, libc::SYNC_FILE_RANGE_WRITE)
 }
 
-/// Waits for the pages of a range that are being written, and is told what became of all that was
-/// written through the descriptor: once, so that a later sync of it is not told.
+/// Waits for the pages of a range that are under write-back. This consumes any write error of the
+/// descriptor, so a later sync does not report it again.
 pub(super) fn wait_for_write_back(fd: BorrowedFd<'_>, range: Range<u64>) -> io::Result<()> {
     sync_file_range(fd, range, libc::SYNC_FILE_RANGE_WAIT_BEFORE)
 }

@@ -1,6 +1,6 @@
-//! A disk that reads another one and keeps its own changes in memory: for tools that show what a
-//! replay of the journal would leave, and must not write. It takes new files, new directories and
-//! writes; every other change is refused.
+//! A disk that reads from another and keeps its own changes in memory, for read-only tools that
+//! show the result of a journal replay. It supports new files, new directories and writes, and
+//! rejects every other change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -16,9 +16,9 @@ use super::{DirEntry, Disk, DiskFile, parent, read_exact_at};
 /// The changes of one file.
 #[derive(Default)]
 struct Changes {
-    /// The bytes of the file below that count; `None`: all of them.
+    /// How many bytes of the underlying file are visible; `None` means all.
     kept_bytes: Option<u64>,
-    /// By position. They do not overlap, as the appends to a segment do not.
+    /// The writes by position. They do not overlap, because appends to a segment do not.
     writes: BTreeMap<u64, Vec<u8>>,
 }
 
@@ -212,7 +212,7 @@ impl DiskFile for OverlayFile {
         refused()
     }
 
-    /// Only to nothing.
+    /// Supports only truncation to zero.
     fn truncate(&self, len_bytes: u64) -> io::Result<()> {
         if len_bytes > 0 {
             return refused();

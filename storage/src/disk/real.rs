@@ -1,11 +1,12 @@
-//! The disk behind a real file system: rustix calls relative to the descriptor of the root.
+//! The disk implementation on a real file system, using rustix calls relative to the root's
+//! descriptor.
 //!
-//! Owns the registry of files in use, so that one path is one [`RealFile`] however often it is
-//! opened, and a renamed directory takes its open files along. Descriptors of idle files are
-//! closed when the [`Budget`] asks, or after a while when there are very many of them, and opened
-//! again at the next use.
+//! A registry of the files in use ensures that one path maps to one [`RealFile`] however often it
+//! is opened, and that open files follow a renamed directory. Descriptors of idle files are closed
+//! when the [`Budget`] requires it, or after a while if very many are open, and are reopened at the
+//! next use.
 //!
-//! The root directory itself may be moved while open; nobody else may write below it.
+//! The root directory may be moved while it is open. No other process may write below it.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -27,7 +28,7 @@ mod file;
 
 use file::{OpenFile, RealFile};
 
-/// So many descriptors of a process are not worth closing.
+/// Idle files are not closed while the process has at most this many open.
 const IDLE_FILES_KEPT: usize = 512;
 /// So many idle files are closed when no descriptor is left.
 const FILES_CLOSED_IN_NEED: usize = 16;
@@ -41,10 +42,10 @@ struct Shared {
     root: OwnedFd,
     root_path: PathBuf,
     budget: Arc<Budget>,
-    /// Files by their present path. Held over every change of names, so a file that is being
-    /// opened again has the right one.
+    /// The files by their current path. The lock is held across every change of names, so that a
+    /// file is always reopened under the right path.
     registry: Mutex<BTreeMap<String, Weak<RealFile>>>,
-    /// The budget's time when idle files were last looked for.
+    /// The budget's logical time at the last scan for idle files.
     idle_since: AtomicU64,
 }
 
@@ -104,8 +105,8 @@ impl Shared {
         opened.map_err(error_of_open)
     }
 
-    /// Opens something; where no descriptor is left for it, idle files give theirs. The caller
-    /// holds no lock: `open` takes what it needs, and may be called twice.
+    /// Runs `open`, closing idle files and retrying if the process is out of descriptors. The
+    /// caller must hold no lock: `open` takes the locks it needs, and may be called twice.
     fn with_room<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let opened = open();
         let scarce = opened.as_ref().err().is_some_and(is_out_of_descriptors);
@@ -115,13 +116,13 @@ impl Shared {
         }
     }
 
-    /// Also where no descriptor is left: then with everything else on the file system, through the
-    /// one of the root.
+    /// Syncs a directory. If no descriptor is available, syncs the whole file system through the
+    /// root's descriptor instead.
     fn sync_dir(&self, path: &str) -> io::Result<()> {
         match self.open_dir(path) {
             Ok(dir) => Ok(rustix::fs::fsync(dir)?),
             Err(error) if is_out_of_descriptors(&error) => {
-                // A directory that is not there is an error here as well.
+                // A missing directory must be an error on this path too.
                 rustix::fs::statat(&self.root, self.at(path), AtFlags::empty())?;
                 Ok(rustix::fs::syncfs(&self.root)?)
             }
@@ -210,7 +211,7 @@ impl Disk for RealDisk {
         let mut entries = Vec::new();
         while let Some(entry) = names.read() {
             let entry = entry?;
-            // A name that is not UTF-8 is not ours.
+            // Ottla writes only UTF-8 names, so skip any other.
             let Ok(name) = entry.file_name().to_str() else {
                 continue;
             };
@@ -241,7 +242,8 @@ impl Disk for RealDisk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         check_path(from)?;
         check_path(to)?;
-        // Outlives the lock: dropping the last handle of a file takes the registry.
+        // Declared first so that it outlives the lock: dropping a file's last handle locks the
+        // registry.
         let mut handles = Vec::new();
         let mut registry = self.shared.registry.lock();
         rustix::fs::renameat(&self.shared.root, from, &self.shared.root, to)?;
@@ -326,7 +328,7 @@ impl Disk for RealDisk {
         Ok(rustix::fs::utimensat(root, path, &times, AtFlags::empty())?)
     }
 
-    /// What is written and not synced stays open: closing it would wait for the disk.
+    /// Files with unsynced writes stay open, because closing them would wait for the disk.
     fn close_idle(&self) {
         let budget = &self.shared.budget;
         let since = self.shared.idle_since.swap(budget.files.tick(), Relaxed);
@@ -334,7 +336,7 @@ impl Disk for RealDisk {
         if surplus == 0 {
             return;
         }
-        // Their locks, and the drop of a last handle, come after the registry's.
+        // Release the registry's lock before locking the files or dropping a last handle.
         let files: Vec<Arc<RealFile>> = {
             let registry = self.shared.registry.lock();
             registry.values().filter_map(Weak::upgrade).collect()

@@ -1,5 +1,5 @@
-//! Conformance: what every disk must do, run against both implementations; and what only the real
-//! one has: descriptors, maps, budgets.
+//! Conformance tests that run against both disk implementations, and tests of the real disk's
+//! descriptors, maps and budgets.
 
 use std::io::{ErrorKind, IoSlice};
 
@@ -9,7 +9,7 @@ mod real;
 
 type Story = fn(&dyn Disk);
 
-/// Every story, by name. A new one is a line here.
+/// All conformance scenarios by name. Add a line for each new one.
 const STORIES: &[(&str, Story)] = &[
     (
         "files are created once and opened often",
@@ -141,7 +141,7 @@ fn many_parts_are_one_write(disk: &dyn Disk) {
     assert_eq!(content(disk, "a"), all);
 }
 
-/// Whether something is in memory nobody can promise; what is read must be right.
+/// No data is guaranteed to be cached, but any data that is returned must be correct.
 fn reads_of_what_is_in_memory_are_right(disk: &dyn Disk) {
     let content = pattern(10_000);
     let file = put(disk, "a", &content);

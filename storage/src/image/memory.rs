@@ -1,7 +1,8 @@
-//! Images in memory: for the simulator, for tests, and for a broker that is told to keep nothing.
+//! An in-memory state store, for the simulator, for tests, and for a broker that is configured to
+//! store nothing.
 //!
-//! Clones share the images, as a reopened store finds what the last one left. A crash goes back to
-//! the last sync; damage is injected by losing everything.
+//! Clones share the images, which simulates reopening a store. A crash reverts to the last sync,
+//! and damage is simulated by losing everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -43,7 +44,7 @@ impl MemoryStore {
         MemoryStore::default()
     }
 
-    /// The power fails: everything is as the last sync left it. Handles of before must be gone.
+    /// Simulates a power failure by reverting to the last sync. All handles must have been dropped.
     pub fn crash(&self) {
         let state = &mut *self.state.lock();
         assert!(
@@ -53,7 +54,7 @@ impl MemoryStore {
         state.visible = state.synced.clone();
     }
 
-    /// Somebody deleted the directory.
+    /// Simulates the deletion of the store's directory.
     pub fn lose_everything(&self) {
         let state = &mut *self.state.lock();
         assert!(

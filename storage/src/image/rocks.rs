@@ -1,12 +1,12 @@
-//! Images in RocksDB; the only file that names it.
+//! The state store on RocksDB. No other file uses RocksDB directly.
 //!
-//! One database for all images of a broker: its price (memtables, threads, files) is paid once.
-//! Keys are `length of the name, name, kind, key`, so no image's keys start like another's.
-//! Small memtables and a small cache: an image is read when a coordinator loads, not on the way of
-//! a request.
+//! All images of a broker share one database, so its overhead (memtables, threads, files) is paid
+//! once. Keys are `length of the name, name, kind, key`, so no image's keys are a prefix of
+//! another's. Memtables and cache are small, because an image is read when a coordinator loads and
+//! not on the request path.
 //!
-//! Every write goes to the write-ahead log without a sync: a killed process loses nothing, and a
-//! power cut leaves an earlier write's state, from which the log is replayed.
+//! Every write goes to the write-ahead log without a sync. A killed process loses nothing, and a
+//! power failure leaves the state of an earlier write, from which the log is replayed.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -43,7 +43,7 @@ pub struct RocksHome {
 }
 
 impl RocksHome {
-    /// The parent must exist when the store is opened.
+    /// Creates the location. The parent of `path` must exist when the store is opened.
     pub fn new(path: PathBuf) -> RocksHome {
         RocksHome { path }
     }
@@ -90,13 +90,14 @@ enum FormatError {
 
 impl RocksStore {
     /// Opens the store in a directory, creating it if it is missing; the parent must exist.
-    /// [`ImageHome::open_or_replace`] answers [`ImageError::Damaged`].
+    /// [`ImageHome::open_or_replace`] recovers from [`ImageError::Damaged`].
     pub fn open(path: &Path) -> Result<RocksStore, ImageError> {
         let db = DB::open(&options(), path).map_err(open_error)?;
         match db.get_pinned(FORMAT_KEY).map_err(error)?.as_deref() {
             Some(FORMAT) => {}
             Some(_) => return Err(ImageError::Damaged(FormatError::Format.into())),
-            // Without a stamp it must be empty: a new one, or one that stopped while being made.
+            // Without the format key the store must be empty: it is new, or its creation was
+            // interrupted.
             None if db.iterator(IteratorMode::Start).next().is_none() => {
                 db.put(FORMAT_KEY, FORMAT).map_err(error)?;
             }
@@ -140,7 +141,8 @@ fn options() -> Options {
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_max_background_jobs(2);
     options.set_compression_type(DBCompressionType::Lz4);
-    // The log is good up to its first damage: every earlier state is one to replay from.
+    // Recover the write-ahead log up to its first corruption. Replay can resume from any earlier
+    // state.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(1 << 20);
@@ -155,7 +157,7 @@ impl ImageStore for RocksStore {
         assert_name(name);
         let fresh = self.shared.held.lock().insert(name.to_owned());
         assert!(fresh, "the image {name} has a holder already");
-        // From here on the name is given back by the image's drop.
+        // From here on, dropping the image releases its name.
         let shared = Arc::clone(&self.shared);
         let mut image = RocksImage {
             shared,
@@ -280,7 +282,7 @@ fn error(error: rocksdb::Error) -> ImageError {
     }
 }
 
-/// While opening, everything that is missing or does not fit together is damage as well.
+/// Classifies an error from opening the store. Missing or inconsistent files count as damage too.
 fn open_error(error: rocksdb::Error) -> ImageError {
     let text = error.as_ref();
     match error.kind() {
@@ -291,7 +293,8 @@ fn open_error(error: rocksdb::Error) -> ImageError {
     }
 }
 
-/// RocksDB hands errors out as text: these are the operating system's words.
+/// Whether the disk is full. RocksDB reports errors as text, so this matches the operating system's
+/// messages.
 fn is_full(error: &rocksdb::Error) -> bool {
     let text = error.as_ref();
     text.contains("No space left on device") || text.contains("Disk quota exceeded")

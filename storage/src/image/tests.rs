@@ -1,4 +1,4 @@
-//! Conformance: what every image store must do, run against each implementation.
+//! Conformance tests that run against each state store implementation.
 
 use std::ops::ControlFlow;
 
@@ -11,7 +11,7 @@ mod rocks;
 
 type Story = fn(&dyn Fn() -> Box<dyn ImageStore>);
 
-/// Every story, by name. Each gets a function that opens the same store again.
+/// All conformance scenarios by name. Each gets a function that reopens the same store.
 const STORIES: &[(&str, Story)] = &[
     ("a new image is empty", a_new_image_is_empty),
     ("changes apply in order", changes_apply_in_order),
@@ -256,7 +256,7 @@ fn a_power_cut_goes_back_to_the_last_sync() {
     assert_eq!(store.image("a").unwrap().applied_to(), None);
 }
 
-/// Any history against a plain map; the same for both stores.
+/// Checks an arbitrary sequence of writes against a plain map. Used for both stores.
 fn history_is_a_map(store: &dyn ImageStore, writes: &[Vec<(u8, Option<u8>)>]) {
     let mut model = std::collections::BTreeMap::new();
     let mut image = store.image("a").unwrap();

@@ -1,4 +1,4 @@
-//! The segments that one file of the journal has batches of, and how all of them are synced.
+//! Tracks the segments whose batches are in one journal file, and syncs them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,21 +11,22 @@ use super::{Append, LogState};
 use crate::disk::{Disk, DiskFile, WHOLE_FILE_BYTES, is_out_of_descriptors};
 use crate::log::sync_partition_metadata;
 
-/// Beyond so many logs one sync of the file system takes the place of theirs. It also waits for
-/// what other programs have written there, so a few logs are synced one by one.
+/// With more logs than this, one `syncfs` replaces their individual syncs. It also waits for other
+/// programs' writes, so a small number of logs is synced one by one.
 const SINGLY_MAX: usize = 16;
 
-/// What a log needs beside its batches: a folder, `partition.metadata` and a part of a block.
+/// The space that a log needs besides its batches: a folder, `partition.metadata` and a partial
+/// block.
 const LOG_BYTES: u64 = 12 << 10;
 
-/// By folder.
+/// The covered logs, by folder.
 #[derive(Clone, Default)]
 pub(super) struct Covered(BTreeMap<Arc<str>, CoveredLog>);
 
 #[derive(Clone, Default)]
 pub(super) struct CoveredLog {
     state: Arc<LogState>,
-    /// By base offset.
+    /// The covered segments, by base offset.
     segments: Vec<(Offset, Arc<dyn DiskFile>)>,
     has_new_names: bool,
 }
@@ -46,7 +47,8 @@ impl Covered {
         log.add(append.base_offset, &append.file, append.has_new_names);
     }
 
-    /// For a replay, which knows no logs and cannot tell which names are synced.
+    /// Adds a segment during a replay, which has no log objects and must assume that names are
+    /// unsynced.
     pub(super) fn add_replayed(&mut self, folder: &str, base: Offset, file: &Arc<dyn DiskFile>) {
         let log = self.0.entry(Arc::from(folder)).or_default();
         log.add(base, file, true);
@@ -71,12 +73,12 @@ impl Covered {
         }
     }
 
-    /// The room that a replay may need beside that of the batches.
+    /// Returns the space that a replay may need in addition to the batches.
     pub(super) fn overhead_bytes(&self) -> u64 {
         self.0.len() as u64 * LOG_BYTES
     }
 
-    /// A folder in which a sync has failed.
+    /// Returns a folder in which a sync has failed, if any.
     pub(super) fn failed(&self) -> Option<&str> {
         let mut logs = self.0.iter();
         let failed = logs.find(|(_, log)| log.state.sync_failed.load(Ordering::Acquire));
@@ -87,7 +89,7 @@ impl Covered {
     pub(super) fn sync(&self, disk: &dyn Disk) -> io::Result<()> {
         let is_open = |log: &CoveredLog| !log.state.is_closed.load(Ordering::Acquire);
         let logs: Vec<_> = self.0.iter().filter(|(_, log)| is_open(log)).collect();
-        // Its error may be that of another program's file: then each log is synced by itself.
+        // A `syncfs` error may concern another program's file, so fall back to syncing each log.
         let at_once = logs.len() > SINGLY_MAX && disk.sync_all().is_ok();
         for (folder, log) in &logs {
             let synced = match at_once {
@@ -105,8 +107,8 @@ impl Covered {
                 }
             }
         }
-        // After a sync of the file system this empties the disk's cache once more: ext4 without a
-        // journal writes some metadata after it has done that.
+        // After `syncfs`, this flushes the disk's cache once more, because ext4 without a journal
+        // writes some metadata after its own cache flush.
         match at_once || logs.iter().any(|(_, log)| log.has_new_names) {
             true => disk.sync_dir(""),
             false => Ok(()),
@@ -118,7 +120,7 @@ impl CoveredLog {
     fn add(&mut self, base: Offset, file: &Arc<dyn DiskFile>, has_new_names: bool) {
         self.has_new_names |= has_new_names;
         match self.segments.iter_mut().rfind(|(known, _)| *known == base) {
-            // An idle log lets go of its handle, and opens another.
+            // An idle log drops its file handle and later opens a new one.
             Some((_, known)) => known.clone_from(file),
             None => self.segments.push((base, Arc::clone(file))),
         }
@@ -135,8 +137,8 @@ impl CoveredLog {
         Ok(())
     }
 
-    /// Before Linux 5.8 a sync of the file system tells of no failed write, and later ones of those
-    /// since the last such sync only. Each file's descriptor does.
+    /// Checks each segment's descriptor for write errors. Before Linux 5.8, `syncfs` reports none,
+    /// and later versions report only those since the previous `syncfs`.
     fn check_written_back(&self) -> io::Result<()> {
         let mut files = self.segments.iter().map(|(_, file)| file);
         files.try_for_each(|file| file.finish_write_back(WHOLE_FILE_BYTES..WHOLE_FILE_BYTES + 1))

@@ -1,10 +1,10 @@
-//! One file of the journal while it is written.
+//! The writer for one journal file.
 //!
-//! Its first block has no records and names the current use of the file. A sync of bytes that
-//! overwrite others need not write the file's metadata, so the file grows in steps of zeros, and
-//! keeps its length when it is recycled. Behind its end it reserves the room that a replay needs:
-//! a power cut takes the unwritten segments' room, and others may fill the disk before the start.
-//! An empty marker beside it tells a start that the file must be there.
+//! The first block has no records and identifies the file's current generation. Syncing overwritten
+//! bytes requires no file metadata update, so the file grows in steps of zeros and keeps its length
+//! when it is recycled. Beyond its end, the file reserves the space that a replay needs: a power
+//! failure frees the space of unwritten segments, and other programs may fill the disk before the
+//! next startup. An empty marker file next to it shows a startup that the file must exist.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use super::format::{Block, Identity, PAGE_BYTES};
 use crate::disk::{Disk, DiskFile};
 use crate::log::{open_or_create, remove_if_there};
 
-/// The longest step of zeros. The commit that brings them waits for them.
+/// The largest step of zeros. The commit that writes them has to wait for them.
 const STEP_BYTES_MAX: u64 = 256 << 10;
 
 pub(super) enum WriteError {
-    /// The next block may take this one's place.
+    /// The write failed. The next block may be written at the same position.
     Write(io::Error),
     Sync(io::Error),
 }
@@ -26,18 +26,18 @@ pub(super) enum WriteError {
 pub(super) struct JournalFile {
     file: Arc<dyn DiskFile>,
     identity: Identity,
-    /// Where the next block goes.
+    /// The position of the next block.
     position: u64,
     len_bytes: u64,
     reserved_bytes: u64,
 }
 
-/// It is there only while the file of the journal is.
+/// Returns the name of the marker file, which exists only while the journal file does.
 pub(super) fn marker(path: &str) -> String {
     format!(".{path}.exists")
 }
 
-/// Removes a file of the journal, or gives it another name.
+/// Removes a journal file, or renames it to `kept_as`.
 pub(super) fn remove(disk: &dyn Disk, path: &str, kept_as: Option<&str>) -> io::Result<()> {
     remove_if_there(disk, &marker(path))?;
     disk.sync_dir("")?;
@@ -63,7 +63,7 @@ impl JournalFile {
         };
         created.file.set_direct(true);
         match created.restart(identity) {
-            // The file system takes the flag, but not such a write.
+            // The file system accepts the direct I/O flag but rejects such writes.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 created.file.set_direct(false);
                 created.restart(identity)?;
@@ -84,7 +84,7 @@ impl JournalFile {
         self.position
     }
 
-    /// From now on, also after a crash, the blocks that are in the file do not count.
+    /// Starts a new generation, which durably invalidates the blocks in the file.
     pub(super) fn restart(&mut self, identity: Identity) -> io::Result<()> {
         (self.identity, self.position) = (identity, 0);
         let mut first = Block::default();
@@ -95,7 +95,8 @@ impl JournalFile {
         }
     }
 
-    /// Reserves room for a replay of all blocks, this one included. The next sync saves that.
+    /// Reserves space for a replay of all blocks, including this one. The next sync makes the
+    /// reservation durable.
     pub(super) fn reserve(&mut self, block: &Block, overhead_bytes: u64) -> io::Result<()> {
         let end = self.position + block.size_bytes();
         let needed = self.len_bytes.max(end + end.min(STEP_BYTES_MAX)) + end + overhead_bytes;
@@ -108,12 +109,12 @@ impl JournalFile {
         Ok(())
     }
 
-    /// Writes and syncs a block, and answers how many bytes it wrote. Where the file must grow,
-    /// up to `step_bytes` of zeros follow.
+    /// Writes and syncs a block, and returns the number of bytes written. If the file must grow, up
+    /// to `step_bytes` of zeros follow the block.
     pub(super) fn append(&mut self, block: &mut Block, step_bytes: u64) -> Result<u64, WriteError> {
         let end = self.position + block.size_bytes();
         let step_bytes = step_bytes.min(STEP_BYTES_MAX).min(end);
-        // Beside a large block the metadata costs little.
+        // For a large block the metadata update is comparatively cheap, so write no zeros.
         let zeros_bytes = match end > self.len_bytes && block.size_bytes() < step_bytes / 4 {
             true => step_bytes - step_bytes % PAGE_BYTES as u64,
             false => 0,

@@ -9,37 +9,38 @@ use uuid::Uuid;
 use super::read::Record;
 use crate::layout::{DirName, parse_dir};
 
-/// Blocks begin at multiples of this, and their buffers too, as direct I/O demands.
+/// The alignment of blocks in the file and of their buffers in memory, as direct I/O requires.
 pub(super) const PAGE_BYTES: usize = 4 << 10;
 pub(super) const HEADER_BYTES: usize = 28;
-/// Far more than any commit writes.
+/// A sanity limit on a block's size, far above what any commit writes.
 const RECORDS_BYTES_MAX: usize = 64 << 20;
 const MAGIC: &[u8; 4] = b"OTJ1";
 const APPEND: u8 = 1;
 const RELEASE: u8 = 2;
 
-/// What the blocks of one use of a file have in common, and those of earlier uses lack.
+/// Identifies one generation of a file. All its blocks carry it, and those of earlier generations
+/// do not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Identity {
     pub(super) sequence: u64,
     pub(super) salt: u64,
 }
 
-/// Where batches belong.
+/// The location in a segment to which journaled batches belong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place<'a> {
     pub folder: &'a str,
     pub topic_id: TopicId,
-    /// Of the segment.
+    /// The segment's base offset.
     pub base_offset: Offset,
     pub position: u32,
 }
 
-/// A block that is being put together, at an address that direct I/O takes.
+/// A block under construction, aligned in memory for direct I/O.
 #[derive(Default)]
 pub(super) struct Block {
     buffer: Vec<u8>,
-    /// Where the block begins in the buffer, and how long it is so far.
+    /// The block's start in the buffer. `len` is its current length.
     start: usize,
     len: usize,
 }
@@ -50,7 +51,7 @@ impl Block {
         self.extend(HEADER_BYTES);
     }
 
-    /// The next bytes of the block; they hold anything.
+    /// Extends the block and returns the new bytes, whose content is unspecified.
     fn extend(&mut self, more: usize) -> &mut [u8] {
         let len = self.len + more;
         if self.start + len > self.buffer.len() {
@@ -67,7 +68,7 @@ impl Block {
         self.len == HEADER_BYTES
     }
 
-    /// With its padding.
+    /// Returns the block's size including padding.
     pub(super) fn size_bytes(&self) -> u64 {
         self.len.next_multiple_of(PAGE_BYTES) as u64
     }
@@ -79,7 +80,8 @@ impl Block {
         head.put_slice(folder.as_bytes());
     }
 
-    /// `fill` gets `len` bytes for the batches. If it answers false the block stays as it was.
+    /// Adds an append record, calling `fill` with `len` bytes for the batches. If `fill` returns
+    /// false, the block is left unchanged.
     pub(super) fn push_append(
         &mut self,
         place: &Place<'_>,
@@ -105,7 +107,7 @@ impl Block {
         self.extend(8).put_i64(below.0);
     }
 
-    /// The block and zeros behind it, `len_bytes` in all.
+    /// Completes the block and returns it, padded with zeros to `len_bytes`.
     pub(super) fn finish(&mut self, identity: Identity, len_bytes: usize) -> &[u8] {
         let used = self.len;
         self.extend(len_bytes - used).fill(0);
@@ -121,7 +123,7 @@ impl Block {
     }
 }
 
-/// What a block claims to be, and its length without padding.
+/// Parses a block header. Returns the claimed identity and the block's length without padding.
 pub(super) fn parse_header(header: &[u8; HEADER_BYTES]) -> Option<(Identity, usize)> {
     let mut rest = header.strip_prefix(MAGIC)?.get(4..)?;
     let identity = Identity {
@@ -132,8 +134,8 @@ pub(super) fn parse_header(header: &[u8; HEADER_BYTES]) -> Option<(Identity, usi
     (len <= RECORDS_BYTES_MAX).then_some((identity, HEADER_BYTES + len))
 }
 
-/// The records of a block whose header was parsed, each with where it ends in the block; `None` if
-/// the block is torn or damaged.
+/// Parses a block whose header is valid. Returns its records with their end positions in the block,
+/// or `None` if it is torn or corrupt.
 pub(super) fn parse_block(block: &[u8]) -> Option<Vec<(Record<'_>, usize)>> {
     if checksum(&block[8..]).to_be_bytes() != block[4..8] {
         return None;

@@ -1,7 +1,7 @@
-//! Reading the files of a journal: which blocks count, and which are damaged.
+//! Reads journal files, and classifies their blocks as valid, torn or corrupt.
 //!
-//! A bad block is the torn end of a file unless a sound one follows it, because a block is written
-//! only after the one before it was synced.
+//! An invalid block is the torn end of the file unless a valid block follows it, because a block is
+//! written only after the previous one was synced.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::FILES;
 use super::format::{self, HEADER_BYTES, Identity, PAGE_BYTES, Place};
 use crate::disk::{Disk, DiskFile};
 
-/// So much of a file is read at once.
+/// The size of one read.
 const READ_BYTES: usize = 1 << 20;
 
 /// One record of the journal.
@@ -34,11 +34,12 @@ pub enum Record<'a> {
 pub struct DamagedBlock {
     pub path: String,
     pub bytes: (u64, u64),
-    /// How many records `visit` had seen before it.
+    /// The number of records that `visit` had seen before this block.
     pub(super) records_before: u64,
 }
 
-/// Shows the records of one file to `visit`, each with the position where it ends.
+/// Calls `visit` for each record of one file, with the record's end position. Returns the corrupt
+/// blocks.
 pub fn records(
     disk: &dyn Disk,
     path: &str,
@@ -80,7 +81,7 @@ pub(super) fn files_in_order(disk: &dyn Disk) -> io::Result<Vec<&'static str>> {
     for path in FILES {
         if disk.exists(path)? {
             let file = disk.open(path)?;
-            // After a failed sync the kernel may remember what the disk does not have.
+            // After a failed sync, the page cache may hold data that is not on the disk.
             file.forget_clean()?;
             found.push((Reader::new(file, path)?.identity()?, path));
         }
@@ -98,7 +99,7 @@ struct Reader {
     file: Arc<dyn DiskFile>,
     len_bytes: u64,
     buffer: Vec<u8>,
-    /// Where the buffer's bytes are in the file.
+    /// The file position of the buffer's first byte.
     start: u64,
 }
 
@@ -113,7 +114,7 @@ impl Reader {
         })
     }
 
-    /// `None` where the file ends before them.
+    /// Returns `len` bytes at `position`, or `None` if the file is too short.
     fn bytes(&mut self, position: u64, len: usize) -> io::Result<Option<&[u8]>> {
         let end = position + len as u64;
         if end > self.len_bytes {
@@ -131,7 +132,8 @@ impl Reader {
         Ok(self.buffer.get(from..from + len))
     }
 
-    /// What claims to be a block, of that identity if one is given.
+    /// Returns the unverified block at `position`, if it has a header that matches `wanted`, when
+    /// given.
     fn block_at(
         &mut self,
         position: u64,
@@ -145,8 +147,8 @@ impl Reader {
         }
     }
 
-    /// The first block names it. If that is torn or damaged the second one does, which never
-    /// begins with a client's bytes either.
+    /// Returns the file's identity from its first block. If that is torn or corrupt, uses the
+    /// second block, whose position also never holds client data.
     fn identity(&mut self) -> io::Result<Option<Identity>> {
         for position in [0, PAGE_BYTES as u64] {
             if let Some((identity, block)) = self.block_at(position, None)?

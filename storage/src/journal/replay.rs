@@ -1,7 +1,7 @@
-//! After a crash: writes into the segments what the journal has and they lack.
+//! Journal replay after a crash: writes the journaled data that the segments lack.
 //!
-//! A replay knows nothing of batches or offsets; the recovery of each log follows it. It writes
-//! only bytes that differ, so after a killed process it writes nothing, and it can be repeated.
+//! A replay does not interpret batches or offsets; each log's recovery runs afterwards. It writes
+//! only bytes that differ, so it is idempotent and writes nothing after a mere process crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -20,21 +20,21 @@ use crate::log::write_partition_metadata;
 /// A journal that could not be replayed whole is kept with this suffix.
 pub const SALVAGED_SUFFIX: &str = ".salvaged";
 
-/// What a replay found and did.
+/// The result of a replay.
 #[derive(Debug, Default)]
 pub struct Replayed {
     /// The files of the journal, the older one first.
     pub files: Vec<&'static str>,
     /// The bytes that the segments lacked, by folder.
     pub restored_bytes: BTreeMap<String, u64>,
-    /// Folders that were missing and were made again. Either a power cut took their names, or
-    /// somebody removed them with records that the journal does not have.
+    /// Missing folders that were recreated. Either a power failure lost their names, or they were
+    /// deleted along with records that the journal does not have.
     pub recreated: BTreeSet<String>,
     /// Folders whose files end before batches that the journal has for them.
     pub incomplete: BTreeSet<String>,
-    /// With these any log of the directory may have lost records.
+    /// Corrupt journal blocks. If there are any, every log in the directory may have lost records.
     pub damaged: Vec<DamagedBlock>,
-    /// Files of the journal that somebody has removed; the same holds for these.
+    /// Journal files that were deleted. If there are any, every log may have lost records.
     pub missing: Vec<&'static str>,
 }
 
@@ -74,7 +74,8 @@ pub fn preview(disk: Arc<dyn Disk>) -> io::Result<(OverlayDisk, Replayed)> {
 
 /// Removes the files of a journal that was replayed; after losses they are kept under other names.
 pub fn remove_replayed(disk: &dyn Disk, replayed: &Replayed) -> io::Result<()> {
-    // One by one: the older file must not outlive the releases in the newer one.
+    // Remove them in order, because the older file must not outlive the release records in the
+    // newer one.
     for path in replayed.files.iter().chain(&replayed.missing) {
         let salvaged = format!("{path}{SALVAGED_SUFFIX}");
         file::remove(disk, path, replayed.has_losses().then_some(&salvaged))?;
@@ -82,12 +83,13 @@ pub fn remove_replayed(disk: &dyn Disk, replayed: &Replayed) -> io::Result<()> {
     Ok(())
 }
 
-/// What the first pass finds. Records are numbered through both files.
+/// The release records found by the first pass. Records are numbered consecutively across both
+/// files.
 #[derive(Default)]
 struct Releases {
     /// The number and the bound of each release, by folder.
     by_folder: BTreeMap<String, Vec<(u64, Offset)>>,
-    /// A release of the records before this one may be in a damaged block.
+    /// Records with a lower number may have been released by a record in a corrupt block.
     known_from: u64,
 }
 
@@ -160,7 +162,8 @@ impl<'a> Replay<'a> {
         Ok(replay)
     }
 
-    /// Without `may_overwrite` only zeros and the end of the file are filled in.
+    /// Writes the batches to their segment if they differ. Without `may_overwrite`, only zeros and
+    /// the end of the file are filled in.
     fn apply(&mut self, place: &Place<'_>, batches: &[u8], may_overwrite: bool) -> io::Result<()> {
         let (position, folder) = (u64::from(place.position), place.folder);
         let Some(file) = self.segment(place)? else {
@@ -168,7 +171,7 @@ impl<'a> Replay<'a> {
         };
         self.found.resize(batches.len(), 0);
         let read = match file.read_at(position, &mut self.found) {
-            // An unreadable sector is written anew.
+            // Overwrite an unreadable sector.
             Err(_) if may_overwrite => 0,
             read => read?,
         };
@@ -189,7 +192,8 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// `None` if the folder is another topic's, or if the file is gone with its first batches.
+    /// Opens or creates the segment. Returns `None` if the folder belongs to another topic, or if
+    /// the file is missing and the journal lacks its first batches.
     fn segment(&mut self, place: &Place<'_>) -> io::Result<Option<Arc<dyn DiskFile>>> {
         let (disk, folder, base) = (self.disk, place.folder, place.base_offset);
         if let Some(file) = self.covered.segment(folder, base) {
@@ -218,7 +222,7 @@ impl<'a> Replay<'a> {
             true => disk.open(&path)?,
             false => disk.create(&path)?,
         };
-        // After a failed sync the kernel may remember what the disk does not have.
+        // After a failed sync, the page cache may hold data that is not on the disk.
         file.forget_clean()?;
         self.covered.add_replayed(folder, base, &file);
         Ok(Some(file))

@@ -1,18 +1,17 @@
-//! Taking over a directory that Apache Kafka wrote: what of it is decided by which file.
+//! The file operations that adopt a directory written by Apache Kafka.
 //!
-//! Kafka refuses to start beside folders that it does not know, so everything new is made inside
-//! its own metadata folder first. Then the stamp is written, which is the moment from which the
-//! directory is ours, and two renames follow that any later start completes:
+//! Kafka refuses to start if it finds unknown folders, so all new files are first created inside
+//! Kafka's own metadata folder. Writing the format stamp then commits the adoption. Two renames
+//! follow, which any later startup completes:
 //!
 //! ```text
-//! __cluster_metadata-0/ottla-metadata/   made first; Kafka does not look there
-//! ottla.format                           from now on the directory is ours
+//! __cluster_metadata-0/ottla-metadata/   created first; Kafka ignores it there
+//! ottla.format                           commits: the directory now belongs to Ottla
 //! ottla-metadata/                        moved out
-//! kafka-cluster-metadata/                what __cluster_metadata-0 is called now; kept
+//! kafka-cluster-metadata/                the new name of __cluster_metadata-0; kept
 //! ```
 //!
-//! Whoever wants to go back before anything was written renames the folder back and removes the
-//! stamp.
+//! To revert before any data was written, rename the folder back and remove the stamp.
 
 use std::io::{self, IoSlice};
 
@@ -22,10 +21,10 @@ use crate::disk::Disk;
 
 /// Kafka's metadata log.
 pub const KAFKA_METADATA_DIR: &str = "__cluster_metadata-0";
-/// The same folder once the directory is ours.
+/// The name of Kafka's metadata folder after an adoption.
 pub const KAFKA_METADATA_KEPT: &str = "kafka-cluster-metadata";
 
-/// Whose directory it is.
+/// The owner of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
     Nobody,
@@ -45,7 +44,8 @@ fn waiting() -> String {
     format!("{KAFKA_METADATA_DIR}/{CONTROLLER_DIR}")
 }
 
-/// Puts our metadata where it waits for the stamp, and then stamps. `files`: names and contents.
+/// Stages Ottla's metadata `files` (names and contents), writes the format stamp and completes the
+/// adoption.
 pub fn adopt(disk: &dyn Disk, files: &[(String, Vec<u8>)]) -> Result<(), LayoutError> {
     let dir = waiting();
     place(disk, &dir, files).map_err(|error| LayoutError::io(&dir, error))?;
@@ -53,8 +53,8 @@ pub fn adopt(disk: &dyn Disk, files: &[(String, Vec<u8>)]) -> Result<(), LayoutE
     finish_adoption(disk).map(|_| ())
 }
 
-/// Makes another log directory of the same node ours. To be done before [`adopt`] of the one with
-/// the metadata: Kafka does not mind the stamp, and until that one is written it still starts.
+/// Adopts another log directory of the same node. Call it before [`adopt`] on the directory with
+/// the metadata: Kafka ignores the stamp, and can still start until that directory is adopted.
 pub fn adopt_beside(disk: &dyn Disk) -> Result<(), LayoutError> {
     write_stamp(disk)
 }
@@ -80,7 +80,8 @@ pub(super) fn finish_adoption(disk: &dyn Disk) -> Result<bool, LayoutError> {
             return Ok(false);
         }
         if disk.exists(&waiting())? {
-            // Both names after a crash: the move was durable where it arrived, not where it left.
+            // After a crash both names can exist, if the rename was durable in the target directory
+            // but not in the source.
             match disk.exists(CONTROLLER_DIR)? {
                 true => disk.remove_dir_all(&waiting())?,
                 false => disk.rename(&waiting(), CONTROLLER_DIR)?,

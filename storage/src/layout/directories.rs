@@ -1,6 +1,6 @@
-//! `ottla.directories`: which log directories a broker of several had at its last start. It lies
-//! beside the metadata log and answers one question: is an empty directory a new one, or a mount
-//! point whose file system is missing?
+//! The file `ottla.directories`, which lists the log directories that a broker with several had at
+//! its last startup. It is stored next to the metadata log, and distinguishes a new empty directory
+//! from a mount point whose file system is missing.
 //!
 //! ```text
 //! version=1
@@ -18,11 +18,11 @@ const FIRST_LINE: &str = "version=1";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownDirectory {
     pub id: DirectoryId,
-    /// As it was configured.
+    /// The path as configured.
     pub path: String,
 }
 
-/// Empty when there is no such file.
+/// Reads the list of directories, which is empty if the file is missing.
 pub fn read_directories(disk: &dyn Disk) -> Result<Vec<KnownDirectory>, LayoutError> {
     let Some(content) = read_small(disk, DIRECTORIES)? else {
         return Ok(Vec::new());
@@ -48,7 +48,7 @@ pub fn read_directories(disk: &dyn Disk) -> Result<Vec<KnownDirectory>, LayoutEr
     lines.map(parse).collect()
 }
 
-/// Replaces the file. A path with a line break would not be read back: it is left out.
+/// Replaces the file. A path with a line break could not be read back and is omitted.
 pub fn write_directories(disk: &dyn Disk, known: &[KnownDirectory]) -> Result<(), LayoutError> {
     let mut text = format!("{FIRST_LINE}\n");
     for KnownDirectory { id, path } in known {

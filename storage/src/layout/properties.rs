@@ -69,7 +69,7 @@ pub(super) fn format(comment: &str, entries: &[(&str, &str)]) -> String {
     text
 }
 
-/// At the first `=` or `:` that is not escaped.
+/// Splits a line at the first unescaped `=` or `:`.
 fn split(line: &str) -> Option<(&str, &str)> {
     let mut escaped = false;
     for (at, byte) in line.bytes().enumerate() {

@@ -1,13 +1,13 @@
-//! One write for several batches that are about to be appended one after another.
+//! Combines the writes of several consecutive appends into one.
 //!
-//! [`Log::write_ahead`] foresees where batches will come to lie and writes all of them behind the
-//! log end at once. Each is then appended in the usual way, with all its checks, and finds its
-//! bytes in the file already. Nothing is decided here: what is written ahead is not in the log,
-//! and whatever does not come as foreseen cuts it off again. A write ahead that fails is cut off
-//! too, and each batch is then written, or refused, by itself.
+//! [`Log::write_ahead`] predicts the batches' offsets and writes all of them beyond the log end at
+//! once. Each batch is then appended as usual, with all checks, and finds its bytes already in the
+//! file. This module decides nothing: data written ahead is not part of the log, and is truncated
+//! if the appends deviate from the prediction. A failed combined write is truncated too, and each
+//! batch is then written or rejected individually.
 //!
-//! After a crash in between, recovery may find such batches whole: nobody was told about them yet,
-//! and only those are written that would have been accepted.
+//! After a crash in between, recovery may find such batches intact. That is safe, because none was
+//! acknowledged yet and only batches that would have been accepted are written.
 
 use std::collections::VecDeque;
 
@@ -17,10 +17,11 @@ use super::append::{AppendAt, Origin, Plan};
 use super::error::LogError;
 use super::{Log, validate};
 
-/// What a batch can add to the larger of the two indexes.
+/// The most that one batch can add to the larger of the two indexes.
 const ENTRY_BYTES_MAX: usize = 12;
 
-/// Batches behind the end of the active segment that are to be appended next, in their order.
+/// The batches written beyond the end of the active segment, in the order in which they will be
+/// appended.
 #[derive(Debug, Default)]
 pub(super) struct Ahead {
     headers: VecDeque<BatchHeader>,
@@ -33,9 +34,9 @@ impl Ahead {
 }
 
 impl Log {
-    /// Writes batches that are appended right after this, each by [`Log::append`] and in this
-    /// order, in one go as far as that is possible. Ends with [`Log::end_ahead`]; nothing else may
-    /// happen to the log in between.
+    /// Writes, in a single call where possible, batches that the caller then appends in this order
+    /// with [`Log::append`]. Finish with [`Log::end_ahead`]. The log must not be used otherwise in
+    /// between.
     pub fn write_ahead(&mut self, batches: &mut [RecordBatch], at: &AppendAt) {
         self.end_ahead();
         let foreseen = self.foresee(batches, at);
@@ -57,7 +58,7 @@ impl Log {
         }
     }
 
-    /// What was written ahead and not appended is cut off.
+    /// Truncates any data that was written ahead but not appended.
     pub fn end_ahead(&mut self) {
         if !self.ahead.headers.is_empty() {
             self.ahead.headers.clear();
@@ -67,7 +68,8 @@ impl Log {
         }
     }
 
-    /// Writes a batch at the end of the active segment, unless it is there; answers where.
+    /// Writes a batch at the end of the active segment, unless it was written ahead. Returns its
+    /// position.
     pub(super) fn write_or_find(&mut self, batch: &RecordBatch) -> Result<u32, LogError> {
         if self.ahead.headers.front() == Some(batch.header()) {
             self.ahead.headers.pop_front();
@@ -78,8 +80,8 @@ impl Log {
         self.write(std::slice::from_ref(batch))
     }
 
-    /// The headers that the first batches will have, as far as it is plain that they will be
-    /// accepted one after another and into the active segment.
+    /// Predicts the headers of the leading batches that will certainly be accepted in order into
+    /// the active segment.
     fn foresee(&mut self, batches: &[RecordBatch], at: &AppendAt) -> VecDeque<BatchHeader> {
         let mut foreseen = VecDeque::new();
         let plain = at.origin == Origin::Replica
@@ -96,7 +98,8 @@ impl Log {
         let mut size_bytes = 0;
         for batch in batches {
             let id = batch.header().producer_id;
-            // Whether an idle producer repeats a batch shows when its file is read.
+            // Stop at a producer that may be idle: detecting a duplicate would require reading its
+            // file.
             if !self.idle_producers.is_empty() && id.is_some() && self.producers.get(id).is_none() {
                 break;
             }
@@ -109,7 +112,7 @@ impl Log {
         foreseen
     }
 
-    /// Whether so many batches cannot fill the active segment's index, which would seal it.
+    /// Whether this many batches fit into the active segment's index without forcing a roll.
     fn index_has_room(&self, batches: usize) -> bool {
         let most = u32::try_from(batches * ENTRY_BYTES_MAX).unwrap_or(u32::MAX);
         let limit = self.config.segment_index_bytes.saturating_sub(most);
@@ -159,7 +162,7 @@ impl Log {
     }
 }
 
-/// Whether a batch is accepted once the one before it is, as far as producers are concerned.
+/// Whether the producer state checks accept a batch, given that they accepted the previous one.
 fn follows(before: &BatchHeader, header: &BatchHeader) -> bool {
     if before.producer_id != header.producer_id {
         return false;

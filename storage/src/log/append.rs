@@ -1,6 +1,7 @@
-//! Appending: validate, decide about duplicates, roll, stamp, write once, take note.
+//! The append path: validate, detect duplicates, roll, assign offsets, write once, and update the
+//! log's state.
 //!
-//! Everything that can fail comes before the write; after the write nothing can.
+//! Every step that can fail comes before the write. Nothing after it can fail.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -18,21 +19,24 @@ use crate::disk::DiskFile;
 
 /// Dirty data is handed to write-back in pieces of this size.
 const WRITE_BACK_BYTES: u32 = 8 << 20;
-/// One call for a whole piece takes milliseconds, and appends to the file may wait for it.
+/// The size of one write-back call. A call for a whole piece would take milliseconds and could
+/// block appends to the file.
 const WRITE_BACK_STEP_BYTES: u64 = 1 << 20;
 
-/// Who appends.
+/// The origin of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// A producer: everything is checked, its records before ([`super::RecordWork`]).
+    /// A producer. Everything is validated; the records were validated beforehand
+    /// ([`super::RecordWork`]).
     Client,
-    /// The same, and the coordinator of its transaction knows that it writes here: the batch may
+    /// A producer whose transaction coordinator has confirmed this partition, so the batch may
     /// begin the transaction.
     Participant,
     /// The broker's own records: offset commits, transaction markers, internal logs. Sequences
     /// are not checked; control batches are allowed.
     Coordinator,
-    /// Copied from a leader, which decided already: offsets and leader epoch are kept.
+    /// A follower's copy of a batch that the leader has accepted. Its offsets and leader epoch are
+    /// kept.
     Replica,
 }
 
@@ -42,32 +46,33 @@ impl Origin {
     }
 }
 
-/// The circumstances of an append.
+/// The context of an append.
 #[derive(Clone, Copy, Debug)]
 pub struct AppendAt {
-    /// The leadership that appends; not used for [`Origin::Replica`].
+    /// The leader epoch to assign. Unused for [`Origin::Replica`].
     pub leader_epoch: LeaderEpoch,
     pub now_ms: i64,
     pub origin: Origin,
 }
 
-/// A batch that is in the log.
+/// The result of an append.
 #[derive(Debug)]
 pub struct Appended {
     pub base_offset: Offset,
     pub last_offset: Offset,
     /// The broker's time given to the records, or -1 when they keep the producer's.
     pub log_append_time_ms: i64,
-    /// The batch was in the log already, here; nothing was written.
+    /// Whether the batch duplicates the one at these offsets, so that nothing was written.
     pub duplicate: bool,
     pub size_bytes: u32,
-    /// A stretch worth writing back now, when enough has gathered.
+    /// A byte range to write back now, once enough data has accumulated.
     pub write_back: Option<WriteBack>,
-    /// A segment was sealed, or idle producers wait for their file: a checkpoint would free memory.
+    /// Whether a checkpoint would free memory, because a segment was rolled or idle producers are
+    /// waiting to be written.
     pub rolled: bool,
 }
 
-/// A stretch of a segment that should go to the disk without anybody waiting for it.
+/// A byte range of a segment to write to disk in the background.
 pub struct WriteBack {
     file: Arc<dyn DiskFile>,
     range: Range<u64>,
@@ -88,7 +93,7 @@ impl WriteBack {
         })
     }
 
-    /// Waits until it is over.
+    /// Waits for the write-back to complete.
     pub fn finish(&self) -> io::Result<()> {
         self.file.finish_write_back(self.range.clone())
     }
@@ -104,7 +109,7 @@ impl std::fmt::Debug for WriteBack {
     }
 }
 
-/// What was decided about a batch before it is written.
+/// The outcome of the checks before a batch is written.
 pub(super) enum Plan {
     Duplicate(ProducerBatch),
     Write {
@@ -114,11 +119,11 @@ pub(super) enum Plan {
 }
 
 impl Log {
-    /// Appends one batch. The caller has checked the CRC, before it took the partition's lock.
+    /// Appends one batch. The caller must have verified the CRC before taking the partition's lock.
     ///
-    /// For a leader ([`Origin::Client`], [`Origin::Coordinator`]) offsets, leader epoch and, on a
-    /// LogAppendTime topic, the timestamp are set here. A duplicate of one of the producer's last
-    /// batches is answered with the place of the original.
+    /// On a leader ([`Origin::Client`], [`Origin::Coordinator`]), this assigns the offsets, the
+    /// leader epoch and, for a LogAppendTime topic, the timestamp. For a duplicate of one of the
+    /// producer's recent batches, it returns the original's offsets.
     pub fn append(&mut self, batch: RecordBatch, at: &AppendAt) -> Result<Appended, AppendError> {
         let (id, end) = (batch.header().producer_id, self.log_end_offset);
         let folder = (&*self.disk, &*self.dir);
@@ -132,7 +137,8 @@ impl Log {
         let appended = self.append_one(batch, at);
         if !matches!(&appended, Ok(done) if !done.duplicate) {
             self.end_ahead();
-            // Only a batch that is written makes room, so retries must not fill the memory.
+            // Only a written batch evicts idle producers, so release this one again, or retries
+            // could fill the memory.
             if was_idle {
                 self.producers.release(id);
             }
@@ -179,7 +185,8 @@ impl Log {
         let write_back = self.write_back();
         match header.leader_epoch.is_of_mirror() {
             true => self.note_foreign(&header),
-            // A copy may be compacted, and only reads of files know what clients can take of that.
+            // A replicated batch may be compacted, and only the file read path adapts such batches
+            // for clients, so it is not cached.
             false if at.origin == Origin::Replica => self.tail.clear(),
             false => self.tail.push(&batch, at.now_ms),
         }
@@ -194,7 +201,8 @@ impl Log {
         })
     }
 
-    /// A batch of a client was refused and may come again: what follows it must not take its place.
+    /// Notes that a client's batch was rejected and may be retried, so that later batches cannot
+    /// overtake it.
     pub fn refused(&mut self, header: &BatchHeader) {
         self.end_ahead();
         self.unwritten_firsts.note(header, &self.producers);
@@ -217,7 +225,7 @@ impl Log {
         if let Plan::Duplicate(_) = plan {
             return Ok(plan);
         }
-        // The timestamp of a marker names its transaction.
+        // A transaction marker keeps its timestamp, which identifies its transaction.
         if self.config.timestamp_type == TimestampType::LogAppendTime && marker.is_none() {
             batch.set_log_append_time(at.now_ms);
         }
@@ -298,7 +306,7 @@ impl Log {
         }
     }
 
-    /// Makes sure that the batch fits into the active segment; true if one was sealed for that.
+    /// Ensures that the batch fits into the active segment. Returns true if that required a roll.
     fn prepare_segment(&mut self, header: &BatchHeader, now_ms: i64) -> Result<bool, LogError> {
         if self.segments.is_empty() {
             self.create_directory()?;
@@ -312,15 +320,16 @@ impl Log {
         }
         self.end_ahead();
         if self.segment_base(header) > self.log_end_offset {
-            // Recovery could not tell that the end of the segment before such a gap is lost.
+            // Flush first, because recovery could not detect a lost segment end before such a gap
+            // in the offsets.
             self.flush_now()?;
         }
         self.roll(self.segment_base(header), now_ms)?;
         Ok(true)
     }
 
-    /// A new segment starts at the log end, so that recovery can tell a lost segment from none,
-    /// unless the offsets of the batch would be too far away from there.
+    /// Returns the base offset for a new segment. It is the log end offset, so that recovery can
+    /// detect a lost segment, unless the batch's offsets are too far from it.
     fn segment_base(&self, header: &BatchHeader) -> Offset {
         let distance = header.last_offset().0 - self.log_end_offset.0;
         match distance <= i64::from(i32::MAX) {
@@ -329,18 +338,20 @@ impl Log {
         }
     }
 
-    /// The active segment with its handle and index in memory.
+    /// Loads the active segment's file handle and index.
     pub(super) fn load_active(&mut self) -> Result<(), LogError> {
         if let Some(active) = self.segments.last() {
             active.file(&*self.disk, &self.dir)?;
             active.index(&*self.disk, &self.dir, self.config.index_interval_bytes)?;
-            // A checkpoint writes those of the active segment: it must have all of them.
+            // A checkpoint writes the active segment's aborted transactions, so all of them must be
+            // loaded.
             self.know_aborted(self.segments.len() - 1)?;
         }
         Ok(())
     }
 
-    /// `ahead_bytes`: of what comes before the batch and is not in the log yet.
+    /// Whether the batch requires a new segment. `ahead_bytes` is the size of preceding batches
+    /// that are not in the log yet.
     pub(super) fn should_roll(
         &mut self,
         header: &BatchHeader,
@@ -377,7 +388,8 @@ impl Log {
 
     /// Seals the active segment and starts a new one.
     pub(super) fn roll(&mut self, base_offset: Offset, now_ms: i64) -> Result<(), LogError> {
-        // First: nobody cuts a sealed segment that is longer than its data.
+        // Truncate first, because nothing later truncates a sealed segment that is longer than its
+        // data.
         self.cut_before_seal()?;
         self.add_segment(base_offset, now_ms)?;
         let sealed = self.segments.len() - 2;
@@ -394,7 +406,7 @@ impl Log {
         let segment = Segment::create(&*self.disk, &self.dir, base, now_ms)?;
         self.directory.changes += 1;
         if self.segments.is_empty() {
-            // Most logs of a broker with many have one.
+            // On a broker with many logs, most have a single segment.
             self.segments.reserve_exact(1);
         }
         self.segments.push(segment);
@@ -402,13 +414,13 @@ impl Log {
         Ok(())
     }
 
-    /// Makes the directory of a new log now instead of with the first append, so that it can be
-    /// seen where the log is. Not synced: the first flush does that.
+    /// Creates a new log's directory now instead of at the first append, so that its location is
+    /// visible. The first flush syncs it.
     pub fn create_now(&mut self) -> Result<(), LogError> {
         self.create_directory()
     }
 
-    /// The directory of a log that never held anything.
+    /// Creates the directory of a log that has never had data.
     pub(super) fn create_directory(&mut self) -> Result<(), LogError> {
         if self.directory.exists {
             return Ok(());
@@ -430,8 +442,8 @@ impl Log {
         Ok(())
     }
 
-    /// One write of all batches at the end of the active segment; answers where. A failure leaves
-    /// the log as it was, with garbage behind its end at most.
+    /// Writes all batches at the end of the active segment in one call, and returns their position.
+    /// A failure leaves the log unchanged, apart from possible garbage beyond its end.
     pub(super) fn write(&mut self, batches: &[RecordBatch]) -> Result<u32, LogError> {
         let (segment_size_bytes, whole) = (self.config.segment_size_bytes, self.config.preallocate);
         let active = self.segments.last_mut().expect("prepare_segment made one");
@@ -446,7 +458,8 @@ impl Log {
         let Err(error) = written else {
             return Ok(position);
         };
-        // What may lie behind the end must be gone before the next write, however long that takes.
+        // Any partial write must be truncated before the next write. If that fails now, it is
+        // retried then.
         let _ = self.cut_behind_end();
         Err(LogError::io(
             self.segments[self.segments.len() - 1].path(&self.dir),
@@ -454,7 +467,7 @@ impl Log {
         ))
     }
 
-    /// Takes note of a batch that is in the active segment's file.
+    /// Updates the log's state for a batch that was written to the active segment.
     pub(super) fn note(
         &mut self,
         position: u32,
@@ -471,8 +484,9 @@ impl Log {
         self.replay(header, marker, Some(now_ms));
     }
 
-    /// What follows from a batch being in the log. Appending and recovering share this.
-    /// `written_ms`: when it was written; `None` when the producer state knows of the batch.
+    /// Updates the epochs, log end and producer state for a batch. Shared by appends and recovery.
+    /// `written_ms` is the time of the write, or `None` if the producer state already includes the
+    /// batch.
     pub(super) fn replay(
         &mut self,
         header: &BatchHeader,
@@ -492,7 +506,7 @@ impl Log {
         }
     }
 
-    /// After each batch; true if there were too many in memory.
+    /// Moves idle producers out of memory after a batch. Returns true if the limit was exceeded.
     pub(super) fn move_idle_producers(&mut self) -> bool {
         let (most, end) = (self.config.producer_count_max, self.log_end_offset);
         self.idle_producers

@@ -1,15 +1,15 @@
-//! Making a log durable: flushes (segments only) and checkpoints (indexes, epochs, producer
-//! snapshots as well).
+//! Makes a log durable, by flushes (segments only) and checkpoints (also indexes, epochs and
+//! producer snapshots).
 //!
-//! The work is taken under the partition's lock, done without it, and its result brought back
-//! under it. Order matters and is this file's business: first the segments are synced, then the
-//! other files are written and synced, then the directory; only then may the checkpointed offset
-//! move. A producer snapshot in the directory thus promises that all below it is on the disk.
+//! The work is prepared under the partition's lock, run without it, and completed under it. This
+//! module enforces the order: first the segments are synced, then the other files are written and
+//! synced, then the directory is synced. Only then may the checkpointed offset advance. A producer
+//! snapshot in the directory thus guarantees that everything below it is on disk.
 //!
-//! A sync of a segment that fails poisons the log: the kernel has marked the pages clean, and a
-//! second sync would lie. A checkpoint file that cannot be written only leaves the checkpoint
-//! where it was, and a flush that found no descriptor is due as before. Deliberately absent: when
-//! to flush (the caller's).
+//! A failed segment sync poisons the log, because the kernel has marked the pages clean and a
+//! second sync would falsely succeed. A checkpoint file that cannot be written only leaves the
+//! checkpoint unchanged, and a flush that lacked a file descriptor remains due. The caller decides
+//! when to flush.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -34,17 +34,17 @@ use crate::journal::{Append, LogState};
 use crate::layout::SegmentFile;
 use crate::sync::Mutex;
 
-/// A checkpoint writes the active segment's indexes only when this much was appended since: less
-/// is walked in no time by a recovery.
+/// A checkpoint writes the active segment's indexes only after this many new bytes, because
+/// recovery scans less than that quickly.
 const ACTIVE_INDEX_STEP_BYTES: u32 = 4 << 20;
 
-/// What must be synced for the log to be durable up to an offset.
+/// The syncs that make the log durable up to an offset.
 pub struct FlushWork {
     /// The log end when the work was taken.
     pub up_to: Offset,
     /// The segments that hold unsynced bytes.
     pub files: Vec<Arc<dyn DiskFile>>,
-    /// And `partition.metadata`.
+    /// Whether `partition.metadata` must be synced too.
     sync_metadata: bool,
     disk: Arc<dyn Disk>,
     dir: Arc<str>,
@@ -54,13 +54,13 @@ pub struct FlushWork {
     generation: u64,
     truncations: u64,
     checkpoint: Option<Box<CheckpointWork>>,
-    /// As [`Log::write_zeros_ahead`] counts.
+    /// The state of the zeros written ahead; see [`Log::write_zeros_ahead`].
     zeros: ZerosMark,
-    /// Where `up_to` is in the files.
+    /// The file position of `up_to`.
     end: FilePosition,
-    /// Of a log that has a journal.
+    /// The state shared with the journal, if the log has one.
     state: Option<Arc<LogState>>,
-    /// What the journal can take instead of the syncs, and whether it has.
+    /// The data that the journal can take instead of the syncs. `is_journaled` is set once it has.
     pub(super) append: Option<Append>,
     pub(super) is_journaled: bool,
     pub(super) permit: Option<UnsyncedPermit>,
@@ -84,7 +84,7 @@ struct FileWrite {
     path: String,
     position: u64,
     bytes: Vec<u8>,
-    /// A file that need not exist: written only to take back what an earlier life left in it.
+    /// Set for an optional file, which is written only to clear stale content.
     only_existing: bool,
     comes_last: bool,
 }
@@ -108,7 +108,7 @@ impl FileWrite {
 }
 
 impl FlushWork {
-    /// True when there is nothing to do; such a work need not be run or finished.
+    /// Whether there is nothing to do, in which case the work need not be run or finished.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty()
             && !self.sync_metadata
@@ -116,8 +116,8 @@ impl FlushWork {
             && self.checkpoint.is_none()
     }
 
-    /// Has the disk begin with what [`FlushWork::run`] will wait for: worth it when the works of
-    /// several logs are run one after another. A hint.
+    /// Starts write-back of the data that [`FlushWork::run`] will wait for. This hint helps when
+    /// several logs are flushed in sequence.
     pub fn start(&self) {
         for file in &self.files {
             let _ = file.start_write_back(0..WHOLE_FILE_BYTES);
@@ -129,7 +129,8 @@ impl FlushWork {
     pub fn run(&self) -> io::Result<()> {
         let synced = self.sync_files();
         if let Some(state) = &self.state {
-            // The journal syncs the same files, and the kernel tells only one of the two.
+            // The journal syncs the same files, and the kernel reports an error to only one of the
+            // two, so they share it.
             if synced.as_ref().is_err_and(|e| !is_out_of_descriptors(e)) {
                 state.sync_failed.store(true, Ordering::Release);
             } else if state.sync_failed.load(Ordering::Acquire) {
@@ -139,7 +140,7 @@ impl FlushWork {
         synced?;
         if let Some(checkpoint) = &self.checkpoint {
             let outcome = checkpoint.run(&*self.disk, &self.dir, self.generation);
-            // One that was overtaken has no outcome.
+            // A superseded checkpoint has no outcome.
             *checkpoint.outcome.lock() = outcome.map(|ran| ran.then_some(())).transpose();
         }
         Ok(())
@@ -163,14 +164,14 @@ impl FlushWork {
 }
 
 impl CheckpointWork {
-    /// False when it was overtaken and did nothing.
+    /// Writes the checkpoint's files. Returns false if it was superseded and did nothing.
     fn run(&self, disk: &dyn Disk, dir: &str, generation: u64) -> io::Result<bool> {
         let overtaken = self.writer.lock();
         if *overtaken != generation {
             return Ok(false);
         }
-        // Where an offset index is, the other indexes of its segment are, too: also after a power
-        // cut between these lines.
+        // Write the offset indexes last, so that even after a power failure an offset index implies
+        // the segment's other indexes.
         for write in self.writes.iter().filter(|write| !write.comes_last) {
             write.run(disk)?;
         }
@@ -192,7 +193,7 @@ impl CheckpointWork {
         if let Some(epochs) = &self.epochs {
             write_file_atomically(disk, &format!("{dir}/{LEADER_EPOCHS}"), epochs.as_bytes())?;
         }
-        // Recovery does without them.
+        // Ignore a failure, because recovery does not need the append times.
         let _ = self.timeline.sync();
         disk.sync_dir(dir)?;
         for offset in &self.obsolete_snapshots {
@@ -217,7 +218,7 @@ pub(crate) fn remove_if_there(disk: &dyn Disk, path: &str) -> io::Result<()> {
 }
 
 impl Log {
-    /// What must be synced so that everything appended so far is durable: for acknowledgements.
+    /// Prepares the syncs that make all appends so far durable, for acknowledgements.
     pub fn begin_flush(&self) -> FlushWork {
         let mut work = FlushWork {
             up_to: self.recovery_point,
@@ -268,23 +269,25 @@ impl Log {
         outcome.map_err(|error| LogError::io(&*self.dir, error))
     }
 
-    /// Whether the log was cut since the work was begun: it then says nothing of today's offsets.
+    /// Whether the log was truncated since the work was prepared, which makes the work's offsets
+    /// meaningless.
     pub fn was_cut_since(&self, work: &FlushWork) -> bool {
         work.truncations != self.truncations
     }
 
-    /// [`Log::begin_flush`], and the files that let the next start trust everything up to here.
-    /// Wanted every few dozen megabytes, every few seconds, and after a roll.
+    /// Like [`Log::begin_flush`], plus the files that let the next startup trust everything up to
+    /// this point. Call it every few dozen megabytes, every few seconds, and after a roll.
     pub fn begin_checkpoint(&self) -> FlushWork {
         self.checkpoint_work(false)
     }
 
-    /// The same with all indexes, so that a log that nobody uses can release them.
+    /// Like [`Log::begin_checkpoint`], but writes all indexes, so that an idle log can release
+    /// them.
     pub fn begin_idle_checkpoint(&self) -> FlushWork {
         self.checkpoint_work(true)
     }
 
-    /// `all`: the active segment's indexes too, however little was appended since.
+    /// With `all`, the active segment's indexes are written however little was appended.
     fn checkpoint_work(&self, all: bool) -> FlushWork {
         let mut work = self.begin_flush();
         let epochs_changed = self.epochs_version > self.epochs_written;
@@ -328,8 +331,8 @@ impl Log {
             // for later ones only.
             let aborted = index.aborted.len() > index.persisted.aborted;
             let wanted = at < active || all || aborted || grown >= ACTIVE_INDEX_STEP_BYTES;
-            // Beside an offset index a missing file of aborted transactions means that there are
-            // none, so they must be known.
+            // Next to an offset index, a missing transaction index means that there are no aborted
+            // transactions, so they must be known first.
             let known = index.aborted_known;
             if wanted && known && !index.persisted.covers(index) {
                 index_writes(&self.dir, segment, index, &mut checkpoint.writes);
@@ -352,8 +355,8 @@ impl Log {
                 .snapshots
                 .push((here, snapshot::encode(&self.producers)));
         }
-        // One per segment stays, as in Kafka, and the newest two: the directory's recovery point
-        // may still name the one before.
+        // Keep one snapshot per segment, as Kafka does, and the newest two, because the directory's
+        // recovery point may still refer to the previous one.
         let previous = self.snapshots.range(..here).next_back();
         let base = |offset: &Offset| {
             self.segments
@@ -367,8 +370,8 @@ impl Log {
             .extend(self.snapshots.iter().filter(obsolete));
     }
 
-    /// Brings back what [`FlushWork::run`] answered. When it found no descriptor, nothing has
-    /// changed: the flush is due as before.
+    /// Applies the result of [`FlushWork::run`]. If it lacked a file descriptor, nothing changes
+    /// and the flush remains due.
     pub fn finish_flush(&mut self, work: FlushWork, result: io::Result<()>) {
         match result {
             Ok(()) => {}
@@ -419,7 +422,7 @@ impl Log {
             self.snapshots.remove(offset);
         }
         if generation != self.generation {
-            // Compaction has replaced segments since: what was written about them is gone.
+            // Compaction has replaced segments since, so the indexes written for them are gone.
             return;
         }
         self.indexes_unwritten = false;
@@ -437,7 +440,8 @@ impl Log {
         }
     }
 
-    /// Files whose write or sync failed hold anything: the next checkpoint writes them anew.
+    /// Marks the indexes of a failed checkpoint as unwritten, because their files' content is
+    /// unknown. The next checkpoint rewrites them.
     fn distrust_indexes(&mut self, checkpoint: &CheckpointWork) {
         for (base, _) in &checkpoint.indexes {
             let at = self.segments.binary_search_by_key(base, |s| s.base_offset);
@@ -462,7 +466,8 @@ impl Log {
         if let Some(index) = active.and_then(Segment::loaded_index_mut) {
             index.close_times();
         }
-        // A checkpoint may have nothing else to do.
+        // Sync the append times here, because the checkpoint is skipped if it has nothing else to
+        // write.
         let _ = self.timeline().sync();
         let work = self.checkpoint_work(true);
         let result = work.run();
@@ -489,7 +494,8 @@ impl CheckpointWork {
 }
 
 impl FlushWork {
-    /// Why the files of a checkpoint could not be written, once it ran: for the log and a metric.
+    /// Returns the error, if the checkpoint has run and its files could not be written. Used for
+    /// logging and a metric.
     pub fn checkpoint_error(&self) -> Option<io::Error> {
         self.checkpoint
             .as_ref()
@@ -507,9 +513,10 @@ fn all_of(segment: &Segment, index: &SegmentIndex) -> Persisted {
     }
 }
 
-/// The entries that are not in the files yet; all of them when the files are not to be trusted.
-/// The offset index comes last: recovery goes on from its last entry, so the others must not lag
-/// behind it, and each file is synced before the next is written.
+/// Adds the writes for the index entries that are not in the files yet, or for all entries if the
+/// files cannot be trusted. The offset index comes last, because recovery resumes from its last
+/// entry and the other indexes must not lag behind it. Each file is synced before the next is
+/// written.
 fn index_writes(dir: &str, segment: &Segment, index: &SegmentIndex, writes: &mut Vec<FileWrite>) {
     let from = match index.persisted.sound {
         true => index.persisted,

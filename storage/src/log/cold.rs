@@ -1,10 +1,10 @@
-//! Reading without waiting for the disk, and the work that is left when that is not possible.
+//! Non-blocking reads, and the deferred work for data that is not in memory.
 //!
-//! A read that finds something cold (a batch header that is not in the page cache, an index or a
-//! file that is not open) gives a [`ColdRead`] instead: an excerpt of the segments that it may
-//! span. Some thread that may wait runs it without the log's lock; then the log adopts what was
-//! loaded for it, and the reader uses what was found if the log is still the same.
-//! Deliberately absent: threads, retries.
+//! A read that needs cold data (a batch header outside the page cache, or an index or file that is
+//! not open) returns a [`ColdRead`]: a snapshot of the segments that the read may span. A thread
+//! that may block runs it without the log's lock. The log then adopts the loaded handles and
+//! indexes, and the reader uses the result if the log has not changed. The caller provides threads
+//! and retries.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use super::segment::Segment;
 use crate::disk::Disk;
 use crate::sync::Mutex;
 
-/// Of so many segments the aborted transactions are loaded at a time.
+/// The maximum number of segments whose aborted transactions are loaded at once.
 const ABORTED_SEGMENTS_MAX: usize = 256;
 
-/// What a reader that must not wait gets.
+/// The result of a non-blocking read.
 #[derive(Debug)]
 pub enum Resident<T> {
     Found(T),
@@ -33,18 +33,18 @@ pub enum Resident<T> {
     Cold(Box<ColdRead>),
 }
 
-/// What to read.
+/// The parameters of a read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wanted {
     pub(super) from: Offset,
     pub(super) max_bytes: u32,
     pub(super) upper: Offset,
     pub(super) at_least_one: bool,
-    /// Who wants records, and no batches without them.
+    /// Whether the reader is a client, which must not be sent batches without records.
     pub(super) for_client: bool,
 }
 
-/// A read that has to wait for the disk. It holds no lock and knows the log as it was.
+/// A read that must wait for the disk. It holds no lock and works on a snapshot of the log.
 pub struct ColdRead {
     disk: Arc<dyn Disk>,
     dir: Arc<str>,
@@ -54,16 +54,16 @@ pub struct ColdRead {
     record_limits: RecordLimits,
     stamp: Stamp,
     segments: Vec<Excerpt>,
-    /// `None`: which transactions were aborted is all that is asked.
+    /// The records to read. `None` if only the aborted transactions are needed.
     wanted: Option<Wanted>,
-    /// All segments up to those, where the files of aborted transactions are lost.
+    /// All segments up to the requested ones, for rebuilding lost transaction indexes.
     before: Vec<Segment>,
     producer_count_max: usize,
-    /// What was found there, by the segment's base and size.
+    /// The aborted transactions rebuilt from the log, with each segment's base offset and size.
     aborted: Mutex<Vec<(Offset, u32, Vec<AbortedTransaction>)>>,
 }
 
-/// Which log something was found in, and which generation of its files.
+/// Identifies the log, and the generation of its files, from which a result was read.
 #[derive(Clone)]
 pub struct Stamp {
     log: Arc<Mutex<u64>>,
@@ -73,7 +73,7 @@ pub struct Stamp {
 struct Excerpt {
     segment: Segment,
     end: Offset,
-    /// Its index is only a part of the whole.
+    /// Whether the segment's index is only an excerpt.
     partial: bool,
     sealed: bool,
 }
@@ -145,12 +145,12 @@ impl ColdRead {
         }
     }
 
-    /// Where and when what it finds is true.
+    /// Returns the log and generation for which the result is valid.
     pub fn stamp(&self) -> &Stamp {
         &self.stamp
     }
 
-    /// Reads, waiting for the disk as long as it takes. `None` when no records were asked for.
+    /// Performs the read, blocking on the disk. Returns `None` if no records were requested.
     pub fn run(&self) -> Result<Option<LogRead>, ReadError> {
         let (disk, dir) = (&*self.disk, &*self.dir);
         let Some(wanted) = &self.wanted else {
@@ -185,7 +185,8 @@ impl ColdRead {
 }
 
 impl ColdRead {
-    /// Those of a segment whose file of them is lost are in the log, from its start on.
+    /// Rebuilds the aborted transactions of a segment whose transaction index is lost, by scanning
+    /// the log from its start.
     fn find_aborted(&self, of: &Segment) -> Result<(), ReadError> {
         let up_to = |one: &&Segment| one.base_offset <= of.base_offset;
         let segments: Vec<_> = self.before.iter().take_while(up_to).collect();
@@ -198,9 +199,8 @@ impl ColdRead {
 }
 
 impl Log {
-    /// Keeps the handles and indexes that a cold read has loaded, so that the next read need not.
-    /// False when the log is another one by now, or its files were replaced: then what was read
-    /// counts for nothing.
+    /// Caches the handles and indexes that a cold read has loaded. Returns false if the log or its
+    /// files have been replaced since, in which case the result is invalid.
     pub fn adopt(&mut self, cold: ColdRead) -> bool {
         if !self.is_at(&cold.stamp) {
             return false;
@@ -227,7 +227,7 @@ impl Log {
         true
     }
 
-    /// For [`Log::is_at`].
+    /// Returns the log's current identity and generation, for [`Log::is_at`].
     pub fn stamp(&self) -> Stamp {
         Stamp {
             log: Arc::clone(&self.writer),
@@ -235,7 +235,7 @@ impl Log {
         }
     }
 
-    /// Whether nothing that is below the log's end now was replaced since.
+    /// Whether no data below the log end has been replaced since `stamp` was taken.
     pub fn is_at(&self, stamp: &Stamp) -> bool {
         Arc::ptr_eq(&stamp.log, &self.writer) && stamp.generation == self.generation
     }

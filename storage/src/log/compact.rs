@@ -1,22 +1,22 @@
-//! Compaction: of each key the last record stays, of a deleted key nothing in the end.
+//! Log compaction: keeps the last record of each key, and eventually nothing of a deleted key.
 //!
 //! A round works on sealed segments that are checkpointed, replicated and free of open
-//! transactions. [`compact`] goes in steps, so that the log's lock is held for moments only:
-//! 1. [`Log::cleanable`](super::Log::cleanable) has said what a round could do; the sources are
-//!    taken.
-//! 2. Without the lock the dirty part is read into a bounded table of key hashes, and one group of
-//!    segments after another is written into a `.cleaned` file (`rewrite.rs` decides about each
-//!    batch).
-//! 3. Each group is swapped in as `swap.rs` describes, oldest first.
-//! 4. The log notes how far the round has come.
+//! transactions. [`compact`] proceeds in steps, so that the log's lock is held only briefly:
 //!
-//! What holds: offsets, order and leader epochs are those of the sources; an older value of a key
-//! is gone before its tombstone goes. As in Kafka nothing stays of a segment whose records are all
-//! superseded but its file, and two kinds of batches stay without records: the last one of each
-//! producer that is still remembered, for its sequence, and one that nothing follows, which tells
-//! readers where the log ends. A batch whose records cannot be read is copied as it is; a batch
-//! whose CRC does not match ends the round with an error. Deliberately absent: which log is
-//! compacted when, threads, time; reading and writing is paced by the caller.
+//! - [`Log::cleanable`](super::Log::cleanable) has determined the cleanable range, and the source
+//!   segments are collected.
+//! - Without the lock, the dirty part is read into a bounded offset map of key hashes, and each
+//!   group of segments is rewritten into a `.cleaned` file (`rewrite.rs` decides on each batch).
+//! - Each group is swapped in as `swap.rs` describes, oldest first.
+//! - The log records how far the round got.
+//!
+//! Invariants: offsets, order and leader epochs are those of the sources, and a key's older values
+//! are removed before its tombstone is. As in Kafka, a segment whose records are all superseded is
+//! left as an empty file, and two kinds of batches are kept without records: the last batch of each
+//! active producer, for its sequence number, and the log's last batch, which shows readers where
+//! the log ends. A batch whose records cannot be decoded is copied unchanged, and a CRC mismatch
+//! fails the round. The caller chooses which log to compact and when, provides the thread and the
+//! time, and throttles the I/O.
 
 mod drive;
 mod offset_map;
@@ -40,13 +40,13 @@ use thiserror::Error;
 
 use super::error::{Fault, LogError};
 
-/// Why a round of compaction ended early. What was swapped in before stays.
+/// The reason why a compaction round ended early. Groups that were already swapped in remain.
 #[derive(Debug, Error)]
 pub enum CompactionError {
     /// The caller wanted to stop.
     #[error("compaction was stopped")]
     Stopped,
-    /// Segments were deleted or cut meanwhile; a new round sees the log as it is now.
+    /// Segments were deleted or truncated during the round. A new round will see the current log.
     #[error("the log changed while it was compacted")]
     Overtaken,
     #[error("{path}: {source}")]
@@ -55,14 +55,15 @@ pub enum CompactionError {
         #[source]
         source: io::Error,
     },
-    /// No later round would get any further.
+    /// A batch is corrupt, so no later round would get any further.
     #[error("{path}: no batch can be read at {position}: {fault}")]
     Corrupt {
         path: String,
         position: u64,
         fault: Fault,
     },
-    /// An abort marker whose transaction is in no index: its records were taken for committed.
+    /// An abort marker's transaction is in no transaction index, so its records were treated as
+    /// committed.
     #[error("{path}: the transaction aborted at {position} is missing in the transaction index")]
     UnknownAbort { path: String, position: u64 },
     #[error(
@@ -75,7 +76,7 @@ pub enum CompactionError {
 }
 
 impl CompactionError {
-    /// True when another round would end in the same place.
+    /// Whether the error is permanent: another round would fail at the same position.
     pub fn is_lasting(&self) -> bool {
         matches!(
             self,

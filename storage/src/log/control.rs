@@ -1,5 +1,5 @@
-//! Control batches as far as a log must understand them: the markers that end transactions.
-//! Other control records (leader changes, snapshots, voters) are skipped.
+//! Control batches, as far as the log needs them: the transaction markers. Other control records
+//! (leader changes, snapshots, voters) are skipped.
 
 use ottla_protocol::batch::{BatchBuilder, BatchError, RecordBatch, RecordBatchView};
 use ottla_protocol::record::{RecordLimits, Records};
@@ -14,7 +14,7 @@ pub(crate) struct EndTransaction {
 
 const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
-/// A marker is a few dozen bytes; what claims to be more is not one.
+/// A marker takes a few dozen bytes, so a larger batch is not treated as one.
 pub(crate) const MARKER_BYTES_MAX: usize = 1 << 10;
 
 /// The marker that ends a producer's transaction in one partition.
@@ -24,8 +24,8 @@ pub struct Marker {
     pub producer_epoch: i16,
     pub committed: bool,
     pub coordinator_epoch: i32,
-    /// The timestamp that all markers of the transaction carry, and no other of this producer and
-    /// epoch. An operator's marker has none, and gets the time of its append.
+    /// A timestamp shared by all markers of this transaction and unique for this producer and
+    /// epoch. An operator's marker has none and gets its append time.
     pub stamp_ms: Option<i64>,
 }
 
@@ -49,7 +49,7 @@ impl Marker {
     }
 }
 
-/// `None` when the batch is not an end-transaction marker.
+/// Parses a transaction marker. Returns `None` for any other batch.
 pub(crate) fn end_transaction(view: RecordBatchView<'_>) -> Option<EndTransaction> {
     if !view.is_control() || view.size_bytes() > MARKER_BYTES_MAX {
         return None;
@@ -76,7 +76,7 @@ pub(crate) fn end_transaction(view: RecordBatchView<'_>) -> Option<EndTransactio
     })
 }
 
-/// Whether the transaction that a marker ends was committed; `None` when the batch is none.
+/// Returns whether a transaction marker is a commit, or `None` if the batch is not a marker.
 pub fn ended_transaction(view: RecordBatchView<'_>) -> Option<bool> {
     end_transaction(view).map(|end| end.committed)
 }

@@ -1,10 +1,10 @@
-//! A copy of a log in another log directory, which takes its place in the end.
+//! A copy of a log in another log directory, which eventually replaces the original.
 //!
-//! Batches are appended to the copy as a follower appends them. When it has all of them it takes
-//! over what is not in batches (epochs, producers, the log start), is made durable as a whole, and
-//! gets its final name. A copy without the marker is unfinished: a crash leaves it, and the log it
-//! was made from is as it was. With the marker it is complete, and nothing was appended since.
-//! Deliberately absent: when to copy, and holding back writers meanwhile (`ottla-broker`).
+//! Batches are appended to the copy as on a follower. Once it has all of them, it takes over the
+//! state that is not in batches (epochs, producers, the log start offset), is made fully durable,
+//! and gets its final name. A copy without the completion marker is unfinished, and after a crash
+//! the original is unchanged. A copy with the marker is complete, and nothing has been appended
+//! since. The caller decides when to copy, and pauses writers.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::error::{AppendError, Fault, LogError};
 use super::{AppendAt, Log, Origin};
 use crate::disk::{Disk, same_error};
 
-/// In the folder of a copy that is complete.
+/// The marker file in the folder of a complete copy.
 const COMPLETE: &str = "ottla.complete";
 
 impl Log {
@@ -29,24 +29,26 @@ impl Log {
         dir: &str,
         from: Offset,
     ) -> Result<Log, LogError> {
-        // Where compaction took the first batches the log start stays, and with it the window.
+        // If compaction has removed the first batches, keep the original's log start offset, and
+        // with it the window.
         let from = from.min(original.log_start_offset);
         let mut copy = Log::empty(disk, dir, original.config.clone(), from);
         copy.topic_id = original.topic_id;
-        // What is copied from now on has been compacted that far at least.
+        // The batches to be copied are compacted at least this far.
         copy.compacted_to = original.compacted_to;
         copy.sparse_to = original.sparse_to;
         copy.create_directory()?;
         Ok(copy)
     }
 
-    /// The base offset of the batch that the log start lies in, where a copy has to begin.
+    /// Returns the base offset of the first batch in `data`. For the batch that contains the log
+    /// start offset, that is where a copy must begin.
     pub fn first_batch_offset(data: &[u8]) -> Option<Offset> {
         let view = RecordBatchView::parse(data).ok()?;
         Some(view.header().base_offset)
     }
 
-    /// Appends whole batches as another log has them; answers how many bytes.
+    /// Appends whole batches of another log unchanged. Returns the number of bytes.
     pub fn append_copies(&mut self, data: &[u8], now_ms: i64) -> Result<u64, AppendError> {
         let at = AppendAt {
             leader_epoch: LeaderEpoch::NONE,
@@ -69,7 +71,7 @@ impl Log {
             let batch = RecordBatch::from_bytes(BytesMut::from(&rest[..size_bytes]));
             let batch = batch.map_err(|error| fault(error.into()))?;
             let header: BatchHeader = *batch.header();
-            // A batch that was read twice.
+            // Skip a batch that was read twice.
             if header.base_offset >= self.log_end_offset {
                 self.append(batch, &at)?;
             }
@@ -78,14 +80,15 @@ impl Log {
         Ok(data.len() as u64)
     }
 
-    /// Takes over what batches do not say. The copy has all batches of the original.
+    /// Takes over the original's state that is not stored in batches. The copy must have all of its
+    /// batches.
     pub fn take_over_from(&mut self, original: &Log, now_ms: i64) -> Result<(), LogError> {
         let end = original.log_end_offset;
         assert!(
             self.log_end_offset <= end,
             "a copy ends where its original ends"
         );
-        // Where no batch tells the end, an empty segment does, as in the original.
+        // If no batch marks the log end, an empty segment does, as in the original.
         if self.segments.is_empty() && !original.segments.is_empty() {
             self.log_end_offset = end;
             self.add_segment(end, now_ms)?;
@@ -102,20 +105,21 @@ impl Log {
         self.epochs_version += 1;
         self.producers = original.producers.clone();
         if !(self.idle_producers.is_empty() && original.idle_producers.is_empty()) {
-            // The copy has moved other producers to files, and its snapshots rely on those.
+            // The copy has moved different producers to files, and its snapshots depend on those
+            // files.
             self.remove_snapshots_above(Offset(-1))?;
             let (from, to) = ((&*original.disk, &*original.dir), (&*self.disk, &*self.dir));
             let copied = original.idle_producers.copy(from, to);
             self.idle_producers = copied.map_err(|error| LogError::io(&*self.dir, error))?;
             self.checkpointed = self.checkpointed.min(self.segments_start());
         }
-        // One that was written from the batches alone knows less.
+        // Discard a snapshot built from the batches alone, which has less information.
         self.snapshots.remove(&end);
         self.pending_snapshots.retain(|(offset, _)| *offset != end);
         self.advance_log_start_offset(original.log_start_offset)
     }
 
-    /// Makes everything durable and leaves the marker of a complete copy. Blocks on the disk.
+    /// Makes the copy durable and writes its completion marker. Blocks on disk I/O.
     pub fn complete_copy(&mut self) -> Result<(), LogError> {
         self.sync_everything()?;
         self.timeline().sync()?;
@@ -126,7 +130,7 @@ impl Log {
         marked.map_err(|error| LogError::io(path, error))
     }
 
-    /// Everything is on the disk when this returns, checkpoint files included.
+    /// Syncs the whole log, including its checkpoint files.
     pub fn sync_everything(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
         let work = self.begin_checkpoint();
@@ -142,7 +146,7 @@ impl Log {
         }
     }
 
-    /// The folder was renamed.
+    /// Updates the log after its folder was renamed.
     pub fn renamed(&mut self, dir: &str) {
         self.dir = Arc::from(dir);
         self.timeline().renamed(dir);
@@ -155,7 +159,7 @@ pub fn is_complete_copy(disk: &dyn Disk, dir: &str) -> io::Result<bool> {
     disk.exists(&format!("{dir}/{COMPLETE}"))
 }
 
-/// Takes the marker away: from now on the folder is a log like any other, or an unfinished copy.
+/// Removes the completion marker. The folder is then an ordinary log, or an unfinished copy.
 pub fn remove_copy_marker(disk: &dyn Disk, dir: &str) -> io::Result<()> {
     remove_if_there(disk, &format!("{dir}/{COMPLETE}"))?;
     disk.sync_dir(dir)

@@ -1,8 +1,8 @@
-//! Leader-epoch history of one log: which leadership starts at which offset.
+//! A log's leader epoch history: the offset at which each leader epoch starts.
 //!
-//! Invariant: epochs and start offsets both increase strictly from entry to entry. An epoch that
-//! wrote nothing has the same start as its successor and is dropped when that is recorded.
-//! Deliberately absent: the checkpoint file (the log writes it) and any idea who the leader is.
+//! Invariant: epochs and start offsets both increase strictly. An epoch that wrote nothing has the
+//! same start as its successor, and is dropped when the successor is recorded. The log writes the
+//! checkpoint file, and this module does not know which broker is the leader.
 
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
@@ -15,7 +15,7 @@ pub struct EpochHistory {
 }
 
 impl EpochHistory {
-    /// Builds a history from outside; `None` when it breaks the invariant.
+    /// Builds a history from external entries. Returns `None` if they violate the invariant.
     pub fn from_entries(entries: Vec<EpochEntry>) -> Option<EpochHistory> {
         let grows = entries.windows(2).all(|pair| {
             pair[0].epoch < pair[1].epoch && pair[0].start_offset < pair[1].start_offset
@@ -34,7 +34,7 @@ impl EpochHistory {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// Records that `epoch` starts at `start_offset`; true if that was news.
+    /// Records that `epoch` starts at `start_offset`. Returns true if the epoch is new.
     pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
         if epoch.0 < 0 || self.latest().is_some_and(|latest| epoch <= latest) {
             return false;
@@ -47,7 +47,7 @@ impl EpochHistory {
             self.entries.pop();
         }
         if self.entries.is_empty() {
-            // Most logs of a broker with many have one.
+            // On a broker with many logs, most have a single epoch.
             self.entries.reserve_exact(1);
         }
         self.entries.push(EpochEntry {

@@ -1,4 +1,4 @@
-//! What can go wrong in a log, named after what the caller can do about it.
+//! The errors of a log, grouped by how the caller can respond.
 
 use std::io;
 
@@ -19,7 +19,7 @@ pub enum LogError {
         #[source]
         source: io::Error,
     },
-    /// An earlier sync or clean-up failed; what is in the files is known only after a restart.
+    /// An earlier sync or clean-up failed. The files' content is unknown until a restart.
     #[error("the log is poisoned by an earlier disk error; reopen it")]
     Poisoned,
     #[error(
@@ -42,7 +42,8 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// No descriptor was left for it, and nothing is different: it may be tried again.
+    /// Whether the operation failed for lack of file descriptors. Nothing has changed, and it may
+    /// be retried.
     pub fn is_out_of_descriptors(&self) -> bool {
         matches!(self, LogError::Io { source, .. } if is_out_of_descriptors(source))
     }
@@ -55,7 +56,7 @@ impl LogError {
     }
 }
 
-/// What is wrong with the bytes at a position of a segment.
+/// The kind of corruption at a position in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Fault {
     #[error(transparent)]
@@ -70,7 +71,7 @@ pub enum Fault {
     Epoch,
 }
 
-/// A batch was not appended; the log is as it was.
+/// The reason why a batch was not appended. The log is unchanged.
 #[derive(Debug, Error)]
 pub enum AppendError {
     #[error("the batch has {size_bytes} bytes, at most {max_bytes} are allowed")]
@@ -104,7 +105,7 @@ pub enum AppendError {
     Log(#[from] LogError),
 }
 
-/// The rule that a batch from a client breaks.
+/// The log validation rule that a client's batch violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum InvalidRecord {
     #[error("the base offset must be 0")]
@@ -126,7 +127,7 @@ pub enum InvalidRecord {
 }
 
 impl InvalidRecord {
-    /// The record to blame, for `record_errors` of the Produce response.
+    /// Returns the index of the invalid record, for `record_errors` in the Produce response.
     pub fn record_index(&self) -> Option<u32> {
         match self {
             InvalidRecord::Record { index, .. } => Some(*index),
@@ -135,7 +136,8 @@ impl InvalidRecord {
     }
 }
 
-/// Records of a batch that is well formed, each of which breaks a rule: one refuses the batch.
+/// The records of a well-formed batch that violate a rule. A single one causes the batch to be
+/// rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "{total} records of the batch are refused, among them {}",
@@ -144,16 +146,16 @@ impl InvalidRecord {
 )]
 pub struct BadRecords {
     pub total: u32,
-    /// The first of them; a bounded number.
+    /// The first invalid records, up to a fixed number.
     pub listed: Vec<BadRecord>,
-    /// Among all of them is one whose timestamp is the reason.
+    /// Whether any of the invalid records has an invalid timestamp.
     pub timestamps: bool,
 }
 
-/// One of them.
+/// One invalid record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadRecord {
-    /// Its place in the batch.
+    /// The record's index in the batch.
     pub index: u32,
     pub rule: RecordRule,
 }
@@ -173,7 +175,7 @@ pub enum RecordRule {
     },
 }
 
-/// A read cannot be answered.
+/// The reason why a read failed.
 #[derive(Debug, Error)]
 pub enum ReadError {
     #[error("offset {offset} is outside {log_start_offset}..={log_end_offset}")]

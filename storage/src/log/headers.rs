@@ -1,4 +1,4 @@
-//! The batch headers of some segments as they were at one moment, walked without the log's lock.
+//! An iterator over the batch headers of a snapshot of some segments, used without the log's lock.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,20 +14,20 @@ use super::scan::LOOKUP_BYTES;
 use super::segment::Segment;
 use crate::disk::Disk;
 
-/// So many headers are read at a time.
+/// The number of headers read at a time.
 const STEP_COUNT: usize = 256;
 
 pub(super) struct Headers {
     disk: Arc<dyn Disk>,
     dir: Arc<str>,
     segments: VecDeque<Segment>,
-    /// In the first of them.
+    /// The read position in the first segment.
     position: u64,
     read: VecDeque<BatchHeader>,
 }
 
 impl Log {
-    /// Of the whole segments that hold these offsets.
+    /// Returns the headers of all segments that contain these offsets.
     pub(super) fn headers(&self, offsets: Range<Offset>) -> Headers {
         let segments = self.segments[self.segment_of(offsets.start)..].iter();
         let segments = segments.take_while(|segment| segment.base_offset < offsets.end);
@@ -40,7 +40,8 @@ impl Log {
         }
     }
 
-    /// From the batch that holds `offset` to the log end. May wait for the disk.
+    /// Returns the headers from the batch that contains `offset` to the log end. May block on disk
+    /// I/O.
     pub(super) fn headers_from(&self, offset: Offset) -> Result<Headers, LogError> {
         let mut headers = self.headers(offset..self.log_end_offset);
         if let Some(segment) = headers.segments.front() {
@@ -55,7 +56,7 @@ impl Log {
 }
 
 impl Headers {
-    /// Passes over the segments before the one that holds `offset`; before the first header.
+    /// Skips the segments before the one that contains `offset`. Call it before reading any header.
     pub(super) fn skip_to(&mut self, offset: Offset) {
         while self
             .segments

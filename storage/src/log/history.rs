@@ -35,25 +35,27 @@ pub use shrink::Shrinking;
 pub use timeline::{Reached, Timeline};
 pub(super) use window::{close_window, compacted_below};
 
-/// What the state of a topic needs to know of one replica.
+/// One replica's history, as needed for reading a topic's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct History {
-    /// No later append of this leader gets an earlier time.
+    /// The current time. No later append by this leader gets an earlier one.
     pub now_ms: i64,
-    /// When the topic was created, if its id tells.
+    /// The topic's creation time, if its id encodes one.
     pub created_ms: Option<i64>,
-    /// The least cut that is exact on this replica.
+    /// The oldest cut that is exact on this replica.
     pub window_offset: Offset,
-    /// The least time that is; `None`: nothing was ever removed.
+    /// The earliest time whose cut is exact; `None` if nothing was ever removed.
     pub window_ms: Option<i64>,
-    /// At and above, compaction has removed nothing. Raised before it does.
+    /// Compaction has removed nothing at or above this offset. It is raised before records are
+    /// removed.
     pub compacted_to: Offset,
-    /// How far the append time of a commit marker lies from its timestamp at most; `None`: there is
-    /// none but those of earlier releases, whose timestamps name no transaction.
+    /// The largest difference between a commit marker's append time and its timestamp. `None` if
+    /// the only markers are from earlier releases, whose timestamps identify no transaction.
     pub marker_skew_ms: Option<i64>,
 }
 
-/// A log's hold on its timeline. Once the log is gone its directory may be that of a new topic.
+/// The log's owning handle to its timeline. Dropping it disables the timeline, because the
+/// directory may then be reused by a new topic.
 pub(super) struct OwnTimeline(pub(super) Arc<Timeline>);
 
 impl Drop for OwnTimeline {
@@ -63,12 +65,12 @@ impl Drop for OwnTimeline {
 }
 
 impl Log {
-    /// For what is done without the log's lock.
+    /// Returns the timeline, for use without the log's lock.
     pub fn timeline(&self) -> &Arc<Timeline> {
         &self.timeline.0
     }
 
-    /// `stable_end`: the latest cut.
+    /// Returns the log's history. `stable_end` is the latest cut.
     pub fn history(&self, stable_end: Offset, now_ms: i64) -> History {
         let mut memory = self.timeline().memory.lock();
         let now_ms = memory.tick(now_ms);
@@ -84,7 +86,8 @@ impl Log {
         }
     }
 
-    /// For a leader: if the log start is not the one that the window names, the window begins now.
+    /// On a leader, restarts the window at the current time if the log start offset differs from
+    /// the window's.
     pub fn note_deletion(&mut self, stable_end: Offset, now_ms: i64) {
         let mut memory = self.timeline().memory.lock();
         let now_ms = memory.tick(now_ms);
@@ -103,7 +106,7 @@ impl Log {
         })
     }
 
-    /// This log's leader has appended a batch.
+    /// Records the append time of a batch that this log's leader has appended.
     pub(super) fn note_time(&mut self, header: &BatchHeader, commits: bool, now_ms: i64) {
         if !self.config.keeps_history {
             return;
@@ -115,14 +118,15 @@ impl Log {
         }
     }
 
-    /// What lies from `from` on was appended like copies, but made by this log's leader.
+    /// Records append times for the batches from `from` on, which the leader created but appended
+    /// like replicated ones.
     pub fn note_appended(&mut self, from: Offset, now_ms: i64) {
         let mut memory = self.timeline().memory.lock();
         memory.appended(from..self.log_end_offset, now_ms);
     }
 
-    /// Takes over what came with batches of another log, after they were appended. What compaction
-    /// did to them comes first: [`Timeline::note_compaction`].
+    /// Applies the append-time metadata of another log's batches after they were appended. Its
+    /// compaction edge must be applied beforehand, with [`Timeline::note_compaction`].
     pub fn inherit(&mut self, heritage: &Heritage) {
         self.inherit_times(heritage);
         let mut memory = self.timeline().memory.lock();
@@ -131,7 +135,7 @@ impl Log {
         }
     }
 
-    /// Batches of a log that tells no times were appended.
+    /// Notes that batches were appended from a log that provides no append times.
     pub fn note_untimed_copies(&mut self) {
         self.timeline()
             .memory
@@ -139,7 +143,7 @@ impl Log {
             .copied_untimed(self.log_end_offset);
     }
 
-    /// [`Log::inherit`] for a mirror, whose log start need not be that of its source.
+    /// Like [`Log::inherit`], for a mirror, whose log start offset may differ from its source's.
     pub fn inherit_times(&mut self, heritage: &Heritage) {
         let mut memory = self.timeline().memory.lock();
         memory.copied(&heritage.spans, self.log_end_offset);
@@ -147,14 +151,14 @@ impl Log {
         memory.marker_skew_ms = memory.marker_skew_ms.max(heritage.marker_skew_ms);
     }
 
-    /// Before recovery, which deletes the segments below the window. `names`: the files in the
-    /// directory. False when the file of compaction is damaged.
+    /// Loads the window before recovery, which deletes the segments below it. `names` lists the
+    /// directory's files. Returns false if the compaction window file is damaged.
     pub(super) fn open_window(&mut self, names: &[String]) -> Result<bool, LogError> {
         let has = |name: &str| names.iter().any(|one| one == name);
         Ok(!self.config.keeps_history || self.timeline().load_window(&has)?)
     }
 
-    /// Reads the append times, after recovery. `is_sound`: what [`Log::open_window`] answered.
+    /// Loads the append times after recovery. `is_sound` is the result of [`Log::open_window`].
     pub(super) fn open_history(
         &mut self,
         names: &[String],
@@ -167,7 +171,7 @@ impl Log {
         let has = |name: &str| names.iter().any(|one| one == name);
         let timeline = self.timeline();
         timeline.load_times(has(times_file::NAME), self.log_end_offset, now_ms)?;
-        // Versions without a window told of a compaction only some seconds after it.
+        // Versions without a window recorded a compaction only some seconds after it.
         let is_older = self.topic_id.created_ms().is_none()
             && !has(times_file::NAME)
             && !has(window::AFTER_COMPACTION);
@@ -175,14 +179,14 @@ impl Log {
             self.assume_compaction(self.active_segment_base().unwrap_or_default());
         }
         if !is_older {
-            // Damage is for readers to report.
+            // Ignore corruption here; reads will report it.
             let _ = self.note_untimed_markers();
         }
         Ok(())
     }
 
-    /// Markers whose times a crash has lost count as appended at their timestamps, held between the
-    /// last known time and this start.
+    /// Markers whose append times were lost in a crash count as appended at their timestamps,
+    /// clamped between the last known time and this startup.
     fn note_untimed_markers(&self) -> Result<(), LogError> {
         let last = self.timeline().memory.lock().last();
         let had_markers = || {
@@ -204,7 +208,7 @@ impl Log {
         Ok(())
     }
 
-    /// The directory's checkpoint file may know of a compaction that the window does not.
+    /// Moves the window if the cleaner checkpoint shows a compaction that the window lacks.
     pub(super) fn check_window(&mut self) {
         let noted = self.timeline().compaction().below;
         if self.config.keeps_history && self.compacted_to > noted.max(self.log_start_offset) {
@@ -213,8 +217,8 @@ impl Log {
         }
     }
 
-    /// Nobody knows what took the place of the records that are missing: the window begins with
-    /// this start.
+    /// Assumes a compaction below `below`. It is unknown which records superseded the missing ones,
+    /// so the window begins at this startup.
     fn assume_compaction(&mut self, below: Offset) {
         let mut memory = self.timeline().memory.lock();
         memory.purged_below = memory.purged_below.max(below);

@@ -1,10 +1,10 @@
-//! The three indexes of one segment, in memory: offset to position, timestamp to offset, and
-//! aborted transactions. Binary forms equal Kafka's (`.index` 8 bytes an entry, `.timeindex` 12,
-//! `.txnindex` 34), so that its tools read them.
+//! The three in-memory indexes of a segment: the offset index, the time index and the transaction
+//! index. Their binary formats are Kafka's (8 bytes per entry in `.index`, 12 in `.timeindex`, 34
+//! in `.txnindex`), so that Kafka's tools can read them.
 //!
-//! An index is a hint and a cache: everything in it can be rebuilt from the segment, lookups are
-//! verified by the batch they lead to, and a file that breaks a rule is refused as a whole.
-//! Offsets in entries are relative to the segment's base. Deliberately absent: files, maps, locks.
+//! An index is only a hint and a cache: it can be rebuilt from the segment, each lookup is verified
+//! against the batch it points to, and an invalid file is rejected as a whole. Offsets in entries
+//! are relative to the segment's base offset. This module has no files, maps or locks.
 
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::{Offset, ProducerId};
@@ -21,7 +21,7 @@ pub(crate) struct OffsetEntry {
     pub(crate) position: u32,
 }
 
-/// Up to and including offset `relative` no record is younger than `timestamp`.
+/// No record up to and including offset `relative` has a timestamp above `timestamp`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
     pub(crate) timestamp: i64,
@@ -35,14 +35,14 @@ pub struct AbortedTransaction {
     pub first_offset: Offset,
     /// The offset of the abort marker.
     pub last_offset: Offset,
-    /// The last stable offset as it was once this transaction was complete.
+    /// The last stable offset at the time this transaction completed.
     pub last_stable_offset: Offset,
 }
 
 /// How many entries of each index are in the files already.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Persisted {
-    /// False until the files hold what was loaded or written, and nothing of another time.
+    /// Whether the files hold exactly the entries that were loaded or written, and no stale ones.
     pub(crate) sound: bool,
     pub(crate) offsets: usize,
     pub(crate) times: usize,
@@ -67,14 +67,14 @@ pub(crate) struct SegmentIndex {
     pub(crate) offsets: Vec<OffsetEntry>,
     pub(crate) times: Vec<TimeEntry>,
     pub(crate) aborted: Vec<AbortedTransaction>,
-    /// False when the file of aborted transactions is lost: then the log must be asked.
+    /// False if the transaction index file is lost, in which case the log must be scanned.
     pub(crate) aborted_known: bool,
     /// The largest timestamp of the segment, with the last offset of the first batch that has it.
     pub(crate) largest: Option<TimeEntry>,
     pub(crate) persisted: Persisted,
 }
 
-/// Of the records in a batch; -1 when it has none any more, whatever they had.
+/// Returns a batch's largest timestamp, or -1 if it has no records left.
 pub(crate) fn largest_timestamp(header: &BatchHeader) -> i64 {
     match header.record_count {
         0 => -1,
@@ -94,8 +94,8 @@ impl SegmentIndex {
         }
     }
 
-    /// Takes note of a batch at `position`; entries are made each `interval_bytes`.
-    /// Deterministic: replaying the batches of a segment makes the same entries again.
+    /// Indexes a batch at `position`, adding an entry every `interval_bytes`. This is
+    /// deterministic: replaying a segment's batches yields the same entries.
     pub(crate) fn observe(
         &mut self,
         position: u32,
@@ -159,7 +159,7 @@ impl SegmentIndex {
         after.checked_sub(1).map(|index| self.offsets[index])
     }
 
-    /// The entries from the one of an offset on, as far as so many bytes reach.
+    /// Returns the offset entries that cover `bytes` bytes, starting at the entry for an offset.
     pub(crate) fn excerpt(&self, relative: u32, bytes: u64) -> SegmentIndex {
         let after = self
             .offsets
@@ -181,7 +181,7 @@ impl SegmentIndex {
         after.checked_sub(1).map(|index| self.offsets[index])
     }
 
-    /// The offset from which records as young as `timestamp` may come.
+    /// Returns the relative offset at which to start searching for records at or after `timestamp`.
     pub(crate) fn offset_before_time(&self, timestamp: i64) -> u32 {
         let after = self
             .times
@@ -191,9 +191,10 @@ impl SegmentIndex {
             .map_or(0, |index| self.times[index].relative)
     }
 
-    /// Drops everything about offsets at or above `relative` and positions at or above `position`;
-    /// true if there was any. The caller then recomputes `largest` from the last offset entry on,
-    /// and removes the files: entries that speak of offsets to come must not be found there.
+    /// Truncates the entries for offsets at or above `relative` and positions at or above
+    /// `position`. Returns true if there were any. The caller must then recompute `largest` from
+    /// the last offset entry on, and remove the index files, so that no stale entry refers to
+    /// future offsets.
     pub(crate) fn truncate(&mut self, relative: u64, position: u32, base: Offset) -> bool {
         let before = (self.offsets.len(), self.times.len(), self.aborted.len());
         let keep = self.offsets.partition_point(|entry| {
@@ -221,7 +222,7 @@ impl SegmentIndex {
             || self.times.len() + 1 >= most / TIME_ENTRY_BYTES
     }
 
-    /// True when a short walk over the log makes this index again.
+    /// Whether a short scan of the segment can rebuild this index.
     pub(crate) fn is_cheap(&self, entries_max: usize) -> bool {
         self.offsets.len() <= entries_max && self.aborted.is_empty() && self.aborted_known
     }

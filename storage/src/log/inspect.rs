@@ -1,10 +1,10 @@
-//! Looks at the files of a log that nobody has open: what is in them, and whether they agree.
+//! Offline inspection of a log's files: their content and their consistency.
 //!
-//! [`check_partition`] reads every batch of one partition once, computes every CRC, and holds the
-//! derived files (indexes, producer snapshots, leader epochs) against what it read. It writes
-//! nothing and decides nothing: each [`Finding`] says where something is wrong, what that costs,
-//! and what can still be read behind it. [`dump`] tells what is in a single file.
-//! Deliberately absent: the lock of the directory (the caller's) and output.
+//! [`check_partition`] reads every batch of a partition once, verifies every CRC, and compares the
+//! derived files (indexes, producer snapshots, leader epochs) with the batches. It writes and
+//! decides nothing: each [`Finding`] describes where a problem is, what it costs, and what is still
+//! readable after it. [`dump`] lists the content of a single file. The caller locks the directory
+//! and prints the output.
 
 mod compare;
 pub mod dump;
@@ -20,25 +20,26 @@ use crate::checkpoint::{self, CheckpointError, EpochEntry, PartitionOffsets};
 use crate::disk::Disk;
 use crate::layout::{self, DirName};
 
-/// What the directory's checkpoints say about one partition.
+/// A partition's offsets according to the directory's checkpoint files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Expected {
-    /// Below, everything was durable once: what is missing there is lost, not unfinished.
+    /// All records below this offset were once durable, so missing ones are lost and not merely
+    /// unfinished.
     pub recovery_point: Offset,
     pub log_start_offset: Offset,
-    /// Below, offsets may be missing: compaction has been there.
+    /// Offsets below this one may be missing because of compaction.
     pub compacted_to: Offset,
 }
 
-/// How bad a finding is; the later, the worse.
+/// The severity of a finding, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// Worth knowing; nothing needs to be done.
     Note,
-    /// What an interrupted write leaves at the end of a log. The next start cuts it off; nothing
-    /// that was acknowledged as durable is in it.
+    /// The remains of an interrupted write at the end of a log. The next startup truncates them,
+    /// and they contain nothing that was acknowledged as durable.
     TornTail,
-    /// A derived file is missing or wrong; the records are not concerned.
+    /// A derived file is missing or wrong. The records are not affected.
     Derived,
     /// Records are lost or contradict each other.
     Damage,
@@ -55,7 +56,7 @@ impl Severity {
     }
 }
 
-/// What a finding is about.
+/// The kind of data that a finding concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     Records,
@@ -69,18 +70,18 @@ pub enum Subject {
     Journal,
 }
 
-/// One thing that is not as it should be.
+/// One problem found by a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// Relative to the log directory.
     pub path: String,
     pub severity: Severity,
     pub subject: Subject,
-    /// The bytes concerned, from and until, where the finding has a place.
+    /// The affected byte range, if the finding has one.
     pub bytes: Option<(u64, u64)>,
     /// The offsets that cannot be read, from and until (exclusive); an end of `None` is unknown.
     pub offsets: Option<(Offset, Option<Offset>)>,
-    /// How many sound batches follow in the partition.
+    /// The number of valid batches that follow in the partition.
     pub readable_after: Option<u64>,
     pub what: String,
 }
@@ -110,18 +111,18 @@ pub struct OpenTransaction {
     pub first_offset: Offset,
 }
 
-/// One partition, looked at.
+/// The result of checking one partition.
 #[derive(Clone, Debug, Default)]
 pub struct PartitionCheck {
     pub segments: u64,
     pub batches: u64,
     pub records: u64,
-    /// Of the segments' files.
+    /// The total size of the segment files.
     pub bytes: u64,
     pub start_offset: Offset,
     pub end_offset: Offset,
     pub latest_epoch: Option<LeaderEpoch>,
-    /// Where each leader epoch starts, by the batches.
+    /// The start of each leader epoch, according to the batches.
     pub epochs: Vec<EpochEntry>,
     /// Base offset and size of each segment.
     pub bases: Vec<(Offset, u64)>,
@@ -205,8 +206,8 @@ pub fn partitions(disk: &dyn Disk) -> Result<Vec<TopicPartition>, LogError> {
     Ok(found)
 }
 
-/// Reads everything in a partition's directory and says what is wrong there. `progress` is told
-/// of every few hundred kilobytes that were read. Fails only when the disk does.
+/// Reads everything in a partition's directory and reports the problems. `progress` is called
+/// periodically with the bytes read. Fails only on I/O errors.
 pub fn check_partition(
     disk: &dyn Disk,
     dir: &str,

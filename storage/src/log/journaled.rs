@@ -1,8 +1,8 @@
-//! A log's side of its directory's journal: which flushes the journal can take, and the releases
-//! that precede every change to bytes that it may cover.
+//! The log's side of its directory's journal: decides which flushes can use the journal, and
+//! releases segments from it before any change to bytes that it may cover.
 //!
-//! The journal takes the bytes of the active segment behind the durable end. A flush that has more
-//! to make durable (an earlier segment, a cut, a renamed folder) syncs the log's own files.
+//! The journal takes the active segment's bytes after the durable end. A flush that must make more
+//! durable (an earlier segment, a truncation, a renamed folder) syncs the log's own files.
 
 use std::io;
 use std::sync::Arc;
@@ -15,27 +15,28 @@ use super::{FlushWork, Log};
 use crate::disk::UnsyncedPermit;
 use crate::journal::{ALL_SEGMENTS, Append, Committed, Journal, LogState};
 
-/// A place in a log's files: the base offset of a segment, and a position in it.
+/// A position in a log's files: a segment's base offset, and a byte position in it.
 pub(super) type FilePosition = (Offset, u32);
 
-/// A log's hold on the journal.
+/// A log's handle to the journal.
 #[derive(Clone)]
 pub(super) struct JournalLink {
     journal: Arc<Journal>,
     pub(super) state: Arc<LogState>,
-    /// From a flush through the journal until the next sync of the log's own files.
+    /// Held from a journaled flush until the next sync of the log's own files.
     pub(super) permit: Option<UnsyncedPermit>,
 }
 
 impl JournalLink {
-    /// The segments below `below` are synced, or about to be deleted. Blocks on the disk.
+    /// Releases the segments below `below`, which must be synced or about to be deleted. Blocks on
+    /// disk I/O.
     pub(super) fn release(&self, folder: &str, below: Offset) -> io::Result<()> {
         self.state.releases.fetch_add(1, Ordering::AcqRel);
         self.journal.release(folder, below)
     }
 }
 
-/// Once the log is gone its folder may be that of another log.
+/// Invalidates pending journal appends, because the folder may be reused by another log.
 impl Drop for Log {
     fn drop(&mut self) {
         if let Some(link) = &self.journal {
@@ -45,7 +46,7 @@ impl Drop for Log {
 }
 
 impl Log {
-    /// From now on flushes may use the journal of the log's disk. The log is synced.
+    /// Lets flushes use the journal of the log's disk. The log must be fully synced.
     pub fn use_journal(&mut self, journal: Arc<Journal>) {
         self.durable = self.files_end();
         let state = Arc::default();
@@ -63,12 +64,12 @@ impl Log {
         })
     }
 
-    /// [`Log::begin_flush`] for [`FlushWork::commit`], if the journal can take all that is not
-    /// durable and that is `max_bytes` at most.
+    /// Like [`Log::begin_flush`], for [`FlushWork::commit`]. Returns `None` unless the journal can
+    /// take all non-durable data and that is at most `max_bytes`.
     pub fn begin_journal_flush(&self, max_bytes: u32) -> Option<FlushWork> {
         let (link, active) = (self.journal.as_ref()?, self.segments.last()?);
         let (base_offset, from) = self.durable;
-        // A replay can make a new folder again, but it cannot repeat a rename.
+        // A replay can recreate a new folder, but cannot redo a rename.
         let is_renamed = self.directory.new && !self.directory.metadata_unsynced;
         let fits = base_offset == active.base_offset
             && (1..=max_bytes).contains(&active.size_bytes.saturating_sub(from));
@@ -95,13 +96,13 @@ impl Log {
         Some(work)
     }
 
-    /// Syncs the segments if the journal may cover any, and releases all of them: for whoever cuts
-    /// the log or renames its folder. Blocks on the disk.
+    /// Syncs the segments if the journal may cover any, and releases all of them. Call it before
+    /// truncating the log or renaming its folder. Blocks on disk I/O.
     pub fn leave_journal(&mut self) -> Result<(), LogError> {
         let Some(link) = self.journal.clone() else {
             return Ok(());
         };
-        // No append that was begun gets into the journal after the look at it.
+        // Invalidate pending appends first, so that none enters the journal after the check below.
         link.state.releases.fetch_add(1, Ordering::AcqRel);
         if !link.journal.covers(&self.dir) {
             return Ok(());
@@ -110,7 +111,8 @@ impl Log {
         self.release_from_journal(ALL_SEGMENTS)
     }
 
-    /// The segments below `below` are synced. Blocks on the disk if the journal covers any.
+    /// Releases the segments below `below`, which must be synced. Blocks on disk I/O if the journal
+    /// covers any.
     pub(super) fn release_from_journal(&self, below: Offset) -> Result<(), LogError> {
         let released = self
             .journal
@@ -123,14 +125,14 @@ impl Log {
 }
 
 impl FlushWork {
-    /// What [`FlushWork::commit`] would copy.
+    /// Returns the number of bytes that [`FlushWork::commit`] would copy.
     pub fn journal_bytes(&self) -> u64 {
         self.append.as_ref().map_or(0, |one| one.range.len() as u64)
     }
 
-    /// Makes works of [`Log::begin_journal_flush`] durable together, in place of
+    /// Makes several flushes from [`Log::begin_journal_flush`] durable together, instead of
     /// [`FlushWork::run`]. Those that are not [`FlushWork::is_journaled`] afterwards must still be
-    /// run. An error is a failed sync, and the result of all of them.
+    /// run. An error is a failed sync and applies to all of them.
     pub fn commit(journal: &Journal, works: &mut [&mut FlushWork]) -> io::Result<Committed> {
         let appends: Vec<_> = works.iter().flat_map(|work| &work.append).collect();
         assert_eq!(appends.len(), works.len(), "all were begun for the journal");

@@ -1,12 +1,14 @@
-//! ListOffsets by time: the first record at or after a timestamp, and the youngest record.
+//! ListOffsets by timestamp: finds the first record at or after a timestamp, or the record with the
+//! maximum timestamp.
 //!
-//! Segment by largest timestamp, then time index, then offset index, then a walk over headers; the
-//! one batch that may hold the answer is opened. Damage inside a batch's records is not an error
-//! here: the batch's first offset is the answer then, as near as one can say.
+//! A search selects the segment by its largest timestamp, then uses the time index, the offset
+//! index and a scan of headers. Only the batch that may hold the result is decompressed. Corrupt
+//! records inside that batch are not an error here: the batch's first offset is returned as the
+//! best approximation.
 //!
-//! All that may wait for the disk, so it is done without the log's lock, on an excerpt of the log
-//! ([`TimeSearch`]); then the log adopts the indexes that were loaded, or says that it is another
-//! one by now.
+//! All of this may block on the disk, so it runs without the log's lock, on a snapshot of the log
+//! ([`TimeSearch`]). The log then adopts the loaded indexes, or reports that it has changed in the
+//! meantime.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,16 +34,16 @@ pub struct TimestampOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Which record is looked for, of those below an offset.
+/// The record to search for, among those below an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ByTime {
-    /// The first one, in offset order, that is at least so young.
+    /// The first record, in offset order, with at least this timestamp.
     AtLeast(i64),
-    /// The youngest; the first of them if there are several.
+    /// The record with the maximum timestamp; the first one if there are several.
     Youngest,
 }
 
-/// A search that has to wait for the disk. It holds no lock and knows the log as it was.
+/// A search that may block on the disk. It holds no lock and works on a snapshot of the log.
 pub struct TimeSearch {
     disk: Arc<dyn Disk>,
     dir: Arc<str>,
@@ -55,26 +57,26 @@ pub struct TimeSearch {
 }
 
 struct Excerpt {
-    /// Without an index, unless the search loads it.
+    /// The segment, without an index unless the search loads one.
     segment: Segment,
     known: Known,
 }
 
 /// The largest timestamp of a segment.
 enum Largest<'a> {
-    /// As its headers say.
+    /// The timestamp according to the batch headers.
     Claimed(&'a Excerpt),
-    /// That of this record.
+    /// The timestamp of this actual record.
     Found(TimestampOffset),
 }
 
-/// What the log's own index says.
+/// The information that the log's in-memory index has on a segment.
 #[derive(Clone, Copy)]
 enum Known {
     Nothing,
-    /// The largest timestamp: nothing here is younger.
+    /// The segment's largest timestamp.
     Largest(i64),
-    /// And where to begin, if one is as young as wanted.
+    /// The largest timestamp, and the index entry at which to start the search.
     Place(i64, Option<OffsetEntry>),
     NoTime,
 }
@@ -98,7 +100,7 @@ impl Known {
     }
 }
 
-/// No record before it is as young.
+/// Returns an index entry before which no record reaches `timestamp`.
 fn place(index: &SegmentIndex, timestamp: i64) -> Option<OffsetEntry> {
     index.entry_at(index.offset_before_time(timestamp))
 }
@@ -125,12 +127,12 @@ impl Log {
         found
     }
 
-    /// A search to be carried out without the log.
+    /// Prepares a search that can run without the log.
     pub fn search_by_time(&self, by: ByTime, upper: Offset) -> TimeSearch {
         self.search_between(by, self.log_start_offset, upper)
     }
 
-    /// The same for the first record among these offsets that is younger than `timestamp`.
+    /// Prepares a search for the first record in `among` with a timestamp above `timestamp`.
     pub fn search_younger(&self, timestamp: i64, among: &Range<Offset>) -> TimeSearch {
         let by = ByTime::AtLeast(timestamp.saturating_add(1));
         self.search_between(by, among.start.max(self.readable_from()), among.end)
@@ -158,8 +160,8 @@ impl Log {
         }
     }
 
-    /// Keeps what a search has loaded. False when its result counts for nothing: the log is
-    /// another one by now, its files were replaced, or its first ones are gone.
+    /// Caches the indexes that a search has loaded. Returns false if its result is invalid, because
+    /// the log or its files were replaced or its first segments were deleted.
     pub fn adopt_search(&self, search: TimeSearch) -> bool {
         let first = search.segments.first();
         let first = first.map(|excerpt| excerpt.segment.base_offset);
@@ -176,7 +178,7 @@ impl Log {
 }
 
 impl TimeSearch {
-    /// Searches, waiting for the disk as long as it takes.
+    /// Runs the search, blocking on disk I/O.
     pub fn run(&self) -> Result<Option<TimestampOffset>, ReadError> {
         let found = match self.by {
             ByTime::AtLeast(timestamp) => self.first_at_least(timestamp)?,
@@ -204,7 +206,7 @@ impl TimeSearch {
             largest.extend(claim.map(|time| (time, Largest::Claimed(excerpt))));
         }
         loop {
-            // The first of those that are equal.
+            // Iterate in reverse, so that ties go to the first segment.
             let best = largest.iter_mut().rev().max_by_key(|(time, _)| *time);
             let Some((time, largest)) = best.filter(|(time, _)| *time >= 0) else {
                 return Ok(None);
@@ -216,8 +218,8 @@ impl TimeSearch {
             if let Some(found) = self.search_segment(excerpt, *time)? {
                 return Ok(Some(found));
             }
-            // An index may still speak of records that are gone, and a batch of a time that none of
-            // its records has.
+            // An index may still refer to removed records, and a batch header may claim a timestamp
+            // that none of its records has.
             match self.youngest_in(excerpt)? {
                 Some(found) => (*time, *largest) = (found.timestamp, Largest::Found(found)),
                 None => *time = -1,
@@ -225,7 +227,7 @@ impl TimeSearch {
         }
     }
 
-    /// The youngest record of a segment, in one walk.
+    /// Finds a segment's record with the maximum timestamp, in one scan.
     fn youngest_in(&self, excerpt: &Excerpt) -> Result<Option<TimestampOffset>, ReadError> {
         let segment = &excerpt.segment;
         let file = segment.file(&*self.disk, &self.dir)?;
@@ -299,8 +301,8 @@ impl TimeSearch {
         }
     }
 
-    /// The first record of a batch at or after a time and the log start; the youngest of them if
-    /// that is what is looked for.
+    /// Returns a batch's first record at or after `timestamp` and the search's start offset. In a
+    /// search for the maximum timestamp, returns the one with the largest timestamp instead.
     fn search_batch(
         &self,
         file: &dyn DiskFile,

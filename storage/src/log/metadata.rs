@@ -16,7 +16,7 @@ pub(crate) fn write(disk: &dyn Disk, dir: &str, id: TopicId) -> io::Result<()> {
     file.write_at(0, &[IoSlice::new(text.as_bytes())])
 }
 
-/// Waits until the file is on the disk. One that is gone, with its topic, has nothing to lose.
+/// Syncs the file. A file that was deleted along with its topic is not an error.
 pub(crate) fn sync(disk: &dyn Disk, dir: &str) -> io::Result<()> {
     match disk.open(&format!("{dir}/{PARTITION_METADATA}")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -24,7 +24,8 @@ pub(crate) fn sync(disk: &dyn Disk, dir: &str) -> io::Result<()> {
     }
 }
 
-/// The topic id, or zero when the file is missing or damaged: the caller knows it from elsewhere.
+/// Reads the topic id. Returns zero if the file is missing or damaged; the caller has another
+/// source for it.
 pub(crate) fn read(disk: &dyn Disk, dir: &str) -> TopicId {
     read_partition_metadata(disk, dir)
         .ok()

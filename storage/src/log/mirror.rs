@@ -1,8 +1,8 @@
-//! Batches of another cluster's log on their way into a mirror: what is refused, and what is put
-//! where the source has nothing. They are then appended as a follower appends, under a leader epoch
+//! Prepares batches from another cluster's log for a mirror: validates them, and fills the gaps
+//! where the source has no batches. They are then appended as on a follower, under a leader epoch
 //! that marks their producers as foreign (`producers.rs`).
 //!
-//! Records are not opened: their source has taken them, and a copy must not be stricter.
+//! Records are not validated: the source has accepted them, and a copy must not be stricter.
 
 use bytes::BytesMut;
 use ottla_protocol::batch::{BatchBuilder, BatchError, BatchHeader, RecordBatch, RecordBatchView};
@@ -13,12 +13,13 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use super::producers::FOREIGN;
 use super::{Heritage, Log, Marker, control};
 
-/// Append times never go back, so a time further ahead would stop the partition's clock for long.
+/// The maximum lead of an append time. Append times never decrease, so a later one would freeze the
+/// partition's clock for long.
 const AHEAD_MAX_MS: i64 = 24 * 60 * 60 * 1_000;
-/// Leaves offsets for what is produced after a release.
+/// The maximum end offset, which leaves room for records produced after the mirror is released.
 const END_MAX: Offset = Offset(1 << 62);
 
-/// Why nothing of a stretch was appended.
+/// The reason why a whole batch range was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum BadStretch {
     #[error("it does not consist of whole batches: {0}")]
@@ -37,7 +38,7 @@ pub enum BadStretch {
     TimesAhead,
 }
 
-/// A stretch that is sound in itself.
+/// A batch range that has passed the checks which do not need the log.
 #[derive(Debug)]
 pub struct Stretch {
     pub at: Placement,
@@ -46,7 +47,7 @@ pub struct Stretch {
 }
 
 impl Stretch {
-    /// Takes `bytes` apart without a copy.
+    /// Validates `bytes` and splits them into batches without copying.
     pub fn check(at: Placement, mut bytes: BytesMut, now_ms: i64) -> Result<Stretch, BadStretch> {
         let is_ordered = Offset::ZERO <= at.from && at.from <= at.end && at.end <= END_MAX;
         if !is_ordered || (at.is_lost && !bytes.is_empty()) {
@@ -113,15 +114,16 @@ fn heritage(bytes: &[u8], at: &Placement, now_ms: i64) -> Result<Heritage, BadSt
     }
 }
 
-/// A batch without records. Followers and recovery know where a log ends only from batches.
+/// Builds an empty batch that ends at `end`. Followers and recovery learn the log end only from
+/// batches.
 fn empty_before(end: Offset) -> Result<RecordBatch, BatchError> {
     let batch = BatchBuilder::new().base_offset(Offset(end.0 - 1));
     batch.last_offset_delta(0).build()
 }
 
 impl Log {
-    /// The batches that take this log from its end to that of a stretch. The first begins below the
-    /// end only if the log is empty.
+    /// Returns the batches that extend this log to the end of a batch range. The first one starts
+    /// below the log end only if the log is empty.
     pub fn fit(
         &self,
         at: &Placement,
@@ -130,7 +132,8 @@ impl Log {
     ) -> Result<Vec<RecordBatch>, BadStretch> {
         let mut end = self.log_end_offset;
         if at.is_lost {
-            // Markers may be lost too, and a producer's next commit would stand in for them.
+            // Abort the open transactions: their markers may be lost too, and a producer's next
+            // commit would otherwise commit them.
             batches = self.foreign_aborts(epoch)?;
             if at.end > end.max(at.log_start_offset) && batches.len() as i64 > at.end - end {
                 return Err(BadStretch::TooFewLost);
@@ -145,7 +148,8 @@ impl Log {
         let mut fitted = Vec::with_capacity(batches.len() + 1);
         for batch in batches {
             let (base, last) = (batch.header().base_offset, batch.header().last_offset());
-            // It would begin a segment behind a gap that recovery takes for a lost file.
+            // Bridge the gap with an empty batch. Otherwise this batch would start a segment after
+            // a gap that recovery mistakes for a lost file.
             let reach = i64::from(i32::MAX);
             if (1..=reach).contains(&(base - end)) && last - end > reach {
                 fitted.push(empty_before(base)?);
@@ -162,8 +166,9 @@ impl Log {
         Ok(fitted)
     }
 
-    /// A source's log start may lie inside a batch. Behind anything but the gap up to that start,
-    /// such a batch shows that the two logs differ.
+    /// Removes the records below the log end from a batch, because a source's log start offset may
+    /// lie inside one. If the mirror ends with anything but the gap up to that start, the overlap
+    /// shows that the two logs differ.
     fn without_head(&self, view: RecordBatchView<'_>) -> Result<RecordBatch, BadStretch> {
         let (header, end) = (view.header(), self.log_end_offset);
         if self.timeline().compaction().below < end || header.is_control() {
@@ -188,7 +193,8 @@ impl Log {
         Ok(rest.build()?)
     }
 
-    /// Markers, from the log end on, that abort what foreign producers have left open.
+    /// Builds abort markers, starting at the log end, for the open transactions of foreign
+    /// producers.
     pub fn foreign_aborts(&self, epoch: LeaderEpoch) -> Result<Vec<RecordBatch>, BatchError> {
         let open = self.producers.foreign().zip(self.log_end_offset.0..);
         let markers = open.map(|((producer_id, entry), offset)| {
@@ -206,7 +212,8 @@ impl Log {
         markers.collect()
     }
 
-    /// Instead of keeping it in the tail, where it would hold a whole stretch in memory.
+    /// Notes a mirrored batch. It is not put in the tail cache, where it would keep its whole batch
+    /// range in memory.
     pub(super) fn note_foreign(&mut self, header: &BatchHeader) {
         self.tail.clear();
         if header.record_count == 0 {
@@ -214,7 +221,8 @@ impl Log {
         }
     }
 
-    /// After recovery: a mirror has batches without records also where it has not compacted.
+    /// After recovery, accounts for a mirror's empty batches, which occur even where it has not
+    /// compacted.
     pub(super) fn find_foreign_gaps(&mut self) {
         if self
             .epochs

@@ -1,8 +1,8 @@
-//! Opening a log: what is in its directory, and what of it counts.
+//! Opens a log: lists its directory and decides which files are valid.
 //!
-//! Names that are not ours or Kafka's are left alone. What a crash left half-made (temporary
-//! files, indexes without a segment, segments below the log start) is removed. The rest is
-//! `recover.rs`.
+//! Files that are neither Ottla's nor Kafka's are left alone. Leftovers of a crash (temporary
+//! files, indexes without a segment, segments below the log start offset) are removed. Recovery
+//! itself is in `recover.rs`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,27 +21,28 @@ use crate::layout::SegmentFile;
 /// Suffixes of files that an interrupted operation leaves behind.
 const LEFTOVER_SUFFIXES: [&str; 3] = [".tmp", DELETED_SUFFIX, ".cleaned"];
 
-/// What the checkpoint files of the log directory say about one log.
+/// One log's state according to the log directory's checkpoint files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpenLog {
-    /// Everything below was durable when this was written.
+    /// All records below this offset were durable when it was checkpointed.
     pub recovery_point: Offset,
     pub log_start_offset: Offset,
-    /// The log was closed, and nothing was written since.
+    /// Whether the log was closed cleanly, with no writes since.
     pub clean: bool,
-    /// Everything in the log directory was synced ([`Disk::sync_all`]) before this open: what is
-    /// read from the disk need not be synced once more.
+    /// Whether the whole log directory was synced ([`Disk::sync_all`]) before this open, so that
+    /// recovered data needs no further sync.
     pub synced: bool,
 }
 
 impl Log {
-    /// Opens what is in a directory, or an empty log if there is none (its directory then comes
-    /// with the first append, without a topic id: prefer [`Log::create`] for new partitions).
+    /// Opens the log in `dir`, or an empty log if the directory is missing. In that case the first
+    /// append creates the directory without a topic id, so prefer [`Log::create`] for new
+    /// partitions.
     ///
-    /// After a clean shutdown the headers behind the last index entry are read. Otherwise every
-    /// batch above the recovery point is checked, the log cut at the first bad byte, and indexes,
-    /// epochs and producer state brought up to the new end, which is synced.
-    /// `now_ms` is when the active segment starts to age if its records carry no time.
+    /// After a clean shutdown, only the headers after the last index entry are read. Otherwise
+    /// every batch above the recovery point is validated, the log is truncated at the first invalid
+    /// byte, and indexes, epochs and producer state are rebuilt up to the new end, which is synced.
+    /// `now_ms` is the start of the active segment's age if its records have no timestamps.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &str,
@@ -66,14 +67,14 @@ impl Log {
         let report = log.recover(&open)?;
         log.open_history(&names, is_sound, now_ms)?;
         if log.config.compacted {
-            // A round may have been interrupted.
+            // A compaction round may have been interrupted.
             log.sparse_to = log.active_segment_base().unwrap_or_default();
         }
         log.find_foreign_gaps();
-        // Whoever wrote before this start, and nobody knows when, has a whole term from now on.
+        // Producers whose last write time is unknown get a full expiration period from now.
         log.expire_producers(now_ms);
         log.check_invariants();
-        // Most logs of a start are not used soon.
+        // Most logs are not used soon after startup.
         log.release_caches();
         Ok((log, report))
     }
@@ -89,7 +90,7 @@ impl Log {
         }
     }
 
-    /// Answers the names in it.
+    /// Loads the directory's segments and snapshots and removes leftovers. Returns the names in it.
     fn read_directory(&mut self, now_ms: i64) -> Result<Vec<String>, LogError> {
         let entries = self
             .disk
@@ -139,9 +140,9 @@ impl Log {
         Ok(entries.into_iter().map(|entry| entry.name).collect())
     }
 
-    /// Segments wholly below the window were deleted, or would be next; a crash may have brought
-    /// some of them back, with gaps between them. Those above the newest producer snapshot stay:
-    /// the producer state is still to be rebuilt from them.
+    /// Deletes the segments entirely below the window. They were deleted or about to be, and a
+    /// crash may have brought some back with gaps in between. Segments above the newest producer
+    /// snapshot are kept, because the producer state must still be rebuilt from them.
     pub(super) fn finish_deletions(&mut self, snapshot: Offset) -> Result<(), LogError> {
         let deletable = self.window_start().min(snapshot);
         while self.segments.len() > 1 && self.segments[1].base_offset <= deletable {

@@ -1,17 +1,21 @@
-//! What one log knows about idempotent and transactional producers: the last batches of each,
-//! open transactions, and from these the first unstable offset.
+//! A log's state of idempotent and transactional producers: each producer's last batches, the open
+//! transactions, and the first unstable offset.
 //!
-//! `check` decides about a client's batch and changes nothing; `replay` records a batch that is in
-//! the log, whoever wrote it, so that appending, recovering and following keep equal states.
-//! Invariants: a ring holds at most five batches of one epoch, oldest first; every open
-//! transaction is known under its first offset and in its producer's entry. The number of entries
-//! is bounded: those that wrote longest ago move to files (`idle`), open transactions never.
-//! Producers expire by the broker's clock: records may carry any time, those of a backfill old
-//! ones. Where nobody knows when a batch was written (it came from a log, or from a file that does
-//! not say), it counts as written when somebody first asks.
-//! A batch with the leader epoch of a mirror is from a foreign producer, whose id this cluster
-//! gives to somebody else: it has an entry only while its transaction is open.
-//! Deliberately absent: files (see `snapshot`), coordinators, time (callers pass it).
+//! `check` validates a client's batch without changing anything. `replay` records any batch that is
+//! in the log, so that appends, recovery and replication produce the same state.
+//!
+//! Invariants: a producer's ring holds at most five batches of one epoch, oldest first. Every open
+//! transaction is indexed by its first offset and recorded in its producer's entry. The number of
+//! entries is bounded: the least recently active producers move to files (`idle`), but never those
+//! with an open transaction.
+//!
+//! Producers expire by the broker's clock, because records may carry any timestamp, such as old
+//! ones in a backfill. If a batch's write time is unknown (it was replayed from the log, or its
+//! snapshot lacks the time), it counts as written at the first expiration check.
+//!
+//! A batch with a mirror's leader epoch is from a foreign producer, whose id this cluster may
+//! assign to another producer. It has an entry only while its transaction is open. Files are
+//! handled by `snapshot`, and callers pass the time.
 
 use std::collections::BTreeMap;
 
@@ -31,14 +35,14 @@ mod tests;
 /// How many batches are remembered per producer: a client keeps at most five in flight.
 pub(crate) const RING_BATCHES: usize = 5;
 
-/// For [`Producers::replay`]: when the batch was written is not known.
+/// For [`Producers::replay`]: the batch's write time is unknown.
 pub(crate) const SOME_TIME: i64 = i64::MAX;
 
-/// In the place of a coordinator's epoch: of a foreign producer's entry, and of the marker with
-/// which this cluster aborts its transaction.
+/// A special coordinator epoch for a foreign producer's entry, and for the marker with which this
+/// cluster aborts its transaction.
 pub(crate) const FOREIGN: i32 = -2;
 
-/// A batch a producer wrote, as far as a duplicate must be told from a new one.
+/// The metadata of a producer's batch that is needed to detect duplicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProducerBatch {
     pub last_sequence: i32,
@@ -64,19 +68,19 @@ pub struct ProducerEntry {
     pub coordinator_epoch: i32,
     pub last_timestamp: i64,
     pub current_transaction_first_offset: Option<Offset>,
-    /// When it last wrote, by the broker's clock, or [`SOME_TIME`].
+    /// The time of its last write by the broker's clock, or [`SOME_TIME`].
     written_ms: i64,
-    /// Where the last of its transactions ended, as far as that is known since the log was opened.
+    /// The offset of its last transaction marker, if known since the log was opened.
     last_marker: Option<Offset>,
-    /// What its coordinator called the last transaction that was ended here; the next has a larger
-    /// number. Only as long as the log is open.
+    /// The coordinator's number for the last transaction that ended here; the next has a larger
+    /// one. Kept only while the log is open.
     last_ended: i64,
     ring: [ProducerBatch; RING_BATCHES],
     ring_len: u8,
 }
 
 impl PartialEq for ProducerEntry {
-    /// What a forgotten batch left in the ring does not count, nor what batches do not say.
+    /// Ignores stale ring slots and the fields that cannot be derived from batches.
     fn eq(&self, other: &ProducerEntry) -> bool {
         self.epoch == other.epoch
             && self.coordinator_epoch == other.coordinator_epoch
@@ -120,7 +124,7 @@ impl ProducerEntry {
         self.last_marker
     }
 
-    /// -1 when no batch is known.
+    /// Returns the last sequence number, or -1 if no batch is known.
     pub fn last_sequence(&self) -> i32 {
         self.batches()
             .last()
@@ -145,7 +149,7 @@ impl ProducerEntry {
     }
 }
 
-/// What `check` found.
+/// The result of `check`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sequence {
     InOrder,
@@ -211,8 +215,8 @@ impl Producers {
         open.filter_map(|id| Some((id, self.get(id).filter(|entry| entry.is_foreign())?)))
     }
 
-    /// Decides about a batch with a producer id that wants to be appended by a leader.
-    /// Of a coordinator's own batches only the epoch is checked.
+    /// Validates a batch with a producer id before the leader appends it. For a coordinator's own
+    /// batches, sequence numbers are not checked.
     pub(crate) fn check(
         &self,
         header: &BatchHeader,
@@ -236,7 +240,7 @@ impl Producers {
             }
         }
         let open = entry.filter(|entry| entry.current_transaction_first_offset.is_some());
-        // With the next epoch comes the next transaction: the marker of this one is still to come.
+        // A new epoch begins a new transaction, which must wait for the open one's marker.
         if open.is_some_and(|entry| entry.epoch != header.producer_epoch) {
             return Err(ProducerError::InvalidTransactionState);
         }
@@ -248,14 +252,14 @@ impl Producers {
         Ok(Sequence::InOrder)
     }
 
-    /// The last marker of a producer ended the transaction of this number.
+    /// Records the number of the transaction that the producer's last marker ended.
     pub(crate) fn note_ended(&mut self, producer_id: ProducerId, number: i64) {
         if let Some(entry) = self.entries.get_mut(&producer_id.0) {
             entry.last_ended = number;
         }
     }
 
-    /// Decides about a transaction marker.
+    /// Validates a transaction marker's producer epoch and coordinator epoch.
     pub(crate) fn check_marker(
         &self,
         header: &BatchHeader,
@@ -275,8 +279,8 @@ impl Producers {
         Ok(())
     }
 
-    /// Records a batch that is in the log since `written_ms`; answers the transaction it aborted,
-    /// if it did.
+    /// Records a batch that was written at `written_ms`. Returns the transaction that it aborted,
+    /// if any.
     pub(crate) fn replay(
         &mut self,
         header: &BatchHeader,
@@ -343,7 +347,7 @@ impl Producers {
         self.ongoing.remove(&first_offset);
         self.unreplicated
             .insert(first_offset, CompletedTransaction { last_offset });
-        // Of another producer by construction: this one has no open transaction any more.
+        // Any open transaction belongs to another producer, since this one's has just ended.
         let next_open = self.ongoing.keys().next().copied();
         (!marker.committed).then(|| AbortedTransaction {
             producer_id: header.producer_id,
@@ -366,12 +370,14 @@ impl Producers {
         entry
     }
 
-    /// Not counting those with an open transaction, which stay in memory.
+    /// Whether more than `most` producers are in memory, not counting those with an open
+    /// transaction, which cannot be evicted.
     pub(crate) fn are_more_than(&self, most: usize) -> bool {
         self.entries.len() - self.ongoing.len() > most
     }
 
-    /// Takes out all without an open transaction but the `keep` that wrote last.
+    /// Removes and returns all producers without an open transaction, except the `keep` most
+    /// recently active.
     pub(crate) fn take_idlest(&mut self, keep: usize) -> Producers {
         let mut ages: Vec<(Option<Offset>, i64)> = self
             .entries
@@ -393,7 +399,8 @@ impl Producers {
         }
     }
 
-    /// Drops a producer that is foreign, or that a file of idle ones has as it is here.
+    /// Drops a producer from memory that is foreign, or whose current state is in an idle producer
+    /// file.
     pub(crate) fn release(&mut self, id: ProducerId) {
         if self
             .get(id)
@@ -416,8 +423,8 @@ impl Producers {
         before - self.entries.len()
     }
 
-    /// The first offset of a transaction that is open, or complete but not below the high
-    /// watermark.
+    /// Returns the first unstable offset: the start of the earliest transaction that is open or
+    /// whose marker is not below the high watermark.
     pub(crate) fn first_unstable(&self, high_watermark: Offset) -> Option<Offset> {
         let ongoing = self.ongoing.keys().next();
         let unreplicated = self
@@ -428,7 +435,8 @@ impl Producers {
         ongoing.into_iter().chain(unreplicated).min().copied()
     }
 
-    /// Forgets completed transactions that are replicated now; whether there were any.
+    /// Drops the completed transactions whose markers are below the high watermark. Returns whether
+    /// there were any.
     pub fn forget_replicated(&mut self, high_watermark: Offset) -> bool {
         let before = self.unreplicated.len();
         if before > 0 {
@@ -438,9 +446,9 @@ impl Producers {
         self.unreplicated.len() < before
     }
 
-    /// Takes over what batches do not say from the state before the log was cut at `end`: when each
-    /// producer wrote, and which transactions are complete, with a marker below, and not replicated
-    /// as far as it was told.
+    /// After a truncation to `end`, copies from the previous state `of` the information that
+    /// batches lack: each producer's write time, and the completed transactions with a marker below
+    /// `end` that are not known to be replicated.
     pub(crate) fn keep_from(&mut self, of: &Producers, end: Offset) {
         for (id, entry) in &mut self.entries {
             if let Some(before) = of.entries.get(id) {
@@ -472,7 +480,7 @@ impl Producers {
             .then_some(())
     }
 
-    /// What must always hold; for debug builds, simulation and tests.
+    /// Asserts the invariants, for debug builds, simulation and tests.
     pub fn check_invariants(&self) {
         for (first, id) in &self.ongoing {
             let entry = self

@@ -16,7 +16,7 @@ use super::repair::records::copy_bytes;
 use crate::disk::{Disk, parent, write_file_atomically};
 use crate::layout::{self, DirName, SegmentFile};
 
-/// The note of a log that may have lost records.
+/// The file name of a note on possible data loss.
 const NOTE: &str = "possible-loss.txt";
 
 /// The folder of one incident.
@@ -25,11 +25,11 @@ pub struct Entry {
     pub partition: TopicPartition,
     /// Relative to the log directory.
     pub path: String,
-    /// It holds records; otherwise it holds a note.
+    /// Whether the folder holds records, as opposed to a note.
     pub has_records: bool,
 }
 
-/// All incidents of a log directory. An empty folder is none.
+/// Lists all incidents of a log directory. Empty folders are ignored.
 pub fn list(disk: &dyn Disk) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     if !disk.exists(QUARANTINE)? {

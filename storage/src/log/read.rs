@@ -1,15 +1,15 @@
-//! Reading: where the bytes of an answer are. Nothing is copied from files here.
+//! The read path: locates the bytes of a response without copying them from files.
 //!
-//! Answers are whole batches (clients of any age must not see a cut one), start at the batch that
-//! contains the wanted offset, and come from the shared tail if it reaches back that far, else as
-//! ranges of segment files. A range may span what is in the tail too: both hold the same bytes.
+//! A response consists of whole batches, because no client may see a partial one, and starts at the
+//! batch that contains the requested offset. It comes from the tail cache if that reaches back far
+//! enough, and from ranges of segment files otherwise. A range may also cover batches in the tail
+//! cache, which has the same bytes.
 //!
-//! Compaction leaves batches without records, and takes the last records of others. Some clients
-//! ask for the same offset for ever when an answer holds no record from there on, and some fail at
-//! two empty batches in succession, so clients get neither: a read for them passes over such
-//! batches at its beginning, and ends before the next two. Only where nothing else is left they get
-//! the last one, to know where the log ends. How a reader that must not wait for the disk does it
-//! is in `cold.rs`.
+//! Compaction leaves empty batches, and removes the last records of others. Some clients fetch the
+//! same offset forever if a response has no record at or after it, and some fail on two consecutive
+//! empty batches. A client read therefore skips such batches at its start, and ends before the next
+//! two consecutive empty ones. Only if nothing else is left does the client get the last one, which
+//! shows where the log ends. Non-blocking reads are in `cold.rs`.
 
 use std::borrow::Cow;
 use std::io;
@@ -31,26 +31,26 @@ use crate::disk::{Disk, DiskFile, FileRange, RecordData};
 
 /// An answer spans at most this many segments.
 pub(super) const SEGMENTS_MAX: usize = 4;
-/// Where compaction has been, many in succession may hold nothing for a client. So many bytes of
-/// them count as one segment: five batches without records of each of 20,000 producers.
+/// In a compacted range, many consecutive segments may hold no records for a client. This many
+/// bytes of them count as one segment: five empty batches for each of 20,000 producers.
 const SPARSE_BYTES_MAX: u64 = 8 << 20;
 
-/// What a read found.
+/// The result of a read.
 #[derive(Clone, Debug, Default)]
 pub struct LogRead {
     /// Whole batches, in order; empty when nothing may be read yet.
     pub data: Vec<RecordData>,
     pub size_bytes: u32,
-    /// Where to go on.
+    /// The offset to read from next.
     pub next_offset: Offset,
-    /// Something was found, and there is more up to the offset that bounds the read.
+    /// Whether data was returned and more is available below the read's upper bound.
     pub is_partial: bool,
 }
 
-/// What a segment gives to a read.
+/// One segment's contribution to a read.
 enum Piece {
     Records(FileRange, Offset),
-    /// No record for a client up to its end, or as far as may be read; this is the last batch.
+    /// The segment has no record for a client within the readable range; this is its last batch.
     Empty(FileRange, Offset),
     /// No batch at or after the offset.
     Nothing,
@@ -58,10 +58,10 @@ enum Piece {
     Enough,
 }
 
-/// What follows a batch that has nothing for a client.
+/// The result of skipping batches that have no records for a client.
 enum Passed {
     Records(Found),
-    /// Nothing; the last batch, and the offset behind it.
+    /// No records follow. Holds the last batch and the offset after it.
     Nothing(Found, Offset),
 }
 
@@ -81,13 +81,13 @@ struct Limits {
     for_client: bool,
 }
 
-/// What reads the segments of a log, or of an excerpt of one.
+/// Reads the segments of a log, or of a snapshot of one.
 pub(super) struct Reader<'a> {
     pub(super) disk: &'a dyn Disk,
     pub(super) dir: &'a str,
     pub(super) interval_bytes: u32,
     pub(super) holes: &'a [DamagedPlace],
-    /// Below, there may be batches without records.
+    /// Below this offset there may be empty batches.
     pub(super) sparse_to: Offset,
     pub(super) record_limits: RecordLimits,
     pub(super) waits: Waits,
@@ -122,7 +122,8 @@ impl Log {
         self.read_with(&wanted, Waits::ForDisk)
     }
 
-    /// The same for clients, who want records: see above about batches that have none.
+    /// Like [`Log::read`], for clients. Empty batches are handled as the module documentation
+    /// describes.
     pub fn read_records(
         &self,
         from: Offset,
@@ -140,7 +141,8 @@ impl Log {
         self.read_with(&wanted, Waits::ForDisk)
     }
 
-    /// The same, or with `for_client` false as [`Log::read`], without waiting for the disk.
+    /// Like [`Log::read_records`], or [`Log::read`] if `for_client` is false, but never blocks on
+    /// the disk.
     pub fn read_resident(
         &self,
         from: Offset,
@@ -160,8 +162,8 @@ impl Log {
         Resident::of(read, || ColdRead::of_records(self, wanted))
     }
 
-    /// A reader has all that it may see, after an answer of this size: unless that was long, the
-    /// next batches are kept in memory for it.
+    /// Notes that a reader has caught up after a response of this size. Unless the response was
+    /// large, the next batches are kept in the tail cache.
     pub fn note_caught_up(&self, answer_bytes: u32) {
         if answer_bytes as usize <= TAIL_BYTES_MAX / 2 {
             self.tail.want();
@@ -257,7 +259,7 @@ impl Log {
         self.aborted_with(from, upper, Waits::ForDisk)
     }
 
-    /// The same, without waiting for the disk.
+    /// Like [`Log::aborted_transactions`], but never blocks on the disk.
     pub fn aborted_transactions_resident(
         &self,
         from: Offset,
@@ -314,7 +316,7 @@ impl Log {
 }
 
 impl Reader<'_> {
-    /// Reads from the first of some segments that follow one another.
+    /// Reads from consecutive segments, starting at the first.
     pub(super) fn read<'a>(
         &self,
         places: impl Iterator<Item = Place<'a>>,
@@ -341,7 +343,7 @@ impl Reader<'_> {
                 }
                 Piece::Empty(range, next_offset) if read.data.is_empty() => {
                     last_empty = Some((range, next_offset));
-                    // Damage is in the way of what else the segment holds, or a limit.
+                    // Corruption or a limit keeps the read from reaching the rest of the segment.
                     if next_offset < place.end {
                         break;
                     }
@@ -351,7 +353,8 @@ impl Reader<'_> {
                 Piece::Empty(..) | Piece::Enough => break,
             }
         }
-        // Whoever does not get the first batch anyway is told when his turn comes.
+        // Return the empty batch only with `at_least_one`. Other readers get it on a later read
+        // that has the flag.
         if let Some((range, next_offset)) = last_empty
             && read.data.is_empty()
             && wanted.at_least_one
@@ -431,8 +434,8 @@ impl Reader<'_> {
         Ok((file, index))
     }
 
-    /// Whether a batch has no record at an offset or behind it. Only who asks from within one that
-    /// has lost records makes it be opened, and never on a thread that must not wait.
+    /// Whether a batch has no record at or after `from`. The batch is decompressed only if `from`
+    /// is inside it and it has lost records, and never on a thread that must not block.
     fn is_over(&self, file: &dyn DiskFile, found: &Found, from: Offset) -> io::Result<bool> {
         let header = &found.header;
         let whole = header.record_count > header.last_offset_delta;
@@ -456,8 +459,8 @@ impl Reader<'_> {
         Ok(true)
     }
 
-    /// Two batches without records in succession are not for clients. `first`: the first one of the
-    /// stretch, which has some.
+    /// Ends the range before two consecutive empty batches, which clients must not see. `first` is
+    /// the range's first batch, which has records.
     fn end_before_two_empty(
         &self,
         (segment, file): (&Segment, &dyn DiskFile),
@@ -467,7 +470,7 @@ impl Reader<'_> {
         if first.header.base_offset >= self.sparse_to || segment.is_looked_through(stretch.end) {
             return Ok(());
         }
-        // Of large batches little more than the headers is worth reading.
+        // With large batches, read little more than the headers.
         let mut buffer = [0; LOOKUP_BYTES];
         let bytes = match first.header.size_bytes() > LOOKUP_BYTES {
             true => MARKER_BYTES_MAX,
@@ -493,7 +496,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// From the batch `first` as many whole batches as the limits allow.
+    /// Returns as many whole batches from `first` on as the limits allow.
     fn stretch(
         &self,
         (segment, file, index): (&Segment, &dyn DiskFile, &SegmentIndex),
@@ -541,7 +544,7 @@ impl Reader<'_> {
     }
 }
 
-/// Passes over a batch, and over those without records that follow it in the segment.
+/// Skips a batch, and the empty batches that follow it in the segment.
 fn pass(
     mut scan: Scan<'_>,
     first: Found,
@@ -562,7 +565,7 @@ fn pass(
 }
 
 impl Stretch {
-    /// One batch.
+    /// Returns the range of a single batch.
     fn of(found: &Found) -> Stretch {
         Stretch {
             start: found.position,
@@ -593,7 +596,7 @@ pub(super) fn fault(dir: &str, segment: &Segment, error: ScanError) -> LogError 
 }
 
 impl ReadError {
-    /// The reader must not wait, and would have to; see [`cold`].
+    /// Whether a non-blocking read failed because it would have blocked; see [`cold`].
     pub(super) fn is_cold(&self) -> bool {
         matches!(self, ReadError::Io { source, .. } if source.kind() == io::ErrorKind::WouldBlock)
     }

@@ -1,17 +1,19 @@
-//! What is done with the records of a client's batch before its log takes it.
+//! Log validation of the records in a client's batch, and recompression: Kafka's `LogValidator`.
 //!
-//! Readers, searches by time and retention rely on what a batch says of its records, and what a
-//! client sends is a claim: so all records are walked, and a wrong maximum timestamp is corrected.
-//! Only compressed batches of software that is known to write them right stay closed, unless the
-//! topic wants to know what no header says (keys, the oldest time, strict validation). A batch that
-//! is not in the topic's codec, or that not all consumers could read, is written anew.
+//! Readers, timestamp lookups and retention rely on the batch header, and a client's header cannot
+//! be trusted. All records are therefore scanned, and a wrong maximum timestamp is corrected. The
+//! only exception is a compressed batch from client software known to write correct batches: it is
+//! not decompressed unless the topic needs information that is not in the header (keys, the oldest
+//! timestamp, strict validation). A batch is rewritten if it does not use the topic's codec, or if
+//! some consumers could not read it.
 //!
-//! It may take milliseconds, so it happens before the partition's lock is taken: the work is made
-//! from the log's configuration, carried out anywhere, and its batch appended with
-//! [`super::Origin::Client`]. Recompression follows Kafka's rules: a batch in the topic's codec
-//! stays as it is, whatever its level; any other is written anew with dense offset deltas and the
-//! true maximum timestamp, for the same producer, epoch, sequence and transaction; and its new
-//! size must fit. Memory is bounded by the codecs' windows and the limits of the configuration.
+//! Validation may take milliseconds, so it runs before the partition lock is taken. A
+//! [`RecordValidator`] is created from the log's configuration and can run on any thread; the
+//! resulting batch is appended with [`super::Origin::Client`]. Recompression follows Kafka's rules.
+//! A batch in the topic's codec is kept, whatever its level. Any other is rewritten with
+//! consecutive offset deltas and the true maximum timestamp, keeping its producer, epoch, sequence
+//! and transaction, and its new size must be within the limit. Memory is bounded by the codecs'
+//! windows and the configured limits.
 
 use ottla_protocol::batch::{BatchHeader, Compression, RecordBatch, TimestampType};
 use ottla_protocol::record::{Codec, RecordError, Records, inspect, is_common, rewrite};
@@ -20,28 +22,29 @@ use super::error::AppendError;
 use super::validate::{self, Rules};
 use super::{LogConfig, Validation};
 
-/// Plain records up to here are read and compressed in less than a millisecond.
+/// Uncompressed batches up to this size are read and compressed in less than a millisecond.
 const SHORT_BYTES: usize = 16 << 10;
-/// So many are walked in about a millisecond, and so many bytes, whatever headers are in them.
+/// Scanning this many records, or this many bytes with any record headers, takes about a
+/// millisecond.
 const WALKED_RECORDS: i32 = 50_000;
 const WALKED_BYTES: usize = 2 << 20;
-/// Batches in snappy and LZ4 up to here are opened in about a millisecond, however far they expand:
-/// a byte becomes 22 in the one and 255 in the other at most. Other codecs know no such bound. To
-/// have somebody else open a batch costs several times more than to open one of this size.
+/// Snappy and LZ4 batches up to this size decompress in about a millisecond, because a byte expands
+/// to at most 22 and 255 bytes respectively. Other codecs have no such bound. Handing a batch to
+/// another thread costs several times more than decompressing one of this size.
 const SHORT_OPENED_BYTES: usize = 16 << 10;
-/// Levels above take many times longer than the default ones.
+/// Higher levels are many times slower than the default levels.
 const SHORT_ZSTD_LEVEL_MAX: i32 = 9;
 
-/// What matters about the client that sends a batch.
+/// The properties of the producing client that affect validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sender {
     pub produce_version: i16,
-    /// Its software is known to write compressed batches, and what their headers say, right.
+    /// The client software is known to write correct compressed batches and batch headers.
     pub known: bool,
 }
 
 impl LogConfig {
-    /// What is to be done with a client's batches before they are appended.
+    /// Returns the validator that client batches must pass before they are appended.
     pub fn record_work(&self) -> RecordWork {
         RecordWork {
             config: self.clone(),
@@ -49,14 +52,14 @@ impl LogConfig {
     }
 }
 
-/// The work on the records of one batch.
+/// Validates, and if necessary recompresses, the records of a batch.
 #[derive(Debug)]
 pub struct RecordWork {
     config: LogConfig,
 }
 
 impl RecordWork {
-    /// The codec that the batch must be brought into.
+    /// The codec to recompress the batch with, if any.
     fn target(&self, header: &BatchHeader) -> Option<Codec> {
         let source = header.compression();
         self.config
@@ -64,12 +67,12 @@ impl RecordWork {
             .filter(|codec| source != Ok(codec.compression))
     }
 
-    /// Whether a batch stays as it came, its records unseen.
+    /// Whether the batch is appended as received, without decompressing its records.
     fn stays_closed(&self, header: &BatchHeader, from: Sender) -> bool {
         from.known && !self.asks_more() && header.compression() != Ok(Compression::None)
     }
 
-    /// Whether the topic has rules that no header can answer for.
+    /// Whether the topic has rules that cannot be checked from the batch header alone.
     fn asks_more(&self) -> bool {
         let config = &self.config;
         let limits_age = config.timestamp_type == TimestampType::CreateTime
@@ -77,7 +80,7 @@ impl RecordWork {
         config.compacted || config.validation == Validation::Strict || limits_age
     }
 
-    /// Whether it may keep a thread longer than one with other duties should be kept.
+    /// Whether validating the batch may take too long for a thread that has other work.
     pub fn is_long(&self, header: &BatchHeader, from: Sender) -> bool {
         let size_bytes = header.size_bytes();
         let Some(target) = self.target(header) else {
@@ -98,17 +101,17 @@ impl RecordWork {
         slow || header.compression() != Ok(Compression::None) || size_bytes > SHORT_BYTES
     }
 
-    /// How far the batch may expand; what a codec keeps in memory of it at most.
+    /// The maximum decompressed size of the batch, which bounds the codec's memory use.
     pub fn plain_bytes_max(&self, batch: &RecordBatch) -> u64 {
         self.config.record_limits.for_compressed(batch.size_bytes())
     }
 
-    /// For checks that a log knows nothing of.
+    /// Iterates over the records, for checks that are made outside the log.
     pub fn records<'a>(&self, batch: &'a RecordBatch) -> Result<Records<'a>, RecordError> {
         Records::open(batch.view(), self.config.record_limits)
     }
 
-    /// Checks the batch and its records; answers the batch to append.
+    /// Validates the batch and its records, and returns the batch to append.
     pub fn run(
         &self,
         mut batch: RecordBatch,

@@ -1,22 +1,23 @@
-//! Recovery: from files to a log that is a prefix of what was appended.
+//! Log recovery: rebuilds from the files a log that is a prefix of what was appended.
 //!
-//! Below the trusted offset headers are walked only as far as indexes, epochs and producer state
-//! need it; above it every batch must have a sound header, a matching CRC, increasing offsets and
-//! an epoch that does not go back. Segments must start exactly where the one before ends: a lost
-//! end of a file is as bad as a torn one. Only below the newest producer snapshot they need not:
-//! what it covers was on the disk before it, so offsets are missing there because compaction took
-//! them. Where all snapshots are lost, a compacted log keeps what can be read. (The recovery point
-//! alone proves nothing: the log may have been cut below it since.) The log is cut at the first
-//! violation. Zeros up to the end of a file are the end of its data, where nothing that was
-//! promised is missing: they are written ahead (`zeros.rs`).
+//! Below the trusted offset, batch headers are scanned only as far as the indexes, leader epochs
+//! and producer state require. Above it, every batch must have a valid header, a matching CRC,
+//! increasing offsets and a leader epoch that does not decrease. Each segment must start exactly
+//! where the previous one ends, because a lost end of a file is as bad as a torn one. Gaps are
+//! allowed only below the newest producer snapshot: the data it covers was durable before the
+//! snapshot, so offsets missing there were removed by compaction. If all snapshots are lost, a
+//! compacted log keeps whatever is readable. (The recovery point alone proves nothing, because the
+//! log may have been truncated below it since.) The log is truncated at the first violation. Zeros
+//! up to the end of a file mark the end of its data, provided that no durable data is missing; they
+//! were written ahead (`zeros.rs`).
 //!
-//! What is read above the trusted offset must be what the disk holds, not what the kernel still has
-//! in memory after a sync that failed: an acknowledgement will be built upon it. So clean pages are
-//! forgotten first; pages that are still to be written stay, and are synced at the end.
+//! Data above the trusted offset must be read from the disk, not from pages that the kernel still
+//! caches after a failed sync, because acknowledgements will depend on it. Clean pages are
+//! therefore evicted first. Dirty pages stay, and are synced at the end.
 //!
-//! Batches behind a violation are never dropped silently: the report names the place, and their
-//! bytes are kept in files with the suffix `.salvaged`. Damage below the trusted offset is left
-//! where it is (cutting there would lose what was acknowledged); reads of it fail.
+//! Batches after a violation are never dropped silently: the report gives the position, and their
+//! bytes are saved in files with the suffix `.salvaged`. Corruption below the trusted offset is
+//! left in place, since truncating there would lose acknowledged data; reads of that range fail.
 
 use std::collections::VecDeque;
 use std::io;
@@ -43,39 +44,39 @@ mod rebuild;
 
 pub(super) use rebuild::aborted_in_last;
 
-/// A snapshot of a million producers is smaller.
+/// Larger than the snapshot of a million producers.
 const SNAPSHOT_BYTES_MAX: u64 = 256 << 20;
-/// A clean start reads next to nothing, but a thousand times.
+/// A clean start reads very little of each log, but may open thousands of logs.
 const CLEAN_WALK_BYTES: usize = 16 << 10;
 const EPOCH_FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The plan of one recovery.
+/// The parameters and state of one recovery scan.
 struct Walk {
-    /// Batches from here on are checked.
+    /// Batches from this offset on are fully validated.
     trusted: Offset,
-    /// What ends below this has lost something.
+    /// A log that ends below this offset has lost durable data.
     promised: Offset,
-    /// Up to here offsets may be missing between segments.
+    /// Up to this offset, gaps between segments are allowed.
     gaps_to: Offset,
-    /// The producer state in the log is that of this offset.
+    /// The offset at which the log's loaded producer state is valid.
     producers_from: Offset,
-    /// The segment (by base offset) whose index is continued, and from which position.
+    /// The base offset of the segment whose index is extended, and the position to extend it from.
     resume_base: Offset,
     resume_position: u64,
-    /// The first segment follows from what is known to be durable.
+    /// The first segment is contiguous with the data known to be durable.
     connected: bool,
     buffer: Vec<u8>,
     report: RecoveryReport,
 }
 
-/// How the walk through one segment ended.
+/// How the scan of one segment ended.
 enum Ended {
     AtEnd,
-    /// What follows are zeros that were written ahead of the data.
+    /// The rest of the file is zeros that were written ahead of the data.
     AtZeros {
         position: u64,
     },
-    /// Nothing from here on belongs to the log.
+    /// The log must be truncated at this position.
     Cut {
         position: u64,
         fault: Fault,
@@ -85,7 +86,7 @@ enum Ended {
 impl Log {
     pub(super) fn recover(&mut self, open: &OpenLog) -> Result<RecoveryReport, LogError> {
         let mut report = RecoveryReport::default();
-        // Also one that turns out damaged was written after what it covers.
+        // Even a snapshot that turns out to be corrupt was written after the data it covers.
         let gaps_to = match self.snapshots.last() {
             Some(newest) => *newest,
             None if self.config.compacted => Offset(i64::MAX),
@@ -118,14 +119,15 @@ impl Log {
         self.finish_recovery(open, walk)
     }
 
-    /// Whether the first segment is where the log may start. One that starts above everything that
-    /// was ever durable is the rest of a log whose beginning is lost.
+    /// Whether the first segment can be the start of the log. If it starts above everything that
+    /// was ever durable, the beginning of the log has been lost.
     fn is_connected(&self, open: &OpenLog) -> bool {
         let first = self.segments_start();
         open.clean || first <= self.log_start_offset.max(open.recovery_point)
     }
 
-    /// The newest sound snapshot at or below an offset. Those that are not sound are removed.
+    /// Returns the newest valid producer snapshot at or below an offset. Invalid snapshots are
+    /// deleted.
     fn newest_snapshot(
         &mut self,
         at_most: Offset,
@@ -135,7 +137,7 @@ impl Log {
             let path = path(&self.dir, offset, SegmentFile::ProducerSnapshot);
             let bytes = match read_file(&*self.disk, &path, SNAPSHOT_BYTES_MAX) {
                 Ok(bytes) => Some(bytes),
-                // It may be sound.
+                // The snapshot may be valid, so do not delete it.
                 Err(error) if is_out_of_descriptors(&error) => {
                     return Err(LogError::io(path, error));
                 }
@@ -144,7 +146,7 @@ impl Log {
             if let Some(producers) = bytes.and_then(|bytes| snapshot::decode(&bytes, offset)) {
                 return Ok(Some((offset, producers)));
             }
-            // If it cannot be removed it is not sound next time either.
+            // If the deletion fails, the snapshot is rejected again next time.
             let _ = remove_if_there(&*self.disk, &path);
             self.snapshots.remove(&offset);
             report.discarded_snapshots += 1;
@@ -152,11 +154,12 @@ impl Log {
         Ok(None)
     }
 
-    /// Epochs that start below the trusted offset; false if the file does not say.
+    /// Loads the leader epochs that start below the trusted offset. Returns false if the file is
+    /// missing or invalid.
     fn load_epochs(&mut self, trusted: Offset) -> Result<bool, LogError> {
         let path = format!("{}/{LEADER_EPOCHS}", self.dir);
         let bytes = match read_file(&*self.disk, &path, EPOCH_FILE_BYTES_MAX) {
-            // It may be sound.
+            // The file may be valid, so do not discard it.
             Err(error) if is_out_of_descriptors(&error) => return Err(LogError::io(path, error)),
             bytes => bytes.ok(),
         };
@@ -174,7 +177,7 @@ impl Log {
         }
     }
 
-    /// Decides from where on which state is rebuilt.
+    /// Chooses the offsets from which the indexes and the producer state are rebuilt.
     fn plan_walk(
         &mut self,
         trusted: Offset,
@@ -199,8 +202,8 @@ impl Log {
             ],
             report: RecoveryReport::default(),
         };
-        // Not the segment that starts at the trusted offset but the one before: it may have been
-        // sealed since, and its indexes not be written to their end.
+        // If a segment starts exactly at the trusted offset, resume in the previous one: it may
+        // have been sealed since, with incomplete index files.
         let last_trusted = Offset(trusted.0.saturating_sub(1));
         let Some(resume) = self.segments.get(self.segment_of(last_trusted)) else {
             walk.report = report;
@@ -208,14 +211,14 @@ impl Log {
         };
         walk.resume_base = resume.base_offset;
         let index = resume.load_index(&*self.disk, &self.dir);
-        // Without the index of the resumed segment its aborted transactions must come from the
-        // log: the producer state then starts at or before the segment.
+        // If the resumed segment has no index, its aborted transactions must be rebuilt from the
+        // log, so the producer state must start at or before the segment.
         let at_most = match index {
             Some(_) => trusted,
             None => resume.base_offset.min(trusted),
         };
         self.resume_index(index, &mut walk)?;
-        // Read already, most of the time.
+        // Usually the newest snapshot, which is already loaded, can be used.
         let newest = match newest {
             Some((offset, producers)) if offset <= at_most => Some((offset, producers)),
             _ => self.newest_snapshot(at_most, &mut report)?,
@@ -228,7 +231,7 @@ impl Log {
         Ok(walk)
     }
 
-    /// Keeps what the index of the resumed segment says about trusted offsets.
+    /// Keeps the resumed segment's index entries for trusted offsets.
     fn resume_index(
         &mut self,
         index: Option<SegmentIndex>,
@@ -249,7 +252,7 @@ impl Log {
                 .verified(&mut scan, Some(entry))
                 .map_err(|error| LogError::io(segment.path(&self.dir), error))?;
             if walk.resume_position == 0 {
-                // The index is of another time.
+                // The index is stale.
                 let aborted = std::mem::take(&mut index.aborted);
                 index = SegmentIndex {
                     aborted,
@@ -261,7 +264,8 @@ impl Log {
         Ok(())
     }
 
-    /// Replays the segments one after another; the one that is replayed is the last in the list.
+    /// Replays the segments in order. The segment being replayed is always the last in
+    /// `self.segments`.
     fn walk_segments(&mut self, walk: &mut Walk) -> Result<(), LogError> {
         let first = match walk.report.epochs_rebuilt {
             true => 0,
@@ -283,7 +287,8 @@ impl Log {
                 return self.cut(walk, path, 0, Fault::Offsets, later);
             }
             if gap < 0 {
-                // Two files claim the same offsets, and both are trusted: nobody can tell which.
+                // Two trusted files cover the same offsets, and there is no way to tell which is
+                // right.
                 let (path, fault) = (segment.path(&self.dir), Fault::Offsets);
                 return Err(LogError::Corrupt {
                     path,
@@ -318,7 +323,7 @@ impl Log {
         Ok(())
     }
 
-    /// Where the walk through the last segment in the list has to start.
+    /// The position at which the scan of the last segment in `self.segments` must start.
     fn walk_start(&self, walk: &Walk) -> Result<u64, LogError> {
         let at = self.segments.len() - 1;
         let segment = &self.segments[at];
@@ -331,7 +336,7 @@ impl Log {
         let producers_at = match found {
             Ok(Some(found)) => found.position,
             Ok(None) => u64::from(segment.size_bytes),
-            // Zeros or damage, behind what an index entry vouches for: the walk meets it again.
+            // Zeros or corruption after a verified index entry; the scan will reach it again.
             Err(ScanError::Bad { position, .. })
                 if base == walk.resume_base && position > walk.resume_position =>
             {
@@ -346,7 +351,7 @@ impl Log {
         })
     }
 
-    /// `next`: where the segment after it starts, if there is one.
+    /// `next` is the base offset of the following segment, if any.
     fn walk_segment(&mut self, walk: &mut Walk, next: Option<Offset>) -> Result<Ended, LogError> {
         let segment = &self.segments[self.segments.len() - 1];
         let file = Arc::clone(segment.file(&*self.disk, &self.dir)?);
@@ -419,7 +424,7 @@ impl Log {
         }
     }
 
-    /// Readers are to be served around what is kept.
+    /// Records a corrupt range that stays in the log, so that reads before and after it succeed.
     fn note_kept(
         &mut self,
         scan: &mut Scan<'_>,
@@ -429,7 +434,8 @@ impl Log {
         let Some(base_offset) = self.segments.last().map(|segment| segment.base_offset) else {
             return Ok(());
         };
-        // Without a batch behind it nobody knows which offsets are lost: reads will say so.
+        // Without a following batch, the lost offsets are unknown; reads will report the
+        // corruption.
         if let Ok(next) = scan.parse(until)? {
             self.holes.push(DamagedPlace {
                 path: path.to_owned(),
@@ -442,7 +448,7 @@ impl Log {
         Ok(())
     }
 
-    /// Above the trusted offset a header is not enough.
+    /// Checks the CRC and leader epoch of batches from the trusted offset on.
     fn check(
         &self,
         scan: &mut Scan<'_>,
@@ -498,13 +504,13 @@ impl Log {
         self.damaged = !report.damage.is_empty();
         self.size_bytes = self.segments.iter().map(|s| u64::from(s.size_bytes)).sum();
         self.log_end_offset = self.log_end_offset.max(self.segments_start());
-        // A compacted log keeps its segments also when their start was not saved.
+        // A compacted log keeps its segments even if its start offset was not checkpointed.
         self.log_start_offset = self.log_start_offset.max(self.segments_start());
         if self.log_end_offset < self.log_start_offset {
             self.restart_at_log_start()?;
         }
         self.remove_snapshots_above(self.log_end_offset)?;
-        // The walk may have begun at an older snapshot, over batches that compaction has removed.
+        // The scan may have started at an older snapshot, and missed batches removed by compaction.
         let newest = self.snapshots.range(..=walk.trusted).next_back();
         let has_newer = !self.damaged && newest.is_some_and(|at| *at > walk.producers_from);
         if walk.producers_from > self.log_end_offset || has_newer {
@@ -514,13 +520,14 @@ impl Log {
             | self.epochs.truncate_from_start(self.log_start_offset);
         self.epochs_version += u64::from(changed);
         if !open.clean {
-            // Names may be visible without being durable.
+            // Directory entries may be visible without being durable.
             self.directory.changes = 1;
             self.directory.new = !open.synced;
         }
         let removed = self.remove_unsound_indexes(walk.resume_base)?;
         let changed = removed || report.checked_batches > 0 || report.truncated_bytes > 0;
-        // Names that were removed here wait for the next flush, as no checkpoint precedes it.
+        // The files deleted here need no sync until the next flush, since no checkpoint is written
+        // before it.
         if changed && (!open.synced || report.truncated_bytes > 0) {
             self.sync_recovered(walk.resume_base)?;
         }
@@ -535,8 +542,9 @@ impl Log {
         Ok(report)
     }
 
-    /// Nothing is left above the log start: what lies below was deleted, what lay above is lost.
-    /// The producer state of that very offset may still be known.
+    /// Empties the log when no data is left above the log start offset: the data below was deleted,
+    /// and the data above is lost. The producer state at exactly that offset is kept if a snapshot
+    /// has it.
     fn restart_at_log_start(&mut self) -> Result<(), LogError> {
         let start = self.log_start_offset;
         let state = self.newest_snapshot(start, &mut RecoveryReport::default())?;
@@ -552,8 +560,8 @@ impl Log {
         Ok(())
     }
 
-    /// Index files that do not say what was found: they would be trusted once the recovery point
-    /// has moved past them. The next checkpoint writes them anew.
+    /// Deletes index files that disagree with the scan, because they would be trusted once the
+    /// recovery point has moved past them. The next checkpoint rewrites them.
     fn remove_unsound_indexes(&self, from: Offset) -> Result<bool, LogError> {
         let mut removed = false;
         for segment in &self.segments[self.segment_of(from)..] {
@@ -568,7 +576,7 @@ impl Log {
         Ok(removed)
     }
 
-    /// What was recovered is acknowledged and built upon from now on: it must be durable.
+    /// Syncs the recovered data, because acknowledgements and later appends depend on it.
     fn sync_recovered(&mut self, from: Offset) -> Result<(), LogError> {
         for segment in &self.segments[self.segment_of(from)..] {
             let file = segment.file(&*self.disk, &self.dir)?;

@@ -1,15 +1,16 @@
-//! Mends a log that nobody has open, as its check says: what is derived is written anew; what is
-//! damaged is taken out only when the caller says how.
+//! Offline repair of a log, based on the findings of a check. Derived files are rewritten. Corrupt
+//! records are removed only if the caller chooses how.
 //!
-//! Nothing is dropped: every byte that leaves the log is first in the folder `quarantine` of the
-//! partition, durably. Two ways out of damage are sound, because both keep offsets dense:
-//! - [`OnDamage::Truncate`]: the log ends before the first damage, all behind it is set aside.
-//! - [`OnDamage::Skip`]: an empty batch takes the damaged batches' offsets, as compaction leaves
-//!   one. Clients step over it; whoever had those offsets committed is not moved.
+//! No data is discarded: every byte removed from the log is first saved durably in the partition's
+//! `quarantine` directory. Both ways of handling corruption keep the offsets contiguous:
+//! - [`OnDamage::Truncate`]: the log is truncated before the first corruption, and the rest is
+//!   quarantined.
+//! - [`OnDamage::Skip`]: an empty batch, like those left by compaction, takes over the offsets of
+//!   the corrupt batches. Clients skip it, and committed offsets in that range are not changed.
 //!
-//! A crash on the way leaves a log that can be checked and repaired again: segments are replaced by
-//! a rename, and cut from the end.
-//! Deliberately absent: the lock and the directory's checkpoints, but for [`clamp_checkpoints`].
+//! After a crash during a repair, the log can be checked and repaired again, because segments are
+//! replaced by a rename and truncated from the end. This module does not take the directory lock,
+//! and touches the directory's checkpoint files only in [`clamp_checkpoints`].
 
 use std::collections::BTreeSet;
 use std::io;
@@ -34,13 +35,13 @@ mod tests;
 
 use records::Edit;
 
-/// Where a partition's removed bytes are kept.
+/// The subdirectory of a partition that holds the bytes removed by a repair.
 pub const QUARANTINE: &str = "quarantine";
 
-/// What becomes of damaged records.
+/// How to handle corrupt records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnDamage {
-    /// Nothing is done about a log that has any.
+    /// Leave a log with corrupt records unchanged.
     #[default]
     Refuse,
     Truncate,
@@ -50,21 +51,21 @@ pub enum OnDamage {
 #[derive(Clone, Copy, Debug)]
 pub struct RepairOptions {
     pub on_damage: OnDamage,
-    /// Between entries of indexes that are written anew.
+    /// The number of bytes between entries of rewritten indexes.
     pub index_interval_bytes: u32,
-    /// Say what would be done, and do nothing.
+    /// Report the steps without performing them.
     pub dry_run: bool,
-    /// Also make durable, and describe to its end, what a crash left: the next start then has
-    /// nothing to recover. Indexes of an older Kafka are written anew as well.
+    /// Also sync the data left by a crash and complete its derived files, so that the next start
+    /// needs no recovery. Indexes written by an older Kafka are rewritten too.
     pub seal: bool,
 }
 
-/// One thing that was done, or would be.
+/// One step of a repair, performed or (in a dry run) planned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     pub path: String,
     pub what: String,
-    /// Where the removed bytes are.
+    /// The path of the quarantined bytes.
     pub kept: Option<String>,
 }
 
@@ -78,15 +79,15 @@ pub enum RepairError {
     Log(#[from] LogError),
 }
 
-/// What became of a partition.
+/// The result of repairing a partition.
 #[derive(Clone, Debug, Default)]
 pub struct Repaired {
     pub steps: Vec<Step>,
-    /// The new log end; as before in a dry run.
+    /// The new log end offset; unchanged in a dry run.
     pub end_offset: Offset,
 }
 
-/// Mends one partition. `check` must be of the files as they are now.
+/// Repairs one partition. `check` must describe the current state of its files.
 pub fn repair(
     disk: &dyn Disk,
     dir: &str,
@@ -132,9 +133,9 @@ struct Repair<'a> {
     options: RepairOptions,
     epochs: &'a [EpochEntry],
     steps: Vec<Step>,
-    /// Segments whose indexes are written anew.
+    /// Segments whose indexes must be rewritten.
     rewrite: BTreeSet<Offset>,
-    /// Snapshots and other derived files that are wrong.
+    /// Invalid producer snapshots and other derived files.
     wrong: BTreeSet<String>,
 }
 
@@ -158,7 +159,7 @@ impl Repair<'_> {
         }
     }
 
-    /// A start after this trusts the ends of all segments but the last.
+    /// Trims trailing zeros, because the next start trusts the ends of all segments but the last.
     fn cut_zeros(&mut self, check: &PartitionCheck) -> Result<(), LogError> {
         let notes = check.findings.iter().filter(|finding| {
             finding.severity == Severity::Note && finding.subject == Subject::Records
@@ -224,7 +225,7 @@ impl Repair<'_> {
         Ok(())
     }
 
-    /// A free name in the quarantine.
+    /// Returns an unused path in the quarantine directory.
     fn place_for(&self, name: &str) -> Result<String, LogError> {
         let folder = format!("{}/{QUARANTINE}", self.dir);
         let place = || -> io::Result<String> {
@@ -244,7 +245,7 @@ impl Repair<'_> {
     }
 
     fn edit(&mut self, edits: &[Edit]) -> Result<(), LogError> {
-        // From the end: a log that is half done is still a log.
+        // Work backwards, so that a partly repaired log is still valid.
         for edit in edits.iter().rev() {
             match edit {
                 Edit::Cut { base, position } => self.cut(*base, *position)?,
@@ -254,7 +255,7 @@ impl Repair<'_> {
         Ok(())
     }
 
-    /// Writes what the log says into the derived files that are wrong or gone.
+    /// Regenerates invalid or missing derived files from the log.
     fn derive(&self, expected: Expected, edited: bool) -> Result<Offset, LogError> {
         let (disk, dir, seal) = (self.disk, self.dir, self.options.seal);
         let epochs = format!("{dir}/{LEADER_EPOCHS}");
@@ -334,7 +335,8 @@ fn segment_base(file: &str) -> Option<Offset> {
     SegmentFile::parse(name).map(|(base, _)| base)
 }
 
-/// The offset index last, as everywhere: where it is, the others are whole.
+/// Writes the offset index last, as everywhere: its presence implies that the other indexes are
+/// complete.
 fn write_indexes(disk: &dyn Disk, dir: &str, base: Offset, index: &SegmentIndex) -> io::Result<()> {
     let put = |kind, bytes: Vec<u8>| write(disk, &path(dir, base, kind), &bytes);
     put(SegmentFile::TimeIndex, index::encode_times(&index.times))?;
@@ -365,8 +367,8 @@ fn checkpoint_error(path: &str, error: CheckpointError) -> LogError {
     }
 }
 
-/// Lets the directory's checkpoints promise nothing behind a log's new end. A checkpoint that
-/// cannot be read is left to the next start, which does without.
+/// Lowers the partition's offsets in the directory's checkpoint files to the new log end offset. An
+/// unreadable checkpoint file is left alone; the next start works without it.
 pub fn clamp_checkpoints(
     disk: &dyn Disk,
     partition: &TopicPartition,

@@ -1,40 +1,40 @@
-//! What opening a log found out, for the operator and for tests.
+//! The findings of log recovery, for operators and tests.
 
 use ottla_protocol::types::Offset;
 
 use super::error::Fault;
 
-/// The account of one [`super::Log::open`].
+/// The report of one [`super::Log::open`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
-    /// Offsets below were trusted; equal to the log end after a clean shutdown.
+    /// Offsets below this one were trusted. Equals the log end offset after a clean shutdown.
     pub trusted_to: Offset,
     pub log_end_offset: Offset,
     /// Batches and bytes whose CRC was computed.
     pub checked_batches: u64,
     pub checked_bytes: u64,
-    /// Bytes cut off at the end of the log, and segments dropped behind.
+    /// The bytes truncated from the end of the log, and the number of whole segments removed.
     pub truncated_bytes: u64,
     pub dropped_segments: u32,
-    /// What was not as it should be, in the order of offsets.
+    /// The corruption found, in offset order.
     pub damage: Vec<Damage>,
-    /// The directory said that more was durable than there is.
+    /// The checkpointed recovery point, if the recovered log ends below it.
     pub lost_below_recovery_point: Option<Offset>,
     /// Producer snapshots that could not be used.
     pub discarded_snapshots: u32,
-    /// The leader-epoch history was missing or damaged and came from the batches.
+    /// The leader epoch checkpoint was missing or corrupt, and was rebuilt from the batches.
     pub epochs_rebuilt: bool,
 }
 
 impl RecoveryReport {
-    /// True when batches were found that a torn tail alone does not explain.
+    /// Whether recovery found corruption or data loss that a torn tail alone does not explain.
     pub fn is_corrupt(&self) -> bool {
         let corrupt = |damage: &Damage| damage.kind != DamageKind::TornTail;
         self.lost_below_recovery_point.is_some() || self.damage.iter().any(corrupt)
     }
 }
 
-/// One damaged place in a segment.
+/// One corrupt range in a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// Relative to the log directory.
@@ -44,18 +44,18 @@ pub struct Damage {
     pub kind: DamageKind,
 }
 
-/// What the damage means for what comes after it.
+/// How the corruption affects the data after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DamageKind {
-    /// Nothing valid follows: what an interrupted write leaves. Cut off.
+    /// No valid batch follows, as after an interrupted write. The log was truncated here.
     TornTail,
-    /// Valid batches follow, above what was known to be durable. The log ends before the damage
-    /// now; the bytes behind it are kept in `salvaged` files beside the segment.
+    /// Valid batches follow, above the offset known to be durable. The log was truncated before the
+    /// corruption, and the remaining bytes were saved in the `salvaged` files next to the segment.
     CutOff {
         valid_batches_after: u64,
         salvaged: Vec<String>,
     },
-    /// Below what was known to be durable. Kept as it is: reads of this range fail, the rest is
-    /// served.
+    /// The corruption is below the offset known to be durable, and is left in place. Reads of this
+    /// range fail; the rest of the log is served.
     Kept { until_position: u64 },
 }

@@ -1,13 +1,14 @@
-//! Retention: which of the oldest segments nobody has to keep, and how they leave the log.
+//! Retention: finds the oldest segments that have expired, and removes them from the log.
 //!
-//! Three steps, because the new log start must be durable before a file goes: [`Log::expired`] says
-//! where the log could begin, the caller writes that into the directory's checkpoint file, then
-//! [`Log::advance_log_start_offset`] and [`Log::delete_segments_below_log_start`] follow.
-//! Segments leave oldest first and whole. Their files are renamed to `*.deleted`, which recovery
-//! removes; whoever reads from one of them keeps its descriptor. Nothing above the high watermark,
-//! or above the last checkpoint, is ever deleted; nor what may be younger than it claims, before
-//! somebody has looked ([`Log::age_in_doubt`]).
-//! Deliberately absent: when to look, and when the renamed files are removed.
+//! There are three steps, because the new log start offset must be durable before any file is
+//! deleted. [`Log::expired`] computes the new start, and the caller writes it to the directory's
+//! checkpoint file. Then the caller calls [`Log::advance_log_start_offset`] and
+//! [`Log::delete_segments_below_log_start`]. Whole segments are removed, oldest first. Their files
+//! are renamed to `*.deleted`, which recovery deletes; a read in progress keeps its file
+//! descriptor. Nothing above the high watermark or the last checkpoint is ever deleted. A segment
+//! whose records may be newer than its batch headers claim is kept until the records have been
+//! scanned ([`Log::pending_age_check`]). The caller decides when to run retention and when to
+//! delete the renamed files.
 
 use std::io;
 use std::sync::Arc;
@@ -22,20 +23,20 @@ use super::youngest::AgeCheck;
 use crate::disk::{Disk, DiskFile};
 use crate::layout::SegmentFile;
 
-/// The suffix of files that have left the log; Kafka's.
+/// Kafka's suffix for files that have been removed from the log.
 pub(crate) const DELETED_SUFFIX: &str = ".deleted";
 
-/// What must be kept. Neither limit: everything above the log start.
+/// The retention limits. With neither set, everything above the log start offset is kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
     pub max_age_ms: Option<i64>,
     pub max_bytes: Option<u64>,
 }
 
-/// Why a segment need not be kept.
+/// Why a segment has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// It lies below the log start.
+    /// The segment is below the log start offset.
     LogStart,
     Size,
     Age,
@@ -53,21 +54,21 @@ impl Reason {
     }
 }
 
-/// The oldest segments that need not be kept.
+/// The oldest segments of a log, which have expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expired {
-    /// Where the log begins without them.
+    /// The log start offset after their removal.
     pub log_start_offset: Offset,
-    /// Oldest first, with their bytes.
+    /// The reason and size in bytes of each segment, oldest first.
     pub segments: Vec<(Reason, u64)>,
 }
 
-/// Files that belong to no log any more.
+/// Files that have been removed from a log and await deletion.
 #[must_use = "the files stay on the disk until they are removed"]
 pub struct OldFiles {
     disk: Arc<dyn Disk>,
     pub paths: Vec<String>,
-    /// Its name is another file's already: the thread that drops it frees its space.
+    /// A file that a rename has replaced. The thread that drops this handle frees its space.
     pub replaced: Option<Arc<dyn DiskFile>>,
     pub segments: usize,
     pub size_bytes: u64,
@@ -84,7 +85,7 @@ impl OldFiles {
         }
     }
 
-    /// Where they are.
+    /// The disk that holds the files.
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.disk
     }
@@ -93,7 +94,7 @@ impl OldFiles {
         self.paths.is_empty()
     }
 
-    /// Gives the space back. What is gone already (with its topic, say) is no error.
+    /// Deletes the files. A file that is already gone, for example with its topic, is not an error.
     pub fn remove(&self) -> io::Result<()> {
         if let Some(replaced) = &self.replaced {
             forget_in_steps(&**replaced);
@@ -104,10 +105,11 @@ impl OldFiles {
     }
 }
 
-/// The last close frees all pages of a file in one system call, and whoever wants that core waits
-/// for milliseconds. Only a hint: the close frees what is left.
+/// Evicts a file's pages in small steps. Otherwise the last close frees all of them in one system
+/// call, which occupies the core for milliseconds. This is only a hint; the close frees the rest.
 fn forget_in_steps(file: &dyn DiskFile) {
-    /// The largest page of the page cache: one that a step cuts would stay.
+    /// The largest page size in the page cache. A page that straddles two steps would not be
+    /// evicted.
     const STEP_BYTES: u64 = 2 << 20;
     for start in (0..file.len_bytes().unwrap_or(0)).step_by(STEP_BYTES as usize) {
         let _ = file.forget_range(start..start + STEP_BYTES);
@@ -121,20 +123,21 @@ impl std::fmt::Debug for OldFiles {
     }
 }
 
-/// Segments that go, oldest first, each with its place, its reason and its size in bytes.
+/// The index, reason and size in bytes of each expired segment, oldest first.
 type Going = Vec<(usize, Reason, u64)>;
 
-/// What retention says of a segment.
+/// The retention decision for a segment.
 enum Verdict {
     Goes(Reason),
     Stays,
-    /// It goes if the records of this segment are as old as it claims.
+    /// The segment has expired if the records of the segment with this index are as old as their
+    /// batch headers claim.
     Doubtful(usize),
 }
 
 impl Log {
-    /// The oldest segments that `retention` does not keep; `None` when there are none. When it
-    /// keeps no segment at all, the active one is sealed, so that it can go as well.
+    /// Returns the oldest segments that have expired under `retention`, or `None`. If all segments
+    /// have expired, the active one is rolled so that it can be deleted too.
     pub fn expired(
         &mut self,
         retention: &Retention,
@@ -157,8 +160,8 @@ impl Log {
         }))
     }
 
-    /// The segment behind the expired ones, if it stays only because its claim to be too old is
-    /// doubtful: its records are to be walked, and [`Log::note_age`] told.
+    /// Returns a check of the first segment after the expired ones, if it is kept only because its
+    /// age is unverified. The caller runs the check and passes it to [`Log::note_age`].
     pub fn age_in_doubt(
         &mut self,
         retention: &Retention,
@@ -169,7 +172,8 @@ impl Log {
         Ok(doubtful.map(|at| self.age_check(at)))
     }
 
-    /// The segments that go, oldest first, and the one behind them if it is doubtful.
+    /// Returns the expired segments, oldest first, and the next segment if its age must be
+    /// verified.
     fn judge(
         &mut self,
         retention: &Retention,
@@ -187,7 +191,7 @@ impl Log {
             }
             let size_bytes = u64::from(self.segments[at].size_bytes);
             let end = self.segment_end(at);
-            // It has expired already, and stays for states.
+            // The segment has already expired, and is kept only for reads of past states.
             if !is_active && end <= self.log_start_offset && end > self.readable_from() {
                 left_bytes -= size_bytes;
                 continue;
@@ -214,7 +218,7 @@ impl Log {
         if !is_active && self.segment_end(at) <= self.log_start_offset {
             return Ok(Verdict::Goes(Reason::LogStart));
         }
-        // A segment whose records were all superseded goes with the next one that holds any.
+        // A segment emptied by compaction expires with the next non-empty one.
         let holds = |at: &usize| self.segments[*at].size_bytes > 0;
         let Some(at) = (at..self.segments.len()).find(holds) else {
             return Ok(Verdict::Stays);
@@ -235,7 +239,8 @@ impl Log {
         if youngest >= 0 && !is_old(youngest) {
             return Ok(Verdict::Stays);
         }
-        // Records without a time are as old as their file, and no record is younger than it.
+        // Records without a timestamp are as old as their file, and no record is newer than its
+        // file.
         Ok(match is_old(self.modified_ms(at)?) {
             true => Verdict::Goes(Reason::Age),
             false if youngest < 0 => Verdict::Stays,
@@ -265,14 +270,16 @@ impl Log {
         self.segments[at].sealed_largest(&*self.disk, &self.dir, interval_bytes)
     }
 
-    /// Takes segments that lie wholly below the log start out of the log, oldest first. The active
-    /// segment stays, and what states need, and what lies above the last checkpoint: the producer
-    /// state could not be rebuilt without it. Reads that are under way keep their files. The
-    /// caller has saved the log start before, and removes the files when it likes.
+    /// Removes the segments that are entirely below the log start offset, oldest first. It keeps
+    /// the active segment, segments needed for reads of past states, and segments above the last
+    /// checkpoint, which are needed to rebuild the producer state. Reads in progress keep their
+    /// files open. The caller must have checkpointed the log start offset, and may delete the
+    /// returned files at any time.
     pub fn delete_segments_below_log_start(&mut self) -> Result<OldFiles, LogError> {
         self.check_usable()?;
         let mut old = OldFiles::none(&self.disk);
-        // A swap under way has segments of its own in hand: it is soon over.
+        // A compaction swap in progress refers to segments and will finish soon, so delete nothing
+        // yet.
         let deletable = match self.swap {
             None => self.readable_from().min(self.checkpointed),
             Some(_) => Offset::ZERO,
@@ -300,8 +307,7 @@ impl Log {
         self.segments.len() > 1 && self.segment_end(0) <= self.readable_from()
     }
 
-    /// Seals the active segment, if there is anything in it: what is committed can be compacted
-    /// then.
+    /// Rolls the active segment unless it is empty, so that its committed records can be compacted.
     pub fn seal_active_segment(&mut self, now_ms: i64) -> Result<(), LogError> {
         self.check_usable()?;
         if self.segments.last().is_some_and(|last| last.size_bytes > 0) {
@@ -311,7 +317,7 @@ impl Log {
         Ok(())
     }
 
-    /// Moves the files of a segment out of the way.
+    /// Renames a segment's files to `*.deleted`.
     pub(super) fn rename_segment_files(
         &self,
         base: Offset,

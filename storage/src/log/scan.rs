@@ -1,9 +1,9 @@
-//! Walks the batches of a segment file from header to header, through one small buffer.
+//! Scans the batches of a segment file from header to header, using one small buffer.
 //!
-//! What it yields is plausible, not proven: lengths stay inside the file and offsets grow. Whoever
-//! distrusts the bytes asks for the CRC as well. The caller lends the buffer. Whoever lends a large
-//! one goes through much of the file and sees it mapped instead: here, and for whole batches in
-//! [`DiskFile::view`], it is decided what is mapped and what is read.
+//! The batches it returns are only plausible: their lengths are within the file and their offsets
+//! increase. A caller that distrusts the bytes must check the CRC as well. The caller provides the
+//! buffer. A large buffer indicates a long scan, for which the file is memory-mapped instead. The
+//! choice between mapping and reading is made here and, for whole batches, in [`DiskFile::view`].
 
 use std::io;
 
@@ -15,21 +15,21 @@ use super::control::{self, EndTransaction, MARKER_BYTES_MAX};
 use super::error::Fault;
 use crate::disk::{DiskFile, VIEW_BYTES_MIN};
 
-/// Enough for lookups: one index interval.
+/// The buffer size for lookups: one index interval.
 pub(crate) const LOOKUP_BYTES: usize = 4 << 10;
-/// For walking through much of a file.
+/// The buffer size for scanning a large part of a file.
 pub(crate) const WALK_BYTES: usize = 256 << 10;
 /// The CRC covers everything from the attributes on.
 const CRC_FROM: u64 = 21;
 
-/// Whether a read may wait for the disk.
+/// Whether a read may block on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waits {
     ForDisk,
     ForNothing,
 }
 
-/// What is wanted is not in memory, and the reader must not wait.
+/// The error for data that is not in the page cache when the reader must not block.
 pub(crate) fn cold() -> io::Error {
     io::ErrorKind::WouldBlock.into()
 }
@@ -46,7 +46,8 @@ impl Found {
         self.position + self.header.size_bytes() as u64
     }
 
-    /// Compaction took its records away, and left what it says of offsets and its producer.
+    /// Whether compaction removed all records, leaving only the header with its offsets and
+    /// producer.
     pub(crate) fn is_empty(&self) -> bool {
         self.header.record_count == 0
     }
@@ -64,19 +65,19 @@ impl From<io::Error> for ScanError {
     }
 }
 
-/// The walk. `position` is where the next batch is expected.
+/// A scan of a segment file. `position` is where the next batch is expected.
 pub(crate) struct Scan<'a> {
     file: &'a dyn DiskFile,
     pub(crate) position: u64,
     end: u64,
-    /// Batches must lie inside the offsets a segment with this base can hold.
+    /// The segment's base offset, which bounds the offsets of its batches.
     base_offset: Offset,
-    /// No batch starts below this.
+    /// The lowest offset at which the next batch may start.
     pub(crate) expected: Offset,
     buffer: &'a mut [u8],
     start: u64,
     len: usize,
-    /// Used instead of the buffer while there is one.
+    /// A memory-mapped range that, when present, is used instead of the buffer.
     view: Option<Bytes>,
     waits: Waits,
 }
@@ -105,13 +106,13 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// The same walk, which fails with [`cold`] instead of waiting if it must not.
+    /// Sets whether the scan may block. A non-blocking scan fails with [`cold`] instead.
     pub(crate) fn that(self, waits: Waits) -> Scan<'a> {
         Scan { waits, ..self }
     }
 
-    /// The next batch, or `None` at the end of the file. After an error the walk can go on only
-    /// from a position set by the caller.
+    /// Returns the next batch, or `None` at the end of the file. After an error, the caller must
+    /// set `position` to continue.
     pub(crate) fn next(&mut self) -> Result<Option<Found>, ScanError> {
         if self.position >= self.end {
             return Ok(None);
@@ -125,7 +126,7 @@ impl<'a> Scan<'a> {
         Ok(Some(found))
     }
 
-    /// Whether a plausible header is at `position`.
+    /// Parses the header at `position` and checks that it is plausible.
     pub(crate) fn parse(&mut self, position: u64) -> io::Result<Result<Found, Fault>> {
         let (end, expected, base) = (self.end, self.expected, self.base_offset);
         let window = self.window(position, BATCH_HEADER_BYTES)?;
@@ -175,7 +176,8 @@ impl<'a> Scan<'a> {
         bytes.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
-    /// Keeps nothing of the file in sight, so that the system can forget it.
+    /// Drops the mapped range and the buffered bytes, so that the kernel can evict the file's
+    /// pages.
     pub(crate) fn let_go(&mut self) {
         self.view = None;
         self.len = 0;
@@ -193,7 +195,8 @@ impl<'a> Scan<'a> {
             .and_then(control::end_transaction))
     }
 
-    /// The first CRC-valid batch at or after `from`; where damage ends. Reads everything between.
+    /// Finds the first batch with a valid CRC at or after `from`, which is where a corrupt range
+    /// ends. Reads every byte in between.
     pub(crate) fn find_valid(&mut self, from: u64) -> io::Result<Option<Found>> {
         let mut position = from;
         while position + BATCH_HEADER_BYTES as u64 <= self.end {
@@ -201,7 +204,7 @@ impl<'a> Scan<'a> {
             if window.len() < BATCH_HEADER_BYTES {
                 return Ok(None);
             }
-            // The magic byte is a cheap first test for a whole window.
+            // Searching the window for the magic byte is a cheap first filter.
             let starts = window.len() - BATCH_HEADER_BYTES + 1;
             let hit = window[16..16 + starts].iter().position(|&byte| byte == 2);
             let Some(hit) = hit else {
@@ -235,7 +238,7 @@ impl<'a> Scan<'a> {
         Ok(true)
     }
 
-    /// Bytes from `position` on, at least `need` unless the file ends before.
+    /// Returns the bytes from `position` on: at least `need`, unless the file ends earlier.
     fn window(&mut self, position: u64, need: usize) -> io::Result<&[u8]> {
         let need = need.min(usize::try_from(self.end.saturating_sub(position)).unwrap_or(need));
         let buffered = position >= self.start
@@ -266,14 +269,15 @@ impl<'a> Scan<'a> {
             return Ok(());
         }
         if want as u64 >= VIEW_BYTES_MIN || want > self.buffer.len() {
-            // The last one is let go afterwards: the next may lie in the same map.
+            // Drop the previous view only afterwards, because the new one may be in the same
+            // mapping.
             match self.file.view(position..position + want as u64) {
                 Ok(view) => {
                     self.len = view.len();
                     self.view = Some(view);
                     return Ok(());
                 }
-                // The file is shorter than it should be: what is left of it counts.
+                // The file is shorter than expected; read the bytes that exist.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
                 Err(error) => return Err(error),
             }

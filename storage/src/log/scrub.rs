@@ -1,11 +1,11 @@
-//! Reads sealed segments again, long after they were written: does the disk still hold what it was
-//! given?
+//! Scrubbing: rereads sealed segments long after they were written, to detect corruption on the
+//! disk.
 //!
-//! A piece of work is taken under the log's lock, read without it, and its result brought back.
-//! Places that turn out damaged are remembered: reads end before them, reads of them fail with the
-//! file and the position, and reads behind them are served. What was not in memory before is
-//! not left there: old data must not push out what clients read.
-//! Deliberately absent: when to read what, and how fast (the caller's `pace`).
+//! The work is prepared under the log's lock and run without it, and the result is then recorded in
+//! the log. Corrupt ranges are remembered: a read stops before one, a read of one fails with the
+//! file and position, and reads after it succeed. Pages that were not cached before the scrub are
+//! evicted afterwards, so that old data does not displace the data that clients read. The caller
+//! decides what to scrub and when, and throttles with `pace`.
 
 use std::io;
 use std::sync::Arc;
@@ -18,23 +18,23 @@ use super::scan::{Scan, ScanError, WALK_BYTES};
 use super::segment::Segment;
 use crate::disk::DiskFile;
 
-/// Memory is looked at, and let go, in such steps.
+/// Page cache residency is checked, and pages are evicted, in steps of this size.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// A place in a segment that cannot be read.
+/// A corrupt range of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedPlace {
     /// Relative to the log directory.
     pub path: String,
     pub base_offset: Offset,
-    /// From and until.
+    /// The byte range; the end is exclusive.
     pub bytes: (u64, u64),
-    /// The offsets that are lost, from and until.
+    /// The lost offsets; the end is exclusive.
     pub offsets: (Offset, Offset),
     pub fault: Fault,
 }
 
-/// One sealed segment to read.
+/// One sealed segment to scrub.
 pub struct ScrubWork {
     file: Arc<dyn DiskFile>,
     path: String,
@@ -44,18 +44,18 @@ pub struct ScrubWork {
     generation: u64,
 }
 
-/// What was read of it.
+/// The result of scrubbing a segment.
 #[derive(Debug, Default)]
 pub struct Scrubbed {
     pub bytes: u64,
     pub batches: u64,
     pub damaged: Vec<DamagedPlace>,
-    /// False when `pace` ended it.
+    /// False if `pace` stopped the scrub.
     pub finished: bool,
 }
 
 impl Log {
-    /// The first segment that is sealed, on the disk, and ends above an offset.
+    /// Returns the first sealed and flushed segment that ends above `from`.
     pub fn scrub_work(&self, from: Offset) -> Result<Option<ScrubWork>, LogError> {
         let sealed = self.segments.len().saturating_sub(1);
         for at in self.segment_of(from)..sealed {
@@ -75,8 +75,8 @@ impl Log {
         Ok(None)
     }
 
-    /// Remembers what was found; answers what of it is new. Nothing is believed about a log whose
-    /// files have been replaced meanwhile: they will be read again.
+    /// Records the corrupt ranges found, and returns the new ones. The result is ignored if the
+    /// log's files have been replaced since the work was prepared; they will be scrubbed again.
     pub fn note_scrubbed(&mut self, work: &ScrubWork, found: &Scrubbed) -> Vec<DamagedPlace> {
         if work.generation != self.generation || found.damaged.is_empty() {
             return Vec::new();
@@ -88,18 +88,19 @@ impl Log {
         new
     }
 
-    /// The places that are known to be damaged, in the order of offsets.
+    /// The known corrupt ranges, in offset order.
     pub fn damaged(&self) -> &[DamagedPlace] {
         &self.holes
     }
 
-    /// Files were replaced or cut: what was known about their bytes is void.
+    /// Forgets the known corrupt ranges, after files were replaced or truncated.
     pub(super) fn forget_damaged(&mut self) {
         self.holes = Vec::new();
     }
 }
 
-/// What stands in the way of a read from an offset in a segment.
+/// Returns the uncorrupted range of a segment around `from`, or an error if `from` is in a corrupt
+/// range.
 pub(super) fn obstacles(
     holes: &[DamagedPlace],
     segment: &Segment,
@@ -130,17 +131,17 @@ pub(super) fn obstacles(
     Ok(clear)
 }
 
-/// The stretch of a segment that a read may use.
+/// The range of a segment that a read may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Clear {
-    /// Damage ends here.
+    /// The position at which the previous corrupt range ends.
     pub(super) floor: u64,
-    /// Where the next damage starts, with its first offset.
+    /// The position and first offset of the next corrupt range.
     pub(super) until: Option<(u64, Offset)>,
 }
 
 impl ScrubWork {
-    /// Where to go on afterwards.
+    /// The offset at which the next scrub continues.
     pub fn end(&self) -> Offset {
         self.end
     }
@@ -149,8 +150,9 @@ impl ScrubWork {
         u64::from(self.size_bytes)
     }
 
-    /// Reads and checks every batch. Blocks on the disk; `pace` is told of bytes before they are
-    /// read and says whether to go on. What the disk cannot read is an error that names its place.
+    /// Reads and checks every batch. Blocks on the disk. `pace` is called with the number of bytes
+    /// about to be read, and returns whether to continue. A read error includes the file and
+    /// position.
     pub fn run(&self, pace: &mut dyn FnMut(u64) -> bool) -> io::Result<Scrubbed> {
         let mut at = 0;
         self.walk(pace, &mut at).map_err(|error| {
@@ -159,7 +161,7 @@ impl ScrubWork {
         })
     }
 
-    /// `at`: the batch that is being read.
+    /// `at` is set to the position of the batch being read.
     fn walk(&self, pace: &mut dyn FnMut(u64) -> bool, at: &mut u64) -> io::Result<Scrubbed> {
         let mut buffer = vec![0; WALK_BYTES];
         let size = self.size_bytes();
@@ -226,7 +228,7 @@ impl ScrubWork {
     }
 }
 
-/// A stretch that is read, and whether it came from the disk.
+/// A byte range being scrubbed, and whether it had to be read from the disk.
 #[derive(Default)]
 struct Step {
     from: u64,

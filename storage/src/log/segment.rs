@@ -1,9 +1,9 @@
-//! One segment: a stretch of the log in one file, with its indexes.
+//! A log segment: one file of batches, with its indexes.
 //!
-//! Owns the end position of its data (the file may have reserved space behind it, and after a
-//! failed write also bytes), the handle, and the indexes. Handle and indexes come into being on
-//! first use and are released when nobody uses them; those of a segment that is appended to stay.
-//! Deliberately absent: decisions (when to roll, what to truncate) and index files being written.
+//! A segment owns its file handle, its indexes and the end position of its data. (Past that
+//! position the file may have preallocated space, or bytes from a failed write.) The handle and
+//! indexes are loaded on first use and released when idle, except while the segment is being
+//! appended to. Deciding when to roll or truncate, and writing index files, happen elsewhere.
 
 use std::io;
 use std::ops::Range;
@@ -19,21 +19,21 @@ use super::scan::{Found, LOOKUP_BYTES, Scan, ScanError, WALK_BYTES, Waits};
 use crate::disk::{Disk, DiskFile, read_file};
 use crate::layout::SegmentFile;
 
-/// What a segment has beside its records.
+/// The index files of a segment.
 pub(crate) const INDEX_FILES: [SegmentFile; 3] = [
     SegmentFile::OffsetIndex,
     SegmentFile::TimeIndex,
     SegmentFile::TransactionIndex,
 ];
 
-/// Nothing is reserved for a segment smaller than this, so that small partitions stay small.
+/// No space is preallocated for a smaller segment, so that small partitions stay small.
 const PREALLOCATE_FROM_BYTES: u64 = 64 << 10;
-/// Space is reserved in steps that double up to this.
+/// Space is preallocated in steps that double up to this size.
 const PREALLOCATE_STEP_BYTES: u64 = 16 << 20;
-/// An index of so few entries is made again from the log when it is wanted, rather than written
-/// because nobody uses it.
+/// When a log goes idle, an index with at most this many entries is dropped without being written,
+/// and rebuilt from the log on demand.
 const REBUILT_ENTRIES_MAX: usize = 64;
-/// No index file of ours or of Kafka's is larger; what is, is not read.
+/// Neither Ottla nor Kafka writes a larger index file, so a larger one is not read.
 const INDEX_FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// `DIR/00000000000000000042.log`
@@ -48,31 +48,31 @@ pub(crate) struct Segment {
     pub(crate) created_ms: i64,
     /// The first batch's maximum timestamp, once known.
     pub(crate) first_timestamp: Option<i64>,
-    /// The largest timestamp of a sealed segment, once somebody asked; -1: no record has one.
+    /// The cached largest timestamp of a sealed segment; -1 if no record has a timestamp.
     sealed_largest: Option<i64>,
-    /// The largest timestamp of its records, once they were walked for it; see `youngest.rs`.
+    /// The largest record timestamp, if the records have been scanned for it; see `youngest.rs`.
     pub(crate) walked_largest: Option<i64>,
-    /// What the index knew when it was released; the files of a segment that is appended to may
-    /// not know it yet.
+    /// The index's largest timestamp when it was released. The active segment's index files may not
+    /// have it yet.
     released_largest: Option<TimeEntry>,
     reserved_bytes: u64,
-    /// Zeros are written up to here; 0: none behind the data.
+    /// The end of the zeros written ahead of the data; 0 if there are none.
     zeros_end: u64,
-    /// The file has a passing name: the handle must stay.
+    /// The file has a temporary name during a compaction swap, so the handle must stay open.
     in_swap: bool,
-    /// The index was released and its files do not hold it.
+    /// The index was released without being written to its files.
     unwritten: bool,
-    /// A sealed segment, once somebody asked, without aborted transactions.
+    /// Caches whether a sealed segment has no aborted transactions.
     without_aborted: OnceLock<bool>,
-    /// Up to here no two batches without records follow one another: readers have looked.
+    /// Reads have verified that there are no two consecutive empty batches up to this position.
     looked_through_to: AtomicU64,
     file: OnceLock<Arc<dyn DiskFile>>,
-    // Boxed: a log of many sealed segments keeps this small.
+    // Boxed to keep `Segment` small, since a log may have many sealed segments.
     index: OnceLock<Box<SegmentIndex>>,
 }
 
 impl Segment {
-    /// A segment that is in the directory already.
+    /// A segment whose file already exists.
     pub(crate) fn existing(base_offset: Offset, size_bytes: u32, now_ms: i64) -> Segment {
         Segment {
             base_offset,
@@ -125,8 +125,8 @@ impl Segment {
         }
     }
 
-    /// What a reader without the log's lock needs of it: from the index, if that is loaded, only
-    /// the entries of `offset` and of the bytes after it.
+    /// Returns a copy for a reader that does not hold the log's lock. If the index is loaded, the
+    /// copy has only the entries for `offset` and the following `bytes`.
     pub(crate) fn excerpt(&self, offset: Offset, bytes: u64) -> Segment {
         let index = self.loaded_index();
         let index = index.map(|index| Box::new(index.excerpt(self.relative(offset), bytes)));
@@ -136,7 +136,7 @@ impl Segment {
         }
     }
 
-    /// The same without an index.
+    /// Like [`Self::excerpt`], but without an index.
     pub(crate) fn without_index(&self) -> Segment {
         Segment {
             in_swap: self.in_swap,
@@ -152,7 +152,8 @@ impl Segment {
         }
     }
 
-    /// Takes over what a reader without the log's lock has found out about the same bytes.
+    /// Adopts the handle, index and cached facts that a reader loaded into an excerpt, if the
+    /// segment is unchanged.
     pub(crate) fn adopt(&self, excerpt: Segment, partial_index: bool) {
         if excerpt.size_bytes != self.size_bytes || excerpt.unwritten != self.unwritten {
             return;
@@ -177,8 +178,8 @@ impl Segment {
         }
     }
 
-    /// Whether it is known which aborted transactions it holds; `None`: they are to be looked up
-    /// in its index.
+    /// Whether the segment has no aborted transactions; `None` if that is not cached and the index
+    /// must be consulted.
     pub(crate) fn known_without_aborted(&self) -> Option<bool> {
         self.without_aborted.get().copied()
     }
@@ -207,7 +208,8 @@ impl Segment {
         Ok(self.file.get_or_init(|| file))
     }
 
-    /// The indexes, from their files, or from the log when these are missing or damaged.
+    /// Returns the indexes, loading them from their files, or rebuilding them from the log if the
+    /// files are missing or corrupt.
     pub(crate) fn index(
         &self,
         disk: &dyn Disk,
@@ -226,7 +228,7 @@ impl Segment {
             None => self.rebuild_index(disk, dir, interval_bytes)?,
         };
         if self.unwritten {
-            // Such an index was released with the knowledge that there are none.
+            // An unwritten index is released only if it has no aborted transactions.
             index.aborted = Vec::new();
             index.aborted_known = true;
         }
@@ -246,8 +248,8 @@ impl Segment {
         self.index = OnceLock::from(Box::new(index));
     }
 
-    /// What the index files say, unless one is missing, damaged or from another time. The file
-    /// of aborted transactions exists only if there are any.
+    /// Loads the index files. Returns `None` if one is missing, corrupt or stale. The transaction
+    /// index exists only if there are aborted transactions.
     pub(crate) fn load_index(&self, disk: &dyn Disk, dir: &str) -> Option<SegmentIndex> {
         let offsets = self
             .read_index_file(disk, dir, SegmentFile::OffsetIndex)
@@ -292,9 +294,9 @@ impl Segment {
         )
     }
 
-    /// Offset and time index from the batch headers, also of those behind what cannot be read: the
-    /// read that needs those bytes will say so. Aborted transactions are the log's business, but
-    /// for a sound file of them.
+    /// Rebuilds the offset and time indexes from the batch headers. Corrupt ranges are skipped; a
+    /// read that needs them reports the error. Aborted transactions are loaded if their file is
+    /// valid, and otherwise left for the log to rebuild.
     fn rebuild_index(
         &self,
         disk: &dyn Disk,
@@ -320,7 +322,7 @@ impl Segment {
         }
         index.close_times();
         let whole = disk.exists(&path(dir, self.base_offset, SegmentFile::OffsetIndex));
-        // The offset index is written after it: without one it may be the beginning of a file.
+        // The offset index is written last. Without it, the transaction index may be incomplete.
         let aborted = match whole {
             Ok(true) => self.read_index_file(disk, dir, SegmentFile::TransactionIndex),
             _ => Err(io::ErrorKind::NotFound.into()),
@@ -357,7 +359,7 @@ impl Segment {
         )
     }
 
-    /// Records a batch that is in the file now, at the end of what was there before.
+    /// Records a batch that has been written at the end of the segment.
     pub(crate) fn observe(&mut self, position: u32, header: &BatchHeader, interval_bytes: u32) {
         let last = self.relative(header.last_offset());
         if position == 0 {
@@ -380,7 +382,7 @@ impl Segment {
         self.locate_from(file, index, (offset, 0), Waits::ForDisk)
     }
 
-    /// The same, where a batch below the offset is known to start at `floor`.
+    /// Like [`Self::locate`], given that a batch below the offset starts at position `floor`.
     pub(crate) fn locate_from(
         &self,
         file: &dyn DiskFile,
@@ -400,7 +402,8 @@ impl Segment {
         Ok(None)
     }
 
-    /// The position an index entry names, if the batch there is the one it speaks of; else 0.
+    /// Returns the position in an index entry if the batch there matches the entry, and 0
+    /// otherwise.
     pub(crate) fn verified(
         &self,
         scan: &mut Scan<'_>,
@@ -427,8 +430,8 @@ impl Segment {
         Ok(timestamp)
     }
 
-    /// The largest timestamp of a segment that nothing is appended to any more; -1 when no record
-    /// has one. Remembered, so that looking at old segments does not load their indexes each time.
+    /// The largest timestamp of a sealed segment, or -1 if no record has one. It is cached, so that
+    /// checking old segments does not load their indexes every time.
     pub(crate) fn sealed_largest(
         &mut self,
         disk: &dyn Disk,
@@ -444,7 +447,7 @@ impl Segment {
         Ok(largest)
     }
 
-    /// The segment is appended to again.
+    /// Clears the values cached for a sealed segment, because it becomes active again.
     pub(crate) fn forget_sealed(&mut self) {
         self.sealed_largest = None;
         self.walked_largest = None;
@@ -452,33 +455,34 @@ impl Segment {
         self.looked_through_to = AtomicU64::new(0);
     }
 
-    /// Whether no two batches without records follow one another before a position.
+    /// Whether the segment is known to have no two consecutive empty batches before `end`.
     pub(crate) fn is_looked_through(&self, end: u64) -> bool {
         end <= self.looked_through_to.load(Relaxed)
     }
 
-    /// There are none in a range, which begins with a batch that has records.
+    /// Records that a range, which starts with a non-empty batch, has no two consecutive empty
+    /// batches.
     pub(crate) fn looked_through(&self, range: Range<u64>) {
         if range.start <= self.looked_through_to.load(Relaxed) {
             self.looked_through_to.fetch_max(range.end, Relaxed);
         }
     }
 
-    /// Whether a segment that is not appended to holds no marker of an aborted transaction, without
-    /// loading its index: a reader may have to ask all segments behind what it reads.
+    /// Whether a sealed segment has no abort marker. Does not load the index, because a read may
+    /// have to check every later segment.
     pub(crate) fn is_without_aborted(&self, disk: &dyn Disk, dir: &str) -> bool {
         *self.without_aborted.get_or_init(|| {
             if let Some(index) = self.loaded_index() {
                 return index.aborted_known && index.aborted.is_empty();
             }
             let there = |kind| disk.exists(&path(dir, self.base_offset, kind));
-            // Where the offset index is, the others are whole.
+            // If the offset index exists, the other indexes are complete.
             matches!(there(SegmentFile::OffsetIndex), Ok(true))
                 && matches!(there(SegmentFile::TransactionIndex), Ok(false))
         })
     }
 
-    /// Makes sure that space up to `end` is reserved, a bounded step ahead.
+    /// Ensures that space is preallocated up to `end`, and a bounded step beyond.
     pub(crate) fn reserve(
         &mut self,
         end: u64,
@@ -500,9 +504,10 @@ impl Segment {
             false => (self.reserved_bytes.max(u64::from(self.size_bytes)) + step).clamp(end, most),
         };
         let reserved = match file.preallocate(target) {
-            // A file system that cannot reserve is not an error; the write will tell.
+            // A file system without preallocation is not an error; the write reports any lack of
+            // space.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => target,
-            // Nearly full: no more than is needed now.
+            // The disk is nearly full, so preallocate only the space needed now.
             Err(error) if error.kind() == io::ErrorKind::StorageFull && target > end => {
                 file.preallocate(end)?;
                 end
@@ -513,7 +518,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Gives back what was reserved behind the data.
+    /// Frees the preallocated space after the data.
     pub(crate) fn release_reserve(&mut self) -> io::Result<()> {
         if self.reserved_bytes > u64::from(self.size_bytes)
             && let Some(file) = self.file.get()
@@ -529,7 +534,7 @@ impl Segment {
         self.zeros_end = 0;
     }
 
-    /// Zeros lie behind the data.
+    /// Whether zeros have been written after the data.
     pub(crate) fn has_zeros(&self) -> bool {
         self.zeros_end > u64::from(self.size_bytes)
     }
@@ -540,7 +545,7 @@ impl Segment {
 
     pub(crate) fn set_zeros(&mut self, end: u64) {
         self.zeros_end = end;
-        // What is written has its space.
+        // Space that has been written is allocated.
         self.reserved_bytes = self.reserved_bytes.max(end);
     }
 
@@ -549,7 +554,8 @@ impl Segment {
         self.file.get()
     }
 
-    /// Drops what can be loaded again. The index of a sealed segment waits for its files.
+    /// Releases the file handle and index, which can be loaded again. A sealed segment keeps its
+    /// index until the index files are written.
     pub(crate) fn release(&mut self, sealed: bool) {
         if !self.in_swap {
             self.file = OnceLock::new();
@@ -565,12 +571,12 @@ impl Segment {
         }
     }
 
-    /// The index was released before its files held it.
+    /// Whether the index was released without being written to its files.
     pub(crate) fn is_unwritten(&self) -> bool {
         self.unwritten && self.index.get().is_none()
     }
 
-    /// The largest timestamp, if that takes no look at a file.
+    /// The largest timestamp, if it is known without reading a file.
     pub(crate) fn known_largest(&self) -> Option<TimeEntry> {
         match self.index.get() {
             Some(index) => index.largest,

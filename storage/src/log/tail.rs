@@ -1,12 +1,14 @@
-//! The shared tail: the newest batches of a log as refcounted bytes, for readers at its end.
+//! The tail cache: the newest batches of a log as reference-counted bytes, for caught-up readers.
 //!
-//! It is kept only while somebody reads near the end: a read there keeps it for the next
-//! [`INTEREST_BYTES`] of appends, so a partition that nobody tails pays nothing. All tails of a
-//! log directory share one byte budget; a tail that finds it spent drops its own oldest batches.
-//! Invariant: the batches are contiguous and the last one ends at the log end.
-//! Batches are copied, so that they do not pin the socket buffer they came in. Large batches and
-//! long answers come from the file, where `sendfile` saves more than its calls cost. Deliberately
-//! absent: eviction across logs (it would need their locks).
+//! A read near the log end enables the cache for the next [`INTEREST_BYTES`] of appends, so a
+//! partition without such readers pays nothing. All tail caches of a log directory share one byte
+//! budget. When it is exhausted, a cache evicts its own oldest batches; evicting from other logs
+//! would need their locks. Invariant: the batches are contiguous, and the last one ends at the log
+//! end offset.
+//!
+//! Batches are copied, so that they do not pin the socket buffer they arrived in. Large batches and
+//! large responses are served from the file, where `sendfile` saves more than its system calls
+//! cost.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,19 +20,22 @@ use ottla_protocol::types::Offset;
 
 use crate::sync::{AtomicU64, AtomicUsize};
 
-/// How much may be appended after the last read near the end before the tail is dropped.
+/// The cache is dropped once this many bytes have been appended since the last read near the log
+/// end.
 const INTEREST_BYTES: u64 = 2 * TAIL_BYTES_MAX as u64;
-/// The most one log keeps.
+/// The maximum size of one log's cache.
 pub(super) const TAIL_BYTES_MAX: usize = 128 << 10;
 const BATCH_BYTES_MAX: usize = 64 << 10;
-/// Readers at the end have had a batch by then, and a thousand slow logs would fill the budget.
+/// Caught-up readers have fetched a batch by this age. Without the limit, a thousand slow logs
+/// would fill the budget.
 const AGE_MS_MAX: u64 = 1_000;
-/// What a batch takes beside its bytes: its entry, its count of readers, the allocator's heads.
+/// The overhead per batch: its entry, its reference count and the allocator's headers.
 const ENTRY_BYTES: usize = 128;
-/// Neighbours below this are joined in an answer: a piece has a cost of its own.
+/// Adjacent batches below this size are concatenated in a response, because each piece has a fixed
+/// cost.
 const JOIN_BELOW_BYTES: usize = 2 << 10;
 
-/// The byte budget that tails share.
+/// The byte budget shared by tail caches.
 #[derive(Debug)]
 pub struct TailBudget {
     limit_bytes: usize,
@@ -71,18 +76,18 @@ struct TailBatch {
     bytes: Bytes,
 }
 
-/// One log's tail.
+/// The tail cache of one log.
 #[derive(Debug)]
 pub(crate) struct Tail {
     budget: Arc<TailBudget>,
     batches: VecDeque<TailBatch>,
     bytes: usize,
     appended_bytes: u64,
-    /// The tail is kept until `appended_bytes` reaches this.
+    /// Batches are cached until `appended_bytes` reaches this value.
     wanted_until: AtomicU64,
 }
 
-/// What a read found in the tail.
+/// The result of a read from the tail cache.
 pub(crate) struct TailRead {
     pub(crate) data: Vec<Bytes>,
     pub(crate) size_bytes: u32,
@@ -100,13 +105,13 @@ impl Tail {
         }
     }
 
-    /// Somebody reads at the end of the log: the next appends are worth keeping.
+    /// Enables caching of the next appends, because a reader is at the log end.
     pub(crate) fn want(&self) {
         self.wanted_until
             .store(self.appended_bytes + INTEREST_BYTES, Relaxed);
     }
 
-    /// Takes the batch that was just written at the log end.
+    /// Caches the batch that was just appended.
     pub(crate) fn push(&mut self, batch: &RecordBatch, now_ms: i64) {
         let len = batch.size_bytes() + ENTRY_BYTES;
         self.appended_bytes += len as u64;
@@ -143,15 +148,16 @@ impl Tail {
     }
 
     pub(crate) fn clear(&mut self) {
-        // Every append without a reader comes here, and the budget is one cache line of all cores.
+        // Every append without a reader gets here, so avoid touching the budget, whose cache line
+        // all cores share.
         if self.bytes > 0 {
             self.budget.release(std::mem::take(&mut self.bytes));
         }
         self.batches = VecDeque::new();
     }
 
-    /// Whole batches from the one that contains `from`, below `upper`; `None` when the tail does
-    /// not reach back to `from`.
+    /// Returns whole batches, from the one that contains `from` up to `upper`. Returns `None` if
+    /// the cache does not reach back to `from`.
     pub(crate) fn read(
         &self,
         from: Offset,
@@ -201,7 +207,7 @@ impl Drop for Tail {
     }
 }
 
-/// The same bytes in fewer pieces: runs of small ones are copied together.
+/// Concatenates runs of small pieces.
 fn joined<'a>(pieces: impl Iterator<Item = &'a Bytes> + Clone) -> Vec<Bytes> {
     let mut out: Vec<Bytes> = Vec::with_capacity(pieces.clone().count().min(16));
     let mut run = BytesMut::new();

@@ -1,5 +1,5 @@
-//! Tests of the whole log on the memory disk: the everyday paths. What crashes, damage and random
-//! histories do to it is in `storage/tests/`.
+//! Tests of the log's common paths on the memory disk. Crashes, corruption and random histories are
+//! tested in `storage/tests/`.
 
 #![allow(clippy::unwrap_used)]
 
@@ -46,7 +46,7 @@ pub(super) fn bytes_of(read: &LogRead) -> Vec<u8> {
     pieces.collect::<Vec<_>>().concat()
 }
 
-/// Offsets of the batches in an answer; it must be whole batches.
+/// The offsets of the batches in a read, which must consist of whole batches.
 pub(super) fn batches_of(read: &LogRead) -> Vec<(i64, i64)> {
     let bytes = bytes_of(read);
     assert_eq!(bytes.len(), read.size_bytes as usize);
@@ -156,7 +156,7 @@ fn a_duplicate_is_answered_with_the_place_of_the_original_also_after_a_restart()
     log.append(send(6), &client(1_000)).unwrap();
 }
 
-/// Of a backfill or a mirror: the records are a year old, and just written.
+/// As in a backfill or a mirror, the records have year-old timestamps but were just written.
 #[test]
 fn a_retry_is_recognised_for_as_long_as_configured_however_old_its_records_are() {
     const DAY_MS: i64 = 86_400_000;
@@ -189,7 +189,7 @@ fn a_retry_is_recognised_for_as_long_as_configured_however_old_its_records_are()
         &mut open(&disk, clean, now_ms + 1),
         now_ms + DAY_MS - 1
     ));
-    // Nothing but the batches is left: a term begins with the start.
+    // Only the batches survive, so the expiration period restarts when the log is opened.
     let killed = OpenLog {
         recovery_point: Offset(0),
         clean: false,
@@ -341,7 +341,7 @@ fn an_idle_log_is_small() {
     assert!(bytes <= 1_024, "{bytes}");
 }
 
-/// As earlier versions have stored what clients claimed.
+/// Logs written by earlier versions contain the clients' uncorrected maximum timestamps.
 #[test]
 fn the_youngest_record_is_found_in_two_walks_whatever_headers_claim() {
     let disk = MemoryDisk::new();

@@ -1,12 +1,14 @@
-//! Cutting a log: its end (divergence from a leader), all of it, or its start.
+//! Log truncation: of the end (after diverging from the leader), of the whole log, or of the start.
 //!
-//! Truncation is rare and waits for the disk: what was cut off must not come back after a power
-//! cut and mix with what is appended later. The order makes every crash point a prefix: producer
-//! snapshots above the target go first (they promise that what lies below them is in the log),
-//! then segments from the newest on, one by one, then the end of the last one.
-//! A failure on the way leaves files that this log no longer describes, so it poisons the log. What
-//! needs a descriptor is therefore opened and read before anything is changed: without one left the
-//! truncation fails, and the log is as it was.
+//! Truncation is rare and syncs to disk, because truncated data must not reappear after a power
+//! loss and mix with later appends. The order of steps leaves a prefix of the log at every crash
+//! point. Producer snapshots above the target are deleted first, since a snapshot implies that the
+//! log has everything below it. Then segments are deleted one by one, newest first, and finally the
+//! last remaining segment is truncated.
+//!
+//! A failure midway leaves files that no longer match the in-memory state, so it poisons the log.
+//! All files are therefore opened and read before anything is changed. If file descriptors run out,
+//! the truncation fails and the log is unchanged.
 
 use std::sync::Arc;
 
@@ -22,21 +24,21 @@ use super::segment::{INDEX_FILES, path};
 use crate::disk::DiskFile;
 use crate::layout::SegmentFile;
 
-/// Where the log is cut, and what is wanted on the way.
+/// A prepared truncation: the target, and the resources needed to perform it.
 struct Cut {
-    /// The place of the segment, and where its data ends from then on.
+    /// The index of the segment, and its new size.
     at: usize,
     position: u32,
-    /// The log end that results, and the producer state there.
+    /// The new log end offset, and the producer state at that offset.
     end: Offset,
     producers: Producers,
-    /// Keeps its descriptor.
+    /// Pinned, so that its descriptor stays open.
     file: Arc<dyn DiskFile>,
 }
 
 impl Log {
-    /// Removes every batch that contains or follows `offset`. The log then ends at `offset`, or
-    /// at the start of the batch that contained it. Blocks on the disk.
+    /// Truncates the log, removing every batch that contains or follows `offset`. The log then ends
+    /// at `offset`, or at the start of the batch that contained it. Blocks on the disk.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), LogError> {
         self.check_usable()?;
         if offset >= self.log_end_offset {
@@ -68,14 +70,14 @@ impl Log {
         let emptied = self.start_over(offset);
         self.poisoned |= emptied.is_err();
         emptied?;
-        // The log is empty also when it cannot be made: then the next append makes it.
+        // If the segment cannot be created, the log is still empty, and the next append creates it.
         self.add_segment(offset, 0)?;
         let synced = self.sync_directory();
         self.poisoned |= synced.is_err();
         synced
     }
 
-    /// Raises the log start; what lies below is not read any more.
+    /// Advances the log start offset. Records below it can no longer be read.
     pub fn advance_log_start_offset(&mut self, offset: Offset) -> Result<(), LogError> {
         if offset > self.log_end_offset {
             return Err(self.out_of_range(offset));
@@ -108,7 +110,7 @@ impl Log {
         }
     }
 
-    /// Where to cut, and all that has to be opened or read for it.
+    /// Finds the truncation point, and opens and reads everything that the truncation needs.
     fn prepare_cut(&mut self, offset: Offset) -> Result<Cut, LogError> {
         let at = self.segment_of(offset);
         let index = self.index(at)?;
@@ -129,8 +131,9 @@ impl Log {
         })
     }
 
-    /// Under the writer's lock: a checkpoint that was being written is done; one that was begun, or
-    /// a compaction, writes nothing any more. Answers the generation of the files from now on.
+    /// Starts a new file generation and returns it. The caller holds the writer lock, so no
+    /// checkpoint is being written, and a checkpoint or compaction begun earlier writes nothing
+    /// more.
     fn begin_truncation(&mut self) -> Result<u64, LogError> {
         self.truncations += 1;
         self.generation += 1;
@@ -169,7 +172,7 @@ impl Log {
         Ok(())
     }
 
-    /// Everything in memory that speaks of offsets at or above `end`.
+    /// Discards all in-memory state about offsets at or above `end`.
     fn forget_above(&mut self, end: Offset) {
         self.log_start_offset = self.log_start_offset.min(end);
         self.compacted_to = self.compacted_to.min(end);
@@ -184,7 +187,7 @@ impl Log {
         self.written_back = self.written_back.min(size);
     }
 
-    /// And the files of idle producers.
+    /// Deletes the producer snapshots and idle-producer files above `end`.
     pub(super) fn remove_snapshots_above(&mut self, end: Offset) -> Result<(), LogError> {
         self.pending_snapshots.retain(|(offset, _)| *offset <= end);
         let above = self.snapshots.split_off(&end.next());
@@ -206,7 +209,7 @@ impl Log {
             let last = &self.segments[self.segments.len() - 1];
             self.remove_segment_files(last.base_offset)?;
             self.sync_directory()?;
-            let removed = self.segments.pop().expect("the loop saw it");
+            let removed = self.segments.pop().expect("the loop condition ensures a segment");
             self.size_bytes -= u64::from(removed.size_bytes);
         }
         Ok(())
@@ -218,8 +221,9 @@ impl Log {
         self.remove_index_files(base)
     }
 
-    /// Index files are written in place and trusted below the recovery point: whoever cuts a
-    /// segment removes them, or they would speak of what was cut once that point has moved on.
+    /// Deletes a segment's index files. They are written in place and trusted below the recovery
+    /// point, so truncating a segment must delete them. Otherwise their stale entries would be
+    /// trusted once the recovery point has advanced.
     pub(super) fn remove_index_files(&self, base: Offset) -> Result<(), LogError> {
         for kind in INDEX_FILES {
             let path = path(&self.dir, base, kind);
@@ -234,7 +238,7 @@ impl Log {
             .map_err(|error| LogError::io(&*self.dir, error))
     }
 
-    /// Cuts the index of a segment that is active now, and finds its largest timestamp again.
+    /// Truncates the index of the new active segment, and recomputes its largest timestamp.
     fn truncate_index(&mut self, at: usize, cut: u32) -> Result<(), LogError> {
         let (disk, dir) = (&*self.disk, &*self.dir);
         let interval_bytes = self.config.index_interval_bytes;
@@ -285,7 +289,7 @@ impl Log {
         self.epochs.clear();
         self.epochs_version += 1;
         self.producers.clear();
-        // They may have been written in the part of the log that is skipped.
+        // Those first batches may be in the part of the log that is skipped.
         self.unwritten_firsts.clear();
         self.log_start_offset = offset;
         self.log_end_offset = offset;

@@ -1,11 +1,11 @@
-//! Producers whose first batch could not be written.
+//! Tracks producers whose first batch could not be written.
 //!
-//! Of a producer that a log knows nothing about any sequence is accepted, because its state may
-//! have expired. When such a first batch is refused or its write fails, the client sends it again;
-//! but batches behind it may be on their way already, and one of them would be taken for the first.
-//! So the lowest refused sequence is remembered, and later ones are refused, until a batch of the
-//! producer is written. In memory only: after a restart the client's connection is a new one, and
-//! it starts with the oldest batch.
+//! A log accepts any sequence from an unknown producer, because the producer's state may have
+//! expired. If that first batch is rejected or its write fails, the client retries it. But later
+//! batches may already be in flight, and one of them would be accepted as the first. The lowest
+//! rejected sequence is therefore remembered, and later sequences are rejected until a batch of the
+//! producer is written. This state is kept only in memory: after a restart the client reconnects
+//! and starts with its oldest batch.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +13,17 @@ use ottla_protocol::batch::BatchHeader;
 
 use super::producers::{ProducerError, Producers};
 
-/// A disk that refuses writes refuses them to everybody: more producers than this are not
-/// remembered.
+/// The maximum number of producers tracked. A failing disk rejects the writes of all producers.
 const PRODUCERS_MAX: usize = 10_000;
 
-/// By producer id: epoch and sequence of the first batch that is not written yet.
+/// The epoch and sequence of each producer's unwritten first batch, by producer id.
 #[derive(Debug, Default)]
 pub(super) struct UnwrittenFirsts {
     first: BTreeMap<i64, (i16, i32)>,
 }
 
 impl UnwrittenFirsts {
-    /// A batch was refused, or its write failed.
+    /// Records that a batch was rejected or that its write failed.
     pub(super) fn note(&mut self, header: &BatchHeader, known: &Producers) {
         let id = header.producer_id;
         let counts = id.is_some() && header.base_sequence >= 0 && !header.is_control();
@@ -34,7 +33,7 @@ impl UnwrittenFirsts {
                 noted > epoch || (noted == epoch && !is_after(sequence, header.base_sequence))
             })
         };
-        // Of a known producer the next sequence is known.
+        // The producer state already enforces the next sequence of a known producer.
         if !counts || known.get(id).is_some_and(|entry| !entry.is_foreign()) || is_noted() {
             return;
         }
@@ -44,7 +43,7 @@ impl UnwrittenFirsts {
         self.first.insert(id.0, (epoch, header.base_sequence));
     }
 
-    /// Whether a batch may be the first of its producer.
+    /// Checks whether a batch may be accepted as its producer's first.
     pub(super) fn check(
         &self,
         header: &BatchHeader,
@@ -68,7 +67,7 @@ impl UnwrittenFirsts {
         self.first.clear();
     }
 
-    /// A batch was written.
+    /// Records that a batch was written.
     pub(super) fn written(&mut self, header: &BatchHeader) {
         if !self.first.is_empty() {
             self.first.remove(&header.producer_id.0);

@@ -1,8 +1,10 @@
-//! What a batch must satisfy before it is appended, in the order in which a client sees the errors.
+//! Log validation rules: the checks a batch must pass before it is appended, in the order in which
+//! a client sees the errors.
 //!
-//! Pure functions over the batch, the configuration and `now`. The CRC is not checked here: the
-//! caller did it before taking the partition's lock. Neither are the records opened here: those of
-//! clients were looked at before the lock, too (`records.rs`), by the rules that stand here.
+//! These are pure functions of the batch, the configuration and the current time. The CRC is not
+//! checked here; the caller checks it before taking the partition lock. Records are not decoded
+//! here either: `records.rs` scans a client's records before the lock is taken, and applies the
+//! rules defined here.
 
 use ottla_protocol::batch::{BatchError, BatchHeader, Compression, RecordBatch, TimestampType};
 use ottla_protocol::record::{RecordHead, RewriteError};
@@ -10,28 +12,29 @@ use ottla_protocol::record::{RecordHead, RewriteError};
 use super::error::{AppendError, BadRecord, BadRecords, InvalidRecord, RecordRule};
 use super::{LogConfig, Origin};
 
-/// No timestamp given: always allowed.
+/// A missing timestamp, which is always allowed.
 const NO_TIMESTAMP: i64 = -1;
-/// So many bad records of a batch are told apart; the answer is as large as this allows.
+/// The maximum number of invalid records listed per batch, which bounds the response size.
 const BAD_RECORDS_LISTED: usize = 1_000;
-/// The first Produce version that knows zstd.
+/// The first Produce version that supports zstd.
 const ZSTD_PRODUCE_VERSION: i16 = 7;
 
-/// What the walk over the records found out.
+/// The facts collected while scanning the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Walked {
     pub(crate) max_timestamp: i64,
-    /// Each record's offset delta is its place in the batch.
+    /// Each record's offset delta equals its index in the batch.
     pub(crate) is_dense: bool,
 }
 
-/// What can be said of a batch as it came from a client without looking at its records.
+/// Validates a client's batch as far as possible without reading its records.
 pub(crate) fn check_sent(
     batch: &RecordBatch,
     config: &LogConfig,
     produce_version: i16,
 ) -> Result<(), AppendError> {
-    // A topic may be stored in zstd whatever its producers know.
+    // This checks the codec as sent. A topic may be stored in zstd even if its producers do not
+    // support it.
     if batch.header().compression() == Ok(Compression::Zstd)
         && produce_version < ZSTD_PRODUCE_VERSION
     {
@@ -97,13 +100,13 @@ fn check_header(header: &BatchHeader, from_client: bool) -> Result<(), AppendErr
     Ok(())
 }
 
-/// What the header says of the times of records that nobody looks at.
+/// Validates the timestamps in the header of a batch whose records are not scanned.
 pub(crate) fn check_timestamps(
     header: &BatchHeader,
     config: &LogConfig,
     now_ms: i64,
 ) -> Result<(), AppendError> {
-    // A client that claims the broker's timestamp type is wrong on every topic.
+    // A client must not set the `LogAppendTime` timestamp type on any topic.
     if header.timestamp_type() == TimestampType::LogAppendTime {
         return Err(AppendError::InvalidTimestamp {
             timestamp: header.max_timestamp,
@@ -130,12 +133,12 @@ fn bounds(config: &LogConfig, now_ms: i64) -> (i64, i64) {
     (oldest, youngest)
 }
 
-/// The rules for single records, and who broke them.
+/// The rules for individual records, and the records that violated them.
 pub(crate) struct Rules {
     compacted: bool,
-    /// The batch claims the broker's timestamp type, so every record does.
+    /// The batch has the `LogAppendTime` timestamp type, which makes every record invalid.
     claimed: bool,
-    /// `None` where the broker gives the time.
+    /// The allowed timestamp range; `None` if the broker assigns timestamps.
     timestamps: Option<(i64, i64)>,
     walked: Walked,
     bad: BadRecords,
@@ -199,13 +202,13 @@ impl Rules {
         })
     }
 
-    /// What is to be told, once the records were read as far as they could be.
+    /// Returns the result of validation, after the records have been read as far as possible.
     pub(crate) fn verdict<T>(
         self,
         passed: Result<T, RewriteError>,
     ) -> Result<(T, Walked), AppendError> {
         match passed {
-            // The batch cannot be read to its end, so nobody knows what is in it.
+            // The batch cannot be read to its end, so its contents are unknown.
             Err(RewriteError::Record { index, error }) => {
                 Err(invalid(InvalidRecord::Record { index, error }))
             }

@@ -1,10 +1,10 @@
-//! The youngest record of a segment, as its records say.
+//! Finds the largest timestamp of a segment by scanning its records.
 //!
-//! Retention goes by the largest timestamp that the headers of batches claim. Versions before this
-//! one stored what clients wrote there, and some write it wrong: a segment that was written to not
-//! long ago and claims to be too old has its records walked, once, before it goes. That reads much,
-//! so it is done without the log's lock and in steps.
-//! Deliberately absent: searches by time, which go on believing the headers of such batches.
+//! Retention uses the maximum timestamps in the batch headers. Earlier versions stored the value
+//! that the client wrote, and some clients write a wrong one. If a recently modified segment
+//! appears to have expired, its records are therefore scanned once before it is deleted. This reads
+//! a lot of data, so it runs in steps and without the log's lock. Timestamp lookups still trust the
+//! headers of such batches.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::scan::{ScanError, WALK_BYTES};
 use super::segment::Segment;
 use crate::disk::Disk;
 
-/// A segment whose records are walked.
+/// A scan of a segment's records for the largest timestamp.
 pub struct AgeCheck {
     disk: Arc<dyn Disk>,
     dir: Arc<str>,
@@ -30,7 +30,7 @@ pub struct AgeCheck {
 }
 
 impl Log {
-    /// The walk over a segment.
+    /// Prepares the scan of the segment with this index.
     pub(super) fn age_check(&self, at: usize) -> AgeCheck {
         AgeCheck {
             disk: Arc::clone(&self.disk),
@@ -43,7 +43,7 @@ impl Log {
         }
     }
 
-    /// Remembers what a finished walk has found, unless the log's files are others by now.
+    /// Records the result of a finished scan, unless the log's files have changed since it began.
     pub fn note_age(&mut self, check: &AgeCheck) {
         if let (true, Some(at)) = (
             self.is_at(&check.stamp),
@@ -55,7 +55,8 @@ impl Log {
 }
 
 impl AgeCheck {
-    /// Walks on through about so many bytes; true at the end. What cannot be read has no time.
+    /// Scans about `bytes` more bytes, and returns true at the end of the segment. Unreadable
+    /// records are ignored.
     pub fn step(&mut self, bytes: u64) -> Result<bool, LogError> {
         let until = self.position.saturating_add(bytes);
         let file = Arc::clone(self.segment.file(&*self.disk, &self.dir)?);
@@ -73,7 +74,7 @@ impl AgeCheck {
                     let Some(next) = scan.find_valid(position + 1).map_err(io)? else {
                         return Ok(true);
                     };
-                    // Damage may be longer than a step.
+                    // A corrupt range may be longer than a step.
                     self.position = next.position;
                     scan.position = next.position;
                     continue;

@@ -1,31 +1,30 @@
-//! Zeros written ahead of the data, so that small syncs need no change of the file's metadata.
+//! Writes zeros ahead of the data, so that small syncs do not have to update the file's metadata.
 //!
-//! A sync after a write that makes a file longer, or that fills an extent which was only reserved,
-//! has to write the file's metadata as well, through the journal where the file system has one; one
-//! that overwrites bytes which are there has not.
-//! So zeros follow the data of an active segment whose syncs are small and waited for. Whoever
-//! writes much per sync does not pay for writing twice.
+//! After a write that extends a file or fills a preallocated extent, a sync must also write the
+//! file's metadata, through the file system's journal if it has one. After an overwrite of existing
+//! bytes it need not. Zeros are therefore written after the data of an active segment whose syncs
+//! are small and awaited. A log with large syncs gets no zeros, and does not pay for writing twice.
 //!
-//! What holds:
-//! - Zeros never overwrite a batch. They are written under the log's lock, as batches are, from
-//!   where the file ends then. So no batch can lie in that range, and one that comes later is
-//!   written later into the same pages; write-back and syncs, which run without the lock, write
-//!   whatever the pages hold. A write of zeros is as long as that of a large batch.
-//! - Only the last segment has any. A roll cuts them off before the new segment is made, and fails
-//!   the append if it cannot; a close does the same. The release of an idle log cuts them off, too.
-//! - Batches that are written ahead of their appends (`ahead.rs`) come to lie over zeros. None are
-//!   written meanwhile, and whoever cuts off what is behind the end cuts off both.
-//! - A cut that is not synced yet is part of the next flush, and of every checkpoint. A segment
-//!   that recovery does not walk through, or a clean start, therefore never has zeros; elsewhere
-//!   recovery takes zeros up to the end of the file as the end of the data.
-//! - Zeros are synced by whichever sync comes next, as it also brings the new length. Before that
-//!   they may be missing after a power cut, or be there in part: the data before them is not
-//!   concerned, and a batch that was written over them is as whole or torn as one at the end.
-//! - Writing them may fail, on a full disk for instance: then this segment gets none any more.
-//!   Neither does one that batches were cut off from: whoever was about to read those finds the
-//!   file too short, and must not find it long enough again before there are other batches in it.
+//! Invariants:
+//! - Zeros never overwrite a batch. Like batches, they are written under the log's lock, starting
+//!   at the current end of the file. No batch can be in that range, and a later batch is written
+//!   later to the same pages. Write-back and syncs run without the lock and write whatever the
+//!   pages hold. A write of zeros is about as long as that of a large batch.
+//! - Only the last segment has zeros. A roll trims them before creating the new segment, and fails
+//!   the append if it cannot; so does a close. Releasing an idle log also trims them.
+//! - Batches written ahead of their appends (`ahead.rs`) overwrite zeros. No zeros are written
+//!   while such batches are pending, and trimming the file to the end of its data removes both.
+//! - A trim that is not yet synced is part of the next flush and of every checkpoint. There are
+//!   therefore no zeros after a clean shutdown, or in a segment that recovery does not scan. In
+//!   other segments, recovery treats zeros up to the end of the file as the end of the data.
+//! - The next sync makes the zeros durable, along with the new file length. Until then, a power
+//!   loss may lose some or all of them. That does not affect the data before them, and a batch
+//!   written over them is complete or torn just like one at the end of a file.
+//! - If writing zeros fails, for example on a full disk, the segment gets no more of them. Neither
+//!   does a segment that was truncated: a pending read of the truncated batches must find the file
+//!   too short, not filled with zeros, until new batches have been written.
 //!
-//! Deliberately absent: which logs want this (the caller's), and when.
+//! The caller decides which logs get zeros, and when.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -37,32 +36,32 @@ use super::error::LogError;
 use super::{Log, LogConfig};
 use crate::disk::DiskFile;
 
-/// The usual [`LogConfig::zeros_from_bytes`]: small partitions stay small.
+/// The default [`LogConfig::zeros_from_bytes`], which keeps small partitions small.
 pub const ZEROS_FROM_BYTES: u32 = 64 << 10;
-/// From this much data per sync on, writing everything twice is no bargain: a producer of 16 KB
-/// batches with five on the way had 45 KB in each sync and got nothing for it.
+/// With this much data per sync, writing everything twice does not pay off. A producer with five 16
+/// KB batches in flight had 45 KB per sync and gained nothing.
 const SMALL_SYNC_BYTES: u64 = 16 << 10;
-/// A step is as long as the data before it, up to so many times the smallest.
+/// A step of zeros is as long as the data before it, up to this multiple of the smallest step.
 const STEPS_MAX: u64 = 8;
 const PAGE_BYTES: u64 = 4 << 10;
 
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
-/// What a log knows about its syncs and about zeros that were cut off again.
+/// A log's sync statistics, and its unsynced trims.
 #[derive(Default)]
 pub(super) struct Zeros {
     appended_bytes: u64,
     synced_bytes: u64,
-    /// Of the last syncs, roughly; 0: there was none.
+    /// A moving average over recent syncs; 0 before the first.
     bytes_per_sync: u64,
-    /// Files whose cut is not synced, numbered.
+    /// Files with an unsynced trim, each with the trim's sequence number.
     cuts: Vec<(u64, Arc<dyn DiskFile>)>,
     cuts_made: u64,
-    /// The segment that gets none any more.
+    /// The base offset of a segment that gets no more zeros.
     barred: Option<Offset>,
 }
 
-/// What a sync that begins now will cover.
+/// The appends and trims that a sync starting now will cover.
 #[derive(Clone, Copy)]
 pub(super) struct ZerosMark {
     appended_bytes: u64,
@@ -97,7 +96,7 @@ impl Zeros {
         !self.cuts.is_empty()
     }
 
-    /// Files that a flush must sync beside those with new data.
+    /// Adds the trimmed files, which a flush must sync along with those that have new data.
     pub(super) fn add_cuts(&self, files: &mut Vec<Arc<dyn DiskFile>>) {
         for (_, file) in &self.cuts {
             if !files.iter().any(|known| Arc::ptr_eq(known, file)) {
@@ -112,7 +111,7 @@ impl Zeros {
         self.cuts.push((self.cuts_made, file));
     }
 
-    /// Batches were cut off from this segment.
+    /// Records that this segment was truncated, so that it gets no more zeros.
     pub(super) fn truncated(&mut self, base_offset: Offset) {
         self.barred = Some(base_offset);
     }
@@ -123,9 +122,9 @@ impl Zeros {
 }
 
 impl Log {
-    /// Writes zeros behind the data if the last syncs were small and few zeros are left: the next
-    /// syncs are cheaper then. For logs whose answers wait for syncs, after one. Answers what is
-    /// worth writing back before the next sync.
+    /// Writes zeros after the data if recent syncs were small and few zeros remain, which makes the
+    /// next syncs cheaper. Call it after a sync, for logs whose responses wait for syncs. Returns
+    /// the range worth writing back before the next sync.
     pub fn write_zeros_ahead(&mut self) -> Option<WriteBack> {
         let busy = self.poisoned || self.cut_pending || !self.ahead.is_empty();
         if busy || !self.zeros.wanted() {
@@ -139,7 +138,7 @@ impl Log {
         }
         if write_zeros(&*file, start, end).is_err() {
             self.zeros.barred = Some(active.base_offset);
-            // As after a failed append: what may be there must be gone before the next one.
+            // As after a failed append, any partial write must be trimmed before the next append.
             let _ = self.cut_behind_end();
             return None;
         }
@@ -147,7 +146,7 @@ impl Log {
         Some(WriteBack::new(file, start..end))
     }
 
-    /// Gives back what is reserved for the active segment, and cuts off its zeros.
+    /// Frees the active segment's preallocated space and trims its zeros.
     pub(super) fn release_active_reserve(&mut self) -> Result<(), LogError> {
         let Some(active) = self.segments.last_mut() else {
             return Ok(());
@@ -159,8 +158,8 @@ impl Log {
         released.map_err(|error| LogError::io(active.path(&self.dir), error))
     }
 
-    /// Before the active segment is sealed. Space that stays reserved is only space; zeros and
-    /// leftovers that stay would never be cut off.
+    /// Trims the active segment before it is sealed. Failing to free preallocated space is
+    /// harmless, but zeros and leftover bytes would never be trimmed later.
     pub(super) fn cut_before_seal(&mut self) -> Result<(), LogError> {
         let released = self.release_active_reserve();
         match self.cut_pending {
@@ -169,8 +168,8 @@ impl Log {
         }
     }
 
-    /// What a write left that failed, or that did not come as foreseen, may still lie behind the
-    /// end, on a disk that has become read-only for instance.
+    /// Trims bytes that a failed or mispredicted write left after the end of the data, for example
+    /// while the disk was read-only.
     pub(super) fn cut_leftovers(&mut self) -> Result<(), LogError> {
         match self.cut_pending {
             true => self.cut_behind_end(),
@@ -178,8 +177,8 @@ impl Log {
         }
     }
 
-    /// Cuts off whatever lies behind the end of the active segment. Until that is done nothing
-    /// more is written, and nothing is sealed or closed.
+    /// Trims the active segment's file to the end of its data. Until this succeeds, the log cannot
+    /// be written, rolled or closed.
     pub(super) fn cut_behind_end(&mut self) -> Result<(), LogError> {
         let Some(active) = self.segments.last_mut() else {
             return Ok(());
@@ -195,7 +194,8 @@ impl Log {
     }
 }
 
-/// Where to write zeros: the file ends at `ahead`, the data at `size_bytes`.
+/// Returns the next range to fill with zeros. The file ends at `ahead`, and the data at
+/// `size_bytes`.
 fn next_stretch(config: &LogConfig, size_bytes: u32, ahead: u64) -> Option<(u64, u64)> {
     let (size, from) = (u64::from(size_bytes), config.zeros_from_bytes);
     if size_bytes < from {

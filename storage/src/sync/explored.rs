@@ -1,11 +1,10 @@
-//! Unit tests only: locks and atomics that are real ones for a test with real threads, and
-//! shuttle's for what is made inside of [`explore`], which runs a test under many schedules and
-//! prints the one that failed.
+//! Locks and atomics for unit tests. Those created inside [`explore`] are shuttle's; all others are
+//! real. [`explore`] runs a test under many schedules and prints the one that failed.
 //!
-//! What it finds: any order of the steps between two locks or atomics, a lost wake-up, a deadlock.
-//! What it cannot: shuttle gives every atomic the strongest order, so one that is too weak passes
-//! here, and what two threads do between two such steps never happens at the same time. The broker
-//! includes this file, too.
+//! It finds bugs in the interleaving of lock and atomic operations, lost wake-ups and deadlocks. It
+//! cannot find a memory ordering that is too weak, because shuttle makes every atomic sequentially
+//! consistent, and the code between two such operations never runs in parallel. The broker crate
+//! also includes this file.
 
 #![allow(dead_code, unreachable_pub)] // each crate uses what it needs
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)] // only tests use it
@@ -20,19 +19,20 @@ use shuttle::sync as shuttled;
 
 /// Schedules per scheduler, unless `SCHEDULES=n` says otherwise.
 const SCHEDULES: usize = 1_000;
-/// How often PCT takes the running thread's turn away: most defects need one or two.
+/// How many times the PCT scheduler preempts the running thread. Most bugs need one or two
+/// preemptions.
 const PREEMPTIONS: usize = 3;
 const SEED: u64 = 1;
-/// Files and logs need more than shuttle's default.
+/// File and log code needs more stack than shuttle's default.
 const STACK_BYTES: usize = 512 << 10;
 
-/// Runs `test` under a thousand schedules of a random scheduler, and as many of PCT's. Threads in
-/// it are shuttle's, and so are the locks and atomics that are made in it.
+/// Runs `test` under a thousand random schedules and a thousand PCT schedules. Threads, locks and
+/// atomics created in the test are shuttle's.
 pub fn explore(test: impl Fn() + Send + Sync + Clone + 'static) {
     explore_some(SCHEDULES, test);
 }
 
-/// The same with fewer schedules, for a test that takes longer.
+/// Like [`explore`], with fewer schedules, for slow tests.
 pub fn explore_some(schedules: usize, test: impl Fn() + Send + Sync + Clone + 'static) {
     let schedules = std::env::var("SCHEDULES").map_or(schedules, |text| text.parse().unwrap());
     run(
@@ -48,7 +48,7 @@ pub fn explore_some(schedules: usize, test: impl Fn() + Send + Sync + Clone + 's
 fn run(scheduler: impl Scheduler + 'static, test: impl Fn() + Send + Sync + 'static) {
     let mut config = shuttle::Config::default();
     config.stack_size = STACK_BYTES;
-    config.silence_warnings = true; // that it knows no weak order is said above
+    config.silence_warnings = true; // about weak orderings; see the module documentation
     shuttle::Runner::new(scheduler, config).run(test);
 }
 
@@ -56,8 +56,8 @@ fn is_exploring() -> bool {
     shuttle::current::try_get_current_task().is_some()
 }
 
-/// Either the real thing or shuttle's. Shuttle's locks and atomics are large, and are boxed: tests
-/// measure the memory of a broker that is built with these.
+/// Either the real primitive or shuttle's. Shuttle's locks and atomics are large, so they are
+/// boxed: tests measure the memory of a broker built with these types.
 enum Either<R, S> {
     Real(R),
     Shuttled(S),
@@ -72,7 +72,7 @@ impl<R, S> Either<R, S> {
     }
 }
 
-/// Calls the same method on both.
+/// Calls the same method on either variant.
 macro_rules! either {
     ($either: expr, $it: ident => $call: expr) => {
         match $either {
@@ -89,20 +89,20 @@ pub struct MutexGuard<'a, T> {
     held: Held<'a, T>,
 }
 
-/// Shuttle's is taken out while a condition is waited for.
+/// Shuttle's guard is taken out of the `Option` while waiting on a condition variable.
 type Held<'a, T> = Either<parking_lot::MutexGuard<'a, T>, Option<shuttled::MutexGuard<'a, T>>>;
 
 impl<T> Mutex<T> {
     pub fn new(value: T) -> Mutex<T> {
         let mut value = Some(value);
-        let mut take = || value.take().expect("made once");
+        let mut take = || value.take().expect("the value is taken once");
         Mutex(match is_exploring() {
             true => Either::Shuttled(Box::new(shuttled::Mutex::new(take()))),
             false => Either::Real(parking_lot::Mutex::new(take())),
         })
     }
 
-    /// Without poison, as parking_lot.
+    /// Ignores poisoning, like parking_lot.
     pub fn lock(&self) -> MutexGuard<'_, T> {
         self.held(match &self.0 {
             Either::Real(mutex) => Either::Real(mutex.lock()),
@@ -120,7 +120,7 @@ impl<T> Mutex<T> {
         }))
     }
 
-    /// In an exploration it waits as long as it takes.
+    /// Under shuttle, this never times out.
     pub fn try_lock_for(&self, wait: Duration) -> Option<MutexGuard<'_, T>> {
         match &self.0 {
             Either::Real(mutex) => Some(self.held(Either::Real(mutex.try_lock_for(wait)?))),
@@ -153,7 +153,7 @@ impl<T: Debug> Debug for Mutex<T> {
 }
 
 impl<T> MutexGuard<'_, T> {
-    /// Lets others have the lock while `f` runs.
+    /// Releases the lock while `f` runs.
     pub fn unlocked<U>(guard: &mut Self, f: impl FnOnce() -> U) -> U {
         match &mut guard.held {
             Either::Real(held) => parking_lot::MutexGuard::unlocked(held, f),
@@ -220,8 +220,8 @@ impl Condvar {
         }
     }
 
-    /// In an exploration the time never comes: whoever is not woken waits forever, and shuttle
-    /// calls that a deadlock.
+    /// Under shuttle, this never times out. A thread that is not notified waits forever, which
+    /// shuttle reports as a deadlock.
     pub fn wait_until<T>(&self, guard: &mut MutexGuard<'_, T>, until: Instant) -> TimedOut {
         match (&self.0, &mut guard.held) {
             (Either::Real(condvar), Either::Real(guard)) => {
@@ -232,7 +232,7 @@ impl Condvar {
                 *guard = Some(held.unwrap_or_else(|poison| poison.into_inner()));
                 TimedOut(false)
             }
-            _ => panic!("a lock and its condition variable are made in the same place"),
+            _ => panic!("a lock and its condition variable must both be real or both be shuttle's"),
         }
     }
 }

@@ -1,11 +1,12 @@
-//! Batches that are written at once and appended one after another: nobody can tell but the disk.
+//! Batches that are written in one call and then appended one by one. Only the number of disk
+//! writes may differ from separate appends.
 
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, Operation};
 use ottla_storage::log::{AppendError, LogConfig};
 
 use super::world::{CLIENT, World, again};
 
-/// A log with something in it, whose segment has room; zeros lie behind it, most of the time.
+/// A non-empty log whose segment has room. For most seeds, zeros follow the data.
 fn world(seed: u64) -> World {
     let mut world = World::new(seed);
     world.config = LogConfig {

@@ -1,5 +1,6 @@
-//! Compaction against a model that knows every record ever written: of each key the last one stays,
-//! nothing comes back, tombstones go by the rules, and the producers' state is what it was.
+//! Tests of compaction against a model of every record ever written. The last record of each key is
+//! kept, removed records never reappear, tombstones are removed by the rules, and the producer
+//! state is unchanged.
 
 mod checks;
 mod crashes;

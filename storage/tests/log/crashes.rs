@@ -1,5 +1,5 @@
-//! Every crash point of the operations that write: the disk stops after each single change, then
-//! the machine goes down in several ways, and the log must come back whole.
+//! Tests every crash point of the operations that write. The disk halts after each single change,
+//! the machine then crashes in several ways, and the log must recover to a consistent state.
 
 use ottla_storage::disk::Disk;
 use ottla_storage::disk::memory::Crash;
@@ -11,8 +11,8 @@ type Story = fn(&mut World) -> Result<(), ()>;
 
 const POWER_SEEDS: u64 = 8;
 
-/// Runs a story to each of its crash points, and crashes there in each way: without a journal, and
-/// with one of each size.
+/// Runs a scenario up to each of its crash points and crashes there in each way, without a journal
+/// and with a journal of each size.
 fn at_every_crash_point(prepare: fn(&mut World), story: Story, worlds: u64) {
     in_worlds(World::new, prepare, story, worlds);
     in_worlds(World::journaled, prepare, story, 3);
@@ -37,7 +37,7 @@ fn in_worlds(new: fn(u64) -> World, prepare: fn(&mut World), story: Story, world
                 assert!(result.is_ok() || world.disk.halted(), "{context}");
                 world.crash(crash);
                 world.reopen(&context);
-                // It must also go on, and survive once more.
+                // The log must still be writable, and survive another crash.
                 world.bump_epoch();
                 for _ in 0..3 {
                     world.append().unwrap();
@@ -91,8 +91,8 @@ fn a_crash_anywhere_in_appends_and_flushes_loses_nothing_that_was_flushed() {
     at_every_crash_point(some_history, story, 4);
 }
 
-/// Zeros behind the data are written, synced by the next flush, cut by a roll, a release or a
-/// close, and written over: whatever of that a crash leaves is no damage.
+/// Zeros after the data are written, synced by the next flush, overwritten, and trimmed by a roll,
+/// a release or a close. No state that a crash leaves in between may count as corruption.
 #[test]
 fn a_crash_anywhere_around_zeros_written_ahead_loses_nothing_and_reports_nothing() {
     fn prepare(world: &mut World) {
@@ -243,7 +243,7 @@ fn a_crash_anywhere_in_retention_leaves_a_log_from_its_old_or_its_new_start() {
     at_every_crash_point(flushed_history, all, 4);
 }
 
-/// A recovery writes too: it cuts, syncs and removes. It must be able to crash as well.
+/// Recovery truncates, syncs and deletes files, so it must be crash-safe too.
 #[test]
 fn a_crash_anywhere_in_a_recovery_is_recovered_from() {
     for seed in 0..40 {

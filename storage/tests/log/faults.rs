@@ -1,4 +1,4 @@
-//! A disk that says no: full, failing writes, failing syncs, no descriptor to open a file with.
+//! Disk errors: a full disk, failed writes, failed syncs, and running out of file descriptors.
 
 use std::sync::Arc;
 
@@ -96,7 +96,7 @@ fn a_failed_write_leaves_the_log_as_it_was() {
     }
 }
 
-/// It may be readable again: an end that is cut off is not.
+/// A read error may be transient, whereas truncation is permanent.
 #[test]
 fn what_cannot_be_read_at_a_start_is_an_error_and_nothing_is_cut() {
     let mut world = World::new(12);
@@ -140,7 +140,7 @@ fn a_failed_sync_poisons_the_log_for_good() {
             world.append(),
             Err(AppendError::Log(LogError::Poisoned))
         ));
-        // A second sync would succeed, and lie.
+        // A second sync would report success although the data is lost.
         let work = world.log().begin_flush();
         assert!(work.is_empty());
         let result = work.run();
@@ -222,7 +222,7 @@ fn is_scarce<T: std::fmt::Debug>(result: &Result<T, LogError>) -> bool {
     matches!(result, Err(LogError::Io { source, .. }) if is_out_of_descriptors(source))
 }
 
-/// A log of some segments that is on the disk and holds no file open.
+/// A flushed log of several segments with no open files.
 fn at_rest(seed: u64) -> World {
     let mut world = World::new(seed);
     for _ in 0..30 {
@@ -243,7 +243,8 @@ fn a_truncation_that_finds_no_descriptor_changes_nothing_and_works_later() {
             world.disk.inject(scarce(Operation::Open).skip(opens));
             let cut = world.log().truncate_to(Offset(end / 2));
             if cut.is_ok() {
-                // That many files were not opened, or it was an index, which the log replaces.
+                // The truncation opened fewer files, or the failed file was an index, which the log
+                // rebuilds.
                 continue;
             }
             refused += 1;

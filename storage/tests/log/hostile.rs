@@ -1,5 +1,5 @@
-//! Directories full of lies: damaged, missing, foreign and misnamed files. Opening answers with an
-//! error or a log, never with a panic; files that can be rebuilt cost no record.
+//! Directories with corrupt, missing, foreign and misnamed files. Opening one returns an error or a
+//! log, and never panics. Losing a file that can be rebuilt loses no record.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -81,8 +81,8 @@ fn damaged_indexes_snapshots_and_epochs_cost_no_record_after_a_crash() {
         for entry in world.disk.list(DIR).unwrap() {
             if is_rebuildable(&entry.name) && rng.random_bool(0.4) {
                 let path = format!("{DIR}/{}", entry.name);
-                // A single flipped bit in an index may pass for an index: only what is checked
-                // when it is loaded can be refused.
+                // An index with a single flipped bit may still look valid, because only errors that
+                // the checks at load time catch are rejected.
                 if entry.name.ends_with("index") {
                     world.disk.remove(&path).unwrap();
                 } else {
@@ -90,7 +90,7 @@ fn damaged_indexes_snapshots_and_epochs_cost_no_record_after_a_crash() {
                 }
             }
         }
-        // With the producers' snapshots damaged everything is scanned; nothing may be missing.
+        // With corrupt producer snapshots the whole log is scanned, and no record may be missing.
         world.flushed = world.model.end();
         world.reopen(&format!("seed {seed}"));
     }
@@ -130,8 +130,8 @@ fn lost_files_of_aborted_transactions_are_found_again_in_the_log() {
     assert!(lost > 20, "{lost}");
 }
 
-/// The same by a reader that must not wait: somebody else searches the log, which then knows.
-/// Answers how often somebody had to.
+/// Looks up the aborted transactions as a non-blocking reader does: a separate search scans the
+/// log, which caches the result. Returns the number of searches needed.
 fn found_without_waiting(world: &mut World) -> u32 {
     let log = world.log.as_mut().unwrap();
     let (from, upper) = (log.log_start_offset(), log.log_end_offset());
@@ -202,7 +202,7 @@ fn a_directory_of_garbage_is_an_error_or_a_log_but_never_a_panic() {
     }
 }
 
-/// Whatever a hostile directory made of a log, its methods answer.
+/// Calls the methods of a log opened from a corrupt directory; all of them must return.
 fn use_everything(log: &mut Log, rng: &mut StdRng) {
     log.check_invariants();
     let (start, end) = (log.log_start_offset().0, log.log_end_offset().0);

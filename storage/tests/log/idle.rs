@@ -1,4 +1,4 @@
-//! What a log holds that nobody uses: nothing but a little memory.
+//! An idle log holds no resources except a little memory.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -50,7 +50,7 @@ fn idle_logs_hold_no_descriptor_no_map_and_no_index_and_go_on_as_before() {
         .map(|n| Log::create(Arc::clone(&disk), &name(n), TopicId::ZERO, config()).unwrap())
         .collect();
     for (n, log) in (0..).zip(&mut logs) {
-        // The youngest record is not the last one, so that it is in no index file yet.
+        // The largest timestamp is not in the last record, so it is in no index file yet.
         append(log, 1_000 + n, 20_000);
         append(log, n, 100);
         assert!(!log.release_caches(), "what is not synced is kept");

@@ -1,5 +1,5 @@
-//! Many logs that share a journal: every crash point, disks that fail or are full, damage. The
-//! stories of single logs (`crashes.rs`, `model.rs`, `compaction/`) run with a journal as well.
+//! Many logs that share a journal: every crash point, failing and full disks, and corruption. The
+//! single-log scenarios (`crashes.rs`, `model.rs`, `compaction/`) also run with a journal.
 
 use std::io;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ struct Directory {
     disk: MemoryDisk,
     journaling: Journaling,
     logs: Vec<Log>,
-    /// Of each log: all that it was given, and how much of that is acknowledged.
+    /// For each log, the bytes appended, and how many of them are acknowledged.
     written: Vec<Vec<u8>>,
     acknowledged: Vec<usize>,
     appends: u8,
@@ -78,7 +78,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Answers how many logs the journal took.
+    /// Returns how many logs were flushed through the journal.
     fn flush(&mut self) -> io::Result<usize> {
         let mut logs: Vec<_> = self.logs.iter_mut().collect();
         let taken = self.journaling.flush(&mut logs)?;
@@ -122,7 +122,8 @@ impl Directory {
         replayed
     }
 
-    /// Each log has all that was acknowledged, and nothing that was not written.
+    /// Reopens the logs, and checks that each has all acknowledged data and nothing that was not
+    /// written.
     fn reopen(&mut self, context: &str) -> Replayed {
         let replayed = self.open();
         assert!(!replayed.has_losses(), "{context}: {replayed:?}");
@@ -155,7 +156,7 @@ fn crashes(seeds: u64) -> impl Iterator<Item = Crash> {
         .chain(power)
 }
 
-/// Runs a story to each of its changes, and crashes there in each way.
+/// Runs a scenario up to each of its disk changes, and crashes there in each way.
 fn at_every_crash_point(new: impl Fn() -> Directory, story: fn(&mut Directory) -> io::Result<()>) {
     let mut counted = new();
     let before = counted.disk.operations();
@@ -206,7 +207,7 @@ fn a_crash_anywhere_in_commits_recycling_and_a_close_of_the_journal_loses_nothin
     }
 }
 
-/// So many logs are synced by one call.
+/// With this many logs, one call syncs the whole disk.
 #[test]
 fn a_crash_anywhere_in_a_sync_of_the_whole_disk_loses_nothing() {
     let new = || {
@@ -313,7 +314,7 @@ fn a_journal_that_finds_no_room_leaves_the_syncs_to_the_logs_and_still_releases(
         assert_eq!(directory.round().unwrap(), 0);
         directory.disk.clear_injections();
         assert_eq!(directory.round().unwrap(), 2);
-        // To recycle writes no new block.
+        // Recycling the journal writes no new block.
         let once = Injection { count: 1, ..full() };
         directory.disk.inject(once);
         directory.logs[0].truncate_to(Offset(0)).unwrap();
@@ -396,7 +397,7 @@ fn the_journal_keeps_the_batches_of_a_segment_whose_sync_has_failed() {
             true => assert!(journal.recycle().is_err()),
             false => assert!(directory.logs[0].begin_flush().run().is_err()),
         }
-        // The kernel would answer both with a success.
+        // The kernel would report success for both syncs.
         assert!(journal.recycle().is_err());
         assert!(directory.logs[0].begin_flush().run().is_err());
         assert!(journal.close().is_err());
@@ -444,7 +445,7 @@ fn a_replay_writes_over_batches_that_it_cannot_read() {
     directory.rounds(3).unwrap();
     directory.crash(Crash::Process);
     let unreadable = Injection::once(Operation::Read, InjectedError::Io);
-    // The look for the file and its opening count as reads.
+    // Checking that the file exists and opening it count as reads.
     directory.disk.inject(unreadable.on(SEGMENT).skip(2));
     assert_eq!(directory.reopen("unreadable").restored_bytes.len(), 1);
 }

@@ -1,4 +1,4 @@
-//! A journal beside the logs of a test, used as a broker uses it.
+//! A journal for the logs of a test, used the way a broker uses it.
 
 use std::io;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use ottla_storage::disk::MemoryDisk;
 use ottla_storage::journal::{self, Journal, Replayed};
 use ottla_storage::log::{FlushWork, Log};
 
-/// A file of the smallest takes one block, so that every commit recycles.
+/// With the smallest size a file holds one block, so every commit recycles.
 pub(crate) const SIZES_BYTES: [u64; 3] = [8 << 10, 40 << 10, 300 << 10];
 
 #[derive(Clone)]
@@ -37,7 +37,8 @@ impl Journaling {
         log.use_journal(Arc::clone(&self.journal));
     }
 
-    /// Makes the logs durable, through the journal where it takes them; answers how many it took.
+    /// Makes the logs durable, through the journal where possible. Returns how many logs used the
+    /// journal.
     pub(crate) fn flush(&self, logs: &mut [&mut Log]) -> io::Result<usize> {
         let begin = |log: &&mut Log| {
             let work = log.begin_journal_flush(u32::MAX);
@@ -58,14 +59,14 @@ impl Journaling {
             log.finish_flush(work, result);
             kind.map_or(Ok(()), |kind| Err(io::Error::from(kind)))?;
         }
-        // A broker may be late with it, and the next commit then has to wait.
+        // A broker may recycle late, in which case the next commit has to wait.
         if committed.sealed && self.disk.operations().is_multiple_of(2) {
             let _ = self.journal.recycle();
         }
         Ok(taken)
     }
 
-    /// What a start does before it opens a log.
+    /// Replays the journal, as a broker does at startup before it opens any log.
     pub(crate) fn restart(&mut self) -> io::Result<Replayed> {
         let replayed = journal::replay(&self.disk)?;
         journal::remove_replayed(&self.disk, &replayed)?;

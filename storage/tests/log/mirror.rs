@@ -1,4 +1,5 @@
-//! A log that is its own, then a mirror, then its own again, with the same producer ids throughout.
+//! A regular log that becomes a mirror and then a regular log again, with the same producer ids
+//! throughout.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 const MIRROR: LeaderEpoch = LeaderEpoch::FIRST_OF_MIRROR;
-/// Only its last record is too far for the segment before it.
+/// Only the last offset of a batch here is out of range for the previous segment.
 const FAR: i64 = 40 + i32::MAX as i64;
 const END: i64 = 1 << 40;
 
@@ -91,7 +92,7 @@ fn append(log: &mut Log, mut batches: Vec<RecordBatch>) -> Option<()> {
         .try_for_each(|batch| log.append(batch, &at).ok().map(drop))
 }
 
-/// Goes on wherever the log ends; `synced`: how far it is promised.
+/// Continues from the current log end. `synced` tracks the offset known to be durable.
 fn copy_and_release(log: &mut Log, synced: &mut Offset) -> Option<()> {
     let last = bytes(&[batch(FAR, 5, 9), batch(FAR + 2, 6, 0)]);
     for (end, batches) in [(20, first_batches()), (40, BytesMut::new()), (END, last)] {

@@ -1,4 +1,4 @@
-//! Random histories of everything a log can do, compared with a `Vec` all along.
+//! Random histories of all log operations, compared with a `Vec` throughout.
 //!
 //! `just model 5000` runs millions of steps.
 
@@ -9,7 +9,7 @@ use rand::Rng;
 use super::seeds::{any_crash, seeds};
 use super::world::{World, bytes_of};
 
-/// Histories, and steps of each.
+/// The number of histories, and of steps in each.
 const SEEDS: u64 = 400;
 const STEPS: usize = 600;
 
@@ -28,7 +28,7 @@ fn random_histories_with_rolls_truncations_restarts_and_crashes_match_the_model(
     }
 }
 
-/// One step; weights make long stretches of appends likely.
+/// One step. The weights make long runs of appends likely.
 fn random_step(world: &mut World, context: &str) {
     if world.journaling.is_some() && world.rng.random_bool(0.3) {
         assert!(world.flush(false), "{context}");
@@ -109,7 +109,7 @@ fn expect<E: std::error::Error>(result: Result<(), E>, context: &str) {
 fn read(world: &mut World, context: &str) {
     let log = world.log.as_ref().unwrap();
     let (start, end) = (log.log_start_offset().0, log.log_end_offset().0);
-    // The end is read more often than the rest: that is what keeps the tail.
+    // Read at the log end more often than elsewhere, to keep the tail cache enabled.
     let from = match world.rng.random_bool(0.5) {
         true => end,
         false => world.rng.random_range(start..=end),
@@ -140,7 +140,8 @@ fn read(world: &mut World, context: &str) {
         next = batch.last + 1;
     }
     let found = bytes_of(&read);
-    // An answer may be shorter (it spans a bounded number of segments), never empty for that.
+    // A read spans a bounded number of segments, which may shorten the result but never makes it
+    // empty.
     assert!(
         wanted.starts_with(&found),
         "{context}: read {from} below {upper}"

@@ -1,20 +1,22 @@
-//! Readers on a real disk while a log grows, rolls, is cut above its high watermark, loses its
-//! oldest segments, is compacted and is released: each record that a reader gets is the one that
-//! was committed under its offset, whole, in order, and what was gone stays gone.
-//! Beside them a replica reads up to the log end, what will be cut off as well, and holds it.
+//! Readers on a real disk while a log is appended to, rolled, truncated above its high watermark,
+//! trimmed by retention, compacted and released. Each record read must be the one committed at its
+//! offset, complete and in order, and removed records must not reappear. A replica concurrently
+//! reads up to the log end offset, including data that will be truncated, and holds on to the
+//! bytes.
 //!
-//! The bytes are fetched after the lock is given up, in each of the ways of a broker: from the
-//! tail, by a read, by a map, and by `sendfile` into a socket. There are fewer descriptors and maps
-//! than segments.
+//! The bytes are fetched after the lock is released, in each way a broker uses: from the tail
+//! cache, by a read, by a memory map, and by `sendfile` to a socket. There are fewer descriptors
+//! and maps than segments.
 //!
-//! Defects that were planted one at a time, and that these tests caught:
-//! - a truncation, or the install of a compacted segment, that leaves the tail as it was;
-//! - a read of a segment to its end, above the high watermark;
-//! - a range of a file that is not pinned;
-//! - a file cut in place under the map of somebody who holds it, and a map of the file that a cut
-//!   replaced handed out again;
-//! - a compacted segment installed beside its second source, to be taken away later;
-//! - the handle of a segment released while it has a passing name, so that its old name is opened.
+//! These tests caught each of the following injected bugs:
+//! - a truncation, or the installation of a compacted segment, does not clear the tail cache;
+//! - a read goes to the end of a segment, above the high watermark;
+//! - a file range is not pinned;
+//! - a file is truncated in place while a reader has it mapped, or the map of a file that a
+//!   truncation replaced is reused;
+//! - a compacted segment is installed while its second source segment is still in the log;
+//! - a segment's handle is released while the file has a temporary name, so that its old name is
+//!   opened.
 
 use std::io::Read as _;
 use std::os::unix::net::UnixStream;
@@ -35,18 +37,18 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 const READERS: u64 = 3;
-/// So large that many a read is of enough bytes to be mapped.
+/// Large enough for many reads to be memory-mapped.
 const VALUE_BYTES: usize = 2_400;
 const KEYS: i64 = 23;
 
 /// A log behind a lock, and what was committed to it.
 struct Shared {
     log: Mutex<Log>,
-    /// By offset: which attempt to write there is the one that counts. Grows before the high
-    /// watermark does.
+    /// For each offset, the write attempt that was committed. Extended before the high watermark
+    /// advances.
     committed: Mutex<Vec<u64>>,
     high_watermark: AtomicU64,
-    /// Changes under the log's lock.
+    /// Changed only under the log's lock.
     truncations: AtomicU64,
     stop: AtomicBool,
 }
@@ -62,7 +64,7 @@ impl Shared {
         Offset(self.high_watermark.load(Ordering::Acquire) as i64)
     }
 
-    /// How many there were, and none under way.
+    /// The number of truncations, read while none is in progress.
     fn truncations(&self) -> u64 {
         let _quiet = self.log.lock();
         self.truncations.load(Ordering::Relaxed)
@@ -83,7 +85,7 @@ fn readers_beside_compactions_and_truncations_get_what_was_committed() {
     race(true);
 }
 
-/// A machine that did too little in the time gets twice as long, until every way has been used.
+/// On a slow machine the duration is doubled until every read path has been exercised.
 fn race(compacted: bool) {
     let seconds = ottla_testkit::tier::quick_or_long(2, 4);
     let mut outcome = Ok(());
@@ -96,7 +98,8 @@ fn race(compacted: bool) {
     outcome.unwrap();
 }
 
-/// Panics if a reader gets a wrong record. An error says what happened too seldom.
+/// Panics if a reader gets a wrong record. Returns an error that names what was exercised too
+/// rarely.
 fn race_for(compacted: bool, time: Duration) -> Result<(), String> {
     let root = tempfile::tempdir().unwrap();
     let disk = RealDisk::open(root.path(), &Budget::new(4, 3)).unwrap();
@@ -143,7 +146,7 @@ fn race_for(compacted: bool, time: Duration) -> Result<(), String> {
     }
 }
 
-/// Appends, commits, and now and then cuts off what is not committed and writes something else.
+/// Appends and commits, and occasionally truncates uncommitted records and writes different ones.
 fn write(shared: &Shared, until: Instant) {
     let mut rng = StdRng::seed_from_u64(9);
     let (mut attempts, mut epoch) = (Vec::<u64>::new(), 0);
@@ -153,7 +156,7 @@ fn write(shared: &Shared, until: Instant) {
             attempt += 1;
             append(shared, &mut attempts, attempt, epoch);
         }
-        // Each truncation ends the tail: for a while there are few of them.
+        // Each truncation clears the tail cache, so there are phases with few truncations.
         let calm = attempt % 1_000 < 500 && rng.random_range(0..8) > 0;
         match rng.random_range(0..10) {
             0..4 if !calm => {
@@ -169,12 +172,12 @@ fn write(shared: &Shared, until: Instant) {
             0..2 => flush(shared, Log::begin_checkpoint, &attempts),
             _ => flush(shared, Log::begin_flush, &attempts),
         }
-        // Not faster than the readers can be.
+        // Do not outrun the readers.
         std::thread::sleep(Duration::from_micros(300));
     }
 }
 
-/// A batch of one to three records that say which attempt they are of.
+/// Appends a batch of one to three records whose values identify the write attempt.
 fn append(shared: &Shared, attempts: &mut Vec<u64>, attempt: u64, epoch: i32) {
     let mut builder = BatchBuilder::new();
     let base = attempts.len() as i64;
@@ -211,11 +214,12 @@ fn flush(shared: &Shared, begin: fn(&Log) -> FlushWork, attempts: &[u64]) {
     shared.high_watermark.store(end as u64, Ordering::Release);
 }
 
-/// What housekeeping does to a log that it takes for idle, at any time: also in the middle of a
-/// round. The tail comes and goes: without one, reads at the end are of files as well.
+/// Releases the log's caches as log maintenance does for an idle log, at random times, including
+/// during compaction. The tail cache is switched on and off, so that reads at the log end also come
+/// from files.
 fn release_caches(shared: &Shared) {
     let mut rng = StdRng::seed_from_u64(10);
-    // Far less than there is to read.
+    // The budget is far smaller than the data to read.
     let (none, some) = (TailBudget::new(0), TailBudget::new(600_000));
     while !shared.stopped() {
         let calm = rng.random_bool(0.1);
@@ -228,13 +232,13 @@ fn release_caches(shared: &Shared) {
         });
         log.release_caches();
         drop(log);
-        // Long enough for a round beside what the tail holds.
+        // Long enough for a compaction round to run while the tail cache holds batches.
         let most_us = if calm { 300_000 } else { 8_000 };
         std::thread::sleep(Duration::from_micros(rng.random_range(0..most_us)));
     }
 }
 
-/// What deletes, and the cleaner.
+/// Runs retention or the log cleaner.
 fn work_beside(shared: &Shared, compacted: bool) -> u64 {
     let mut rounds = 0;
     while !shared.stopped() {
@@ -266,7 +270,7 @@ fn expire(shared: &Shared) -> bool {
     !old.is_empty()
 }
 
-/// True when a round came to its end.
+/// True if a compaction round completed.
 fn compact_once(shared: &Shared) -> bool {
     let policy = CompactionPolicy {
         min_lag_ms: 0,
@@ -282,14 +286,14 @@ fn compact_once(shared: &Shared) -> bool {
         now_ms: 1,
         hash_key: (1, 2),
     };
-    // A truncation may come in between, which ends the round.
+    // A concurrent truncation may abort the round.
     let done = compact(shared, &cleanable, limits, &mut |_| true, &mut |old| {
         old.remove().unwrap();
     });
     done.is_ok()
 }
 
-/// How readers came to their bytes.
+/// Counts of the read paths that readers used.
 #[derive(Debug, Default)]
 struct Ways {
     records: u64,
@@ -314,7 +318,7 @@ impl Ways {
 
 struct Reader {
     rng: StdRng,
-    /// Offsets that were looked for and are compacted away.
+    /// Offsets that a read found to be removed by compaction.
     gone: Vec<bool>,
     socket: (UnixStream, UnixStream),
     ways: Ways,
@@ -330,11 +334,12 @@ impl Reader {
         }
     }
 
-    /// A consumer: reads what is committed.
+    /// Reads committed records, like a consumer.
     fn run(mut self, shared: &Shared, compacted: bool) -> Ways {
         while !shared.stopped() {
             let log = shared.log.lock();
-            // Under the lock: below an older end everything may be compacted away by now.
+            // Read the end under the lock: everything below an older end may have been compacted
+            // away.
             let end = shared.committed_end();
             let start = log.log_start_offset().min(end);
             let from = self.from(start, end);
@@ -358,7 +363,7 @@ impl Reader {
         self.ways
     }
 
-    /// Anywhere, near the end, or where nothing is any more.
+    /// Picks an offset anywhere in the log, near its end, or below its start.
     fn from(&mut self, start: Offset, end: Offset) -> Offset {
         Offset(match self.rng.random_range(0..16) {
             0 => (start.0 - 1).max(0),
@@ -367,8 +372,9 @@ impl Reader {
         })
     }
 
-    /// A replica that reads up to the log end, also what will be cut off. A truncation right after
-    /// its read may change what it gets, never what it holds.
+    /// Reads up to the log end offset like a replica, including data that will be truncated. A
+    /// truncation right after the read may change the bytes it fetches, but never bytes it already
+    /// holds.
     fn replicate(mut self, shared: &Shared) -> Ways {
         while !shared.stopped() {
             let log = shared.log.lock();
@@ -377,7 +383,7 @@ impl Reader {
             let least = log.log_start_offset().0.max(end.0 - 60);
             let from = Offset(self.rng.random_range(least..=end.0));
             let read = log.read(from, 160_000, end, true).unwrap();
-            // A replica that has caught up: the next appends stay in memory.
+            // A caught-up replica enables the tail cache for the next appends.
             log.read(end, 1, end, true).unwrap();
             drop(log);
             for data in &read.data {
@@ -422,9 +428,10 @@ impl Reader {
             1 => {
                 self.ways.viewed += 1;
                 let view = range.file.view(range.range());
-                // It may be cut off by now, if it was read before it was compacted away.
+                // The file may have been truncated, if the range was read before compaction removed
+                // it.
                 let view = view.unwrap_or_else(|_| range.read().unwrap());
-                // A view outlives whatever happens to its file.
+                // A view stays valid whatever happens to its file.
                 std::thread::sleep(Duration::from_micros(self.rng.random_range(0..300)));
                 view.to_vec()
             }
@@ -450,7 +457,7 @@ impl Reader {
         bytes
     }
 
-    /// Every record is the committed one; which offsets there are.
+    /// Checks that every record is the committed one, and returns the offsets.
     fn check(&mut self, bytes: &[u8], from: Offset, shared: &Shared) -> Vec<i64> {
         let committed = shared.committed.lock().clone();
         let found = self.check_frames(bytes, Some(&committed));
@@ -459,8 +466,8 @@ impl Reader {
         found
     }
 
-    /// Whole batches in order, of records that belong where they are; of the attempts that
-    /// `committed` names, if it is known.
+    /// Checks that the batches are whole and in order, and that each record belongs at its offset.
+    /// If `committed` is given, each record must come from the committed write attempt.
     fn check_frames(&mut self, mut bytes: &[u8], committed: Option<&[u64]>) -> Vec<i64> {
         let mut found = Vec::new();
         while !bytes.is_empty() {
@@ -488,7 +495,7 @@ impl Reader {
         found
     }
 
-    /// Only compaction leaves gaps, and what is gone stays gone.
+    /// Checks that only compaction leaves gaps, and that removed records do not reappear.
     fn check_gaps(&mut self, from: i64, next: i64, found: &[i64], compacted: bool) {
         self.gone.resize(self.gone.len().max(next as usize), false);
         for offset in from..next {

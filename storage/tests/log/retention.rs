@@ -1,4 +1,5 @@
-//! Retention against hand-counted logs: which segments go, which stay, and who may still read them.
+//! Tests of retention on small logs with known layouts: which segments are deleted, and how that
+//! affects readers.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ const SIZE_BYTES: usize = 161;
 
 fn config() -> LogConfig {
     LogConfig {
-        // Two batches each.
+        // Two batches per segment.
         segment_size_bytes: 2 * SIZE_BYTES as u32 + 10,
         timestamp_after_max_ms: i64::MAX,
         ..LogConfig::default()
@@ -27,7 +28,7 @@ fn append(log: &mut Log, timestamp: i64) {
     append_batch(log, claiming(Compression::None, timestamp, timestamp));
 }
 
-/// A batch whose header names another largest timestamp than its record has.
+/// A batch whose header claims a maximum timestamp that differs from its record's.
 fn claiming(compression: Compression, claim: i64, timestamp: i64) -> RecordBatch {
     let mut builder = BatchBuilder::new().compression(compression);
     builder.append(timestamp, Some(b"k"), Some(&[7; 90]), &[]);
@@ -65,7 +66,7 @@ fn checkpoint(log: &mut Log) {
     assert_eq!(log.checkpointed_offset(), log.log_end_offset());
 }
 
-/// As a broker does it, without the file that it writes in between.
+/// Runs retention as a broker does, except for writing the checkpoint file.
 fn retain(log: &mut Log, retention: Retention, high_watermark: i64, now_ms: i64) -> Vec<Reason> {
     while let Some(mut check) = log
         .age_in_doubt(&retention, Offset(high_watermark), now_ms)
@@ -131,7 +132,8 @@ fn what_is_younger_than_its_header_claims_stays() {
         };
         let mut log = Log::create(disk, DIR, TopicId::ZERO, config).unwrap();
         for n in 0..7 {
-            // The third segment holds a record of 950 which nobody speaks of.
+            // The third segment has a record with timestamp 950, which its batch header does not
+            // show.
             let timestamp = if n == 4 { 950 } else { 100 * n };
             append_batch(&mut log, claiming(compression, 100 * n, timestamp));
         }
@@ -140,7 +142,7 @@ fn what_is_younger_than_its_header_claims_stays() {
         assert_eq!(retain(&mut log, by_age(100), 7, 1_000), wanted);
         assert_eq!(log.log_start_offset(), Offset(4));
         assert_eq!(retain(&mut log, by_age(100), 7, 1_050), []);
-        // The answer is remembered: nothing is walked again.
+        // The result is cached, so the segment is not scanned again.
         let again = log.age_in_doubt(&by_age(100), Offset(7), 1_050).unwrap();
         assert!(again.is_none());
         assert_eq!(retain(&mut log, by_age(100), 7, 1_051), wanted);
@@ -158,7 +160,7 @@ fn segments_go_as_long_as_the_log_stays_as_large_as_asked() {
         [Reason::Size]
     );
     assert_eq!(log.size_bytes(), total - segment);
-    // The active segment alone is too small to be given up for that limit.
+    // The active segment stays, because deleting it would bring the log below the size limit.
     let wanted = [Reason::Size, Reason::Size];
     assert_eq!(retain(&mut log, by_size(1), 7, 0), wanted);
     assert_eq!(log.segment_count(), 1);

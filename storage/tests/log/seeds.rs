@@ -1,5 +1,5 @@
-//! What the random histories share: which seeds to run, how a process ends, and a disk with nothing
-//! but segments.
+//! Helpers for the random histories: the seeds to run, the kind of crash, and a disk with only
+//! segment files.
 
 use std::ops::Range;
 
@@ -8,8 +8,8 @@ use ottla_storage::disk::{Disk, MemoryDisk};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-/// `SEED=n` starts at that history, `SEEDS=n` runs so many: the recipe `just model` runs millions
-/// of steps.
+/// `SEED=n` sets the first history, and `SEEDS=n` the number of histories. The recipe `just model`
+/// runs millions of steps.
 pub(crate) fn seeds(default: u64) -> Range<u64> {
     match number("SEED") {
         Some(seed) => seed..seed + number("SEEDS").unwrap_or(1),
@@ -30,7 +30,7 @@ pub(crate) fn any_crash(rng: &mut StdRng) -> Crash {
     }
 }
 
-/// Another disk, with the segments of a log and none of what is made from them.
+/// Returns a new disk with the segment files of a log and none of its derived files.
 pub(crate) fn segments_alone(disk: &MemoryDisk, dir: &str) -> MemoryDisk {
     let copy = MemoryDisk::volatile();
     copy.create_dir(dir).unwrap();

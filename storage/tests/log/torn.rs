@@ -1,4 +1,4 @@
-//! Damage to segment files: what is cut, what is kept, and what the report says about it.
+//! Corrupt segment files: what recovery truncates, keeps and reports.
 
 use ottla_protocol::types::Offset;
 use ottla_storage::disk::Disk;
@@ -44,8 +44,8 @@ fn cases() -> ProptestConfig {
 proptest! {
     #![proptest_config(cases())]
 
-    /// Any bytes over any range above the recovery point: the log ends before the first batch
-    /// that was touched, and batches behind it are reported, not dropped silently.
+    /// Overwrites any range above the recovery point with any bytes. The log must end before the
+    /// first affected batch, and later batches must be reported, not dropped silently.
     #[test]
     fn damage_above_the_recovery_point_cuts_there_and_is_told_from_a_torn_tail(
         seed in 0..1_000u64,
@@ -72,7 +72,8 @@ proptest! {
         let saved = world.saved;
         let (log, report) =
             Log::open(Arc::new(world.disk.clone()), DIR, world.config.clone(), saved, 0).unwrap();
-        // The epoch lies outside the CRC: a change there alone makes a valid batch.
+        // The CRC does not cover the leader epoch, so a batch with only that changed is still
+        // valid.
         let wanted = world.model.batches[touched].base;
         let end = log.log_end_offset().0;
         let in_unchecked = |byte: usize| {
@@ -106,7 +107,8 @@ proptest! {
         prop_assert!(read_all(&log).starts_with(&good));
     }
 
-    /// A file cut at any byte, with or without zeroes behind (a preallocated or grown tail).
+    /// A file truncated at any byte, with or without trailing zeroes (a preallocated or extended
+    /// tail).
     #[test]
     fn a_torn_tail_is_cut_to_the_last_whole_batch(
         seed in 0..1_000u64,
@@ -122,7 +124,7 @@ proptest! {
         file.truncate(cut).unwrap();
         file.truncate(cut + zeroes).unwrap();
         drop(file);
-        // Zeroes may happen to be what was cut off.
+        // The truncated bytes may themselves have been zeroes.
         before.resize((cut + zeroes).max(size) as usize, 0);
         let good = (cut..cut + zeroes).find(|&at| before[at as usize] != 0).unwrap_or(cut + zeroes);
         let good = good.min(size);
@@ -148,7 +150,8 @@ proptest! {
 fn damage_below_the_recovery_point_is_kept_reported_and_only_its_range_is_unreadable() {
     let (mut world, positions) = one_segment(3);
     world.append_idempotent().unwrap();
-    // The snapshot says that all is durable, but the index is not written: headers are walked.
+    // The snapshot shows that everything is durable, but the index is not written, so recovery
+    // scans the headers.
     assert!(world.flush(true));
     for _ in 0..5 {
         world.append().unwrap();
@@ -210,7 +213,7 @@ fn a_lost_end_of_a_sealed_segment_ends_the_log_there() {
             break;
         }
     }
-    // Cut exactly one batch off: no byte that is left is wrong.
+    // Truncate exactly one batch, so that all remaining bytes are valid.
     world
         .disk
         .open(&sealed)

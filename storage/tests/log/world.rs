@@ -1,4 +1,4 @@
-//! A log, the disk under it, the broker's checkpoint files beside it, and what they should hold.
+//! A log, its disk and the broker's checkpoint files, with a model of their expected contents.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::journaling::Journaling;
 
 pub(crate) const DIR: &str = "t-0";
 
-/// A batch as it must be in the log.
+/// A batch that the log is expected to contain.
 #[derive(Clone, Debug)]
 pub(crate) struct Batch {
     pub(crate) base: i64,
@@ -39,7 +39,7 @@ pub(crate) struct Produced {
     pub(crate) marker: Option<bool>,
 }
 
-/// What may be in the log.
+/// The expected contents of the log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Model {
     pub(crate) start: i64,
@@ -53,7 +53,7 @@ impl Model {
             .map_or(self.start, |batch| batch.last + 1)
     }
 
-    /// The same, cut to what ends at or before `end`; `None` if no batch ends there.
+    /// Returns the model truncated to `end`, or `None` if no batch ends there.
     fn prefix(&self, end: i64) -> Option<Model> {
         let count = self
             .batches
@@ -73,7 +73,7 @@ pub(crate) type Run = Vec<(RecordBatch, Vec<i64>, Option<Produced>)>;
 
 pub(crate) const CLIENT: Origin = Origin::Client;
 
-/// The same batch once more.
+/// Returns a copy of a batch.
 pub(crate) fn again(batch: &RecordBatch) -> RecordBatch {
     RecordBatch::from_bytes(batch.bytes().into()).unwrap()
 }
@@ -84,13 +84,13 @@ pub(crate) struct World {
     pub(crate) journaling: Option<Journaling>,
     pub(crate) config: LogConfig,
     pub(crate) model: Model,
-    /// What the log may hold instead, after an operation that failed half-way.
+    /// The alternative valid contents of the log after an operation that failed midway.
     pub(crate) alternative: Option<Model>,
-    /// Must survive any crash.
+    /// Records below this offset must survive any crash.
     pub(crate) flushed: i64,
     /// The directory's checkpoint files.
     pub(crate) saved: OpenLog,
-    /// Segments were deleted at the start: producer state may know more than the log.
+    /// Old segments were deleted, so the producer state may cover batches that are not in the log.
     pub(crate) deleted: bool,
     pub(crate) rng: StdRng,
     pub(crate) epoch: i32,
@@ -138,7 +138,7 @@ impl World {
         }
     }
 
-    /// The same, and flushes go through a journal.
+    /// Like `new`, but flushes go through a journal.
     pub(crate) fn journaled(seed: u64) -> World {
         let mut world = World::new(seed);
         let journaling = Journaling::of_seed(&world.disk, seed);
@@ -236,7 +236,7 @@ impl World {
         self.push(batch, timestamps, Some(produced), CLIENT)
     }
 
-    /// Batches that belong together: of no producer, or of one.
+    /// A run of batches, either without a producer id or all from one producer.
     pub(crate) fn run(&mut self, count: usize) -> Run {
         let mut next = None;
         if self.rng.random_bool(0.5) {
@@ -256,7 +256,7 @@ impl World {
         run
     }
 
-    /// Appends batches as a leader does that got all of them at once.
+    /// Appends batches as a leader does when it receives them together.
     pub(crate) fn append_run(&mut self, run: Run) -> Vec<Result<(), AppendError>> {
         let at = self.at(CLIENT);
         let mut batches: Vec<RecordBatch> = run.iter().map(|(batch, ..)| again(batch)).collect();
@@ -317,7 +317,7 @@ impl World {
         );
     }
 
-    /// A transactional batch or a marker, as a coordinator or a replica brings them.
+    /// Appends a transactional batch or a transaction marker, as a coordinator or a replica would.
     pub(crate) fn append_transactional(&mut self) -> Result<(), AppendError> {
         let id = self.rng.random_range(100..103);
         let mut produced = Produced {
@@ -373,7 +373,7 @@ impl World {
         })
     }
 
-    /// What happens to a log that nobody uses.
+    /// Releases the log's caches, as for an idle log.
     pub(crate) fn release(&mut self) {
         if self.log().release_caches() && self.rng.random_bool(0.5) {
             assert!(self.flush_with(Log::begin_idle_checkpoint));
@@ -423,7 +423,8 @@ impl World {
     }
 
     pub(crate) fn start_over(&mut self, offset: i64) -> Result<(), LogError> {
-        // The broker notes the new start first: it must not lie behind what is lost.
+        // The broker checkpoints the new log start offset first, so that it is never past data that
+        // is lost.
         self.flushed = 0;
         self.alternative = Some(Model {
             start: offset,
@@ -438,7 +439,7 @@ impl World {
     }
 
     pub(crate) fn delete_start(&mut self, offset: i64) -> Result<(), LogError> {
-        // As a broker does it: only what is committed may be deleted.
+        // As in a broker, only committed records may be deleted.
         let offset = offset.min(self.flushed);
         let log = self.log();
         let offset = Offset(offset).max(log.log_start_offset());
@@ -460,7 +461,7 @@ impl World {
             return Ok(false);
         };
         assert!(expired.log_start_offset <= flushed);
-        // The start is in the directory's file before the log knows of it.
+        // The new start is written to the checkpoint file before the log is updated.
         self.saved.log_start_offset = expired.log_start_offset;
         self.deleted = true;
         self.log()
@@ -468,7 +469,7 @@ impl World {
         if !self.flush(true) {
             return Err(LogError::Poisoned);
         }
-        // Nobody waits for the files to go; recovery removes them.
+        // The renamed files are not deleted here; recovery deletes them.
         let _ = self.log().delete_segments_below_log_start()?;
         Ok(true)
     }
@@ -492,8 +493,8 @@ impl World {
         self.disk.crash(crash);
     }
 
-    /// Opens what is on the disk and checks it against the model; the model becomes what was
-    /// recovered.
+    /// Reopens the log from the disk and checks it against the model, then sets the model to the
+    /// recovered state.
     pub(crate) fn reopen(&mut self, context: &str) -> RecoveryReport {
         let mut saved = self.saved;
         self.saved.clean = false;
@@ -517,7 +518,7 @@ impl World {
         let candidates = [Some(self.model.clone()), self.alternative.take()];
         let flushed = self.flushed;
         let found = candidates.into_iter().flatten().find_map(|candidate| {
-            // A log that was started over holds nothing of before.
+            // A fully truncated log holds none of its earlier records.
             let enough = end >= flushed.min(candidate.end());
             candidate.prefix(end).filter(|_| enough)
         });
@@ -537,7 +538,7 @@ impl World {
         report
     }
 
-    /// Compares everything that can be asked of the log with the model.
+    /// Compares the results of all log queries with the model.
     pub(crate) fn verify(&mut self, context: &str) {
         let log = self.log.as_ref().unwrap();
         log.check_invariants();
@@ -643,7 +644,7 @@ impl World {
         assert_eq!(found, aborted, "{context}");
     }
 
-    /// A second log over nothing but the segments' bytes must come to the same state.
+    /// Checks that a log rebuilt from the segment files alone has the same state.
     fn verify_rebuild(&self, context: &str) {
         let log = self.log.as_ref().unwrap();
         let copy = crate::log::seeds::segments_alone(&self.disk, DIR);

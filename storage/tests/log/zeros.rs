@@ -1,5 +1,5 @@
-//! Zeros that were written ahead: what a crash, a cut, a full table of descriptors or another
-//! reader of the files makes of them. Every crash point is in `crashes.rs`.
+//! Zeros written ahead of the data, combined with crashes, truncation, scarce file descriptors and
+//! concurrent readers. The exhaustive crash points are in `crashes.rs`.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use ottla_storage::log::{DamageKind, Log, LogConfig, OpenLog, TailBudget};
 use super::idle::{append, flush};
 use super::world::{CLIENT, DIR, World, again, read_all};
 
-/// A log of one segment, all of it synced, with zeros behind it.
+/// A fully synced log of one segment, with zeros after the data.
 fn with_zeros(seed: u64) -> World {
     let mut world = World::new(seed);
     world.config = LogConfig {
@@ -27,14 +27,14 @@ fn with_zeros(seed: u64) -> World {
         world.append().unwrap();
     }
     assert!(world.flush(false));
-    // With its sync the zeros are durable.
+    // The sync of this append makes the zeros durable.
     world.append().unwrap();
     assert!(world.flush(false));
     assert!(zeros_of(&mut world) > 500, "seed {seed}");
     world
 }
 
-/// As it is after a crash, too.
+/// Opens the segment file directly, which also works after a crash.
 fn file(world: &World) -> Arc<dyn DiskFile> {
     world.disk.open(&format!("{DIR}/{:020}.log", 0)).unwrap()
 }
@@ -78,7 +78,7 @@ fn a_batch_that_is_torn_amid_zeros_is_cut_off_and_told() {
         let (before, kept) = (world.log().size_bytes(), world.model.batches.len());
         world.append().unwrap();
         let size = world.log().size_bytes() - before;
-        // Its second half never came to the disk: zeros are there.
+        // The second half of the batch never reached the disk, which still has zeros there.
         let half = vec![0; (size - size / 2) as usize];
         file(&world)
             .write_at(before + size / 2, &[IoSlice::new(&half)])
@@ -172,7 +172,7 @@ fn no_zeros_are_written_amid_batches_that_are_written_at_once() {
     for seed in 0..50 {
         let context = format!("seed {seed}");
         let mut world = with_zeros(seed);
-        // All that is left, so that more would be written now.
+        // Use up almost all zeros, so that more are due to be written.
         while zeros_of(&mut world) > 60 {
             world.append().unwrap();
         }
@@ -202,7 +202,7 @@ fn a_run_that_is_not_appended_takes_the_zeros_along_and_the_cut_is_synced() {
         world.log().write_ahead(&mut batches, &at);
         world.log().end_ahead();
         assert_eq!(zeros_of(&mut world), 0, "{context}");
-        // Nothing was appended, and yet there is something to sync.
+        // Nothing was appended, but the trim must be synced.
         let work = world.log().begin_flush();
         assert_eq!(work.files.len(), 1, "{context}");
         let size = world.log().size_bytes();
@@ -271,7 +271,7 @@ fn large_syncs_are_not_followed_by_zeros() {
     assert!(zeros(&log) > 100_000);
 }
 
-/// What a start has to read of a log of 9 MB that was killed right after a checkpoint.
+/// How much recovery reads of a 9 MB log whose process was killed right after a checkpoint.
 fn reads_of_a_start(zeros: bool) -> u64 {
     let disk = MemoryDisk::new();
     let config = LogConfig {
@@ -351,7 +351,7 @@ fn logs_that_share_few_descriptors_keep_what_they_wrote_and_their_zeros() {
     for (n, log) in (0..).zip(&logs) {
         assert!(len(n) > log.size_bytes(), "{n}");
     }
-    // The first half is closed, the others are killed.
+    // Half of the logs are closed cleanly; the others are dropped as in a crash.
     for (n, log) in (0..LOGS / 2).zip(&mut logs) {
         log.close().unwrap();
         assert_eq!(len(n), log.size_bytes(), "{n}");
@@ -372,8 +372,8 @@ fn logs_that_share_few_descriptors_keep_what_they_wrote_and_their_zeros() {
     }
 }
 
-/// What a reader was to send when it was cut off must fail, and never be sent as zeros, which the
-/// next append would change under it.
+/// Sending a range that has been truncated must fail. It must never be sent as zeros, which the
+/// next append would overwrite during the send.
 #[test]
 fn a_reader_of_batches_that_were_cut_off_never_gets_zeros_in_their_place() {
     let root = tempfile::tempdir().unwrap();

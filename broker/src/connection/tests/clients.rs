@@ -1,4 +1,4 @@
-//! What is known of a client while it is connected.
+//! Tests of the information that the broker tracks about a connected client.
 
 use super::*;
 

@@ -1,10 +1,11 @@
-//! Fetches of what is only on the disk: the connection does not wait for it, its requests do.
+//! Tests of fetches for data that is not in the page cache. The request waits for the disk, but the
+//! connection's thread does not block.
 
 use ottla_storage::disk::memory::Crash;
 
 use super::*;
 
-/// Two partitions with records, of which nothing is in memory; whoever reads them does it by hand.
+/// Creates two partitions whose records are not in memory. The test runs the cold reads manually.
 fn cold_wire() -> (Wire, usize) {
     let mut wire = wire("memory");
     let sent = batch(&["a", "b"]);
@@ -124,7 +125,7 @@ fn nobody_reads_for_a_connection_that_went_away() {
 fn errors_of_the_disk_reach_the_client() {
     let (mut wire, _) = cold_wire();
     let id = wire.send(11, &fetch(vec![fetch_at(0, 0)]));
-    wire.world.disk.crash(Crash::Process); // from now on every open handle fails
+    wire.world.disk.crash(Crash::Process); // all open file handles fail from here on
     read_one(&mut wire);
     let response: FetchResponse = wire.answer(id, 11);
     assert_eq!(found(&response, 0).0, 56, "KAFKA_STORAGE_ERROR");

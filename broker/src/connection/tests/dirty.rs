@@ -1,10 +1,11 @@
-//! Producers in classes that do not wait for the disk, while that disk's budget is spent.
+//! Tests of producers in durability classes that do not wait for fsync, while the disk's
+//! dirty-bytes budget is exhausted.
 
 use ottla_replica::flusher::Job;
 
 use super::*;
 
-/// Every byte is too much.
+/// Sets the dirty-bytes budget to zero, so that every write exceeds it.
 fn wire_without_budget(durability: &str) -> Wire {
     wire_with(&[
         ("ottla.durability", durability),
@@ -24,7 +25,8 @@ fn a_batch_beyond_the_budget_is_answered_when_it_is_on_the_disk() {
         let id = wire.send(9, &produce(-1, 0, &batch(&["a"])));
         assert!(wire.frame().is_none(), "{class}");
         assert!(used(&wire) > 0);
-        // Readers see it at once: its class promises no more.
+        // Consumers see the batch immediately, because its durability class does not require an
+        // fsync.
         let partition = wire.world.broker.replicas.partitions.get("t", 0).unwrap();
         assert_eq!(partition.marks().unwrap().high_watermark, Offset(1));
         wire.flush();

@@ -1,12 +1,12 @@
-//! Produce requests that come together: one write for those of one partition, and answers that
-//! differ in nothing from those of requests that come one by one.
+//! Tests of Produce coalescing. Requests for one partition that arrive together cause one write,
+//! and get the same responses as if they had arrived one by one.
 
 use ottla_protocol::batch::{Compression, RecordBatchView};
 
 use super::*;
 
 impl Wire {
-    /// All requests are there before the first is looked at; answers their correlation ids.
+    /// Delivers all requests before the first one is processed. Returns their correlation ids.
     fn send_together(&mut self, requests: &[ProduceRequest]) -> Vec<i32> {
         let mut all = Vec::new();
         let mut ids = Vec::new();
@@ -28,7 +28,7 @@ impl Wire {
         ids
     }
 
-    /// Error code and base offset of each answer, in the order of the requests.
+    /// Returns the error code and base offset of each response, in request order.
     fn outcomes(&mut self, ids: &[i32]) -> Vec<(i16, i64)> {
         ids.iter()
             .map(|id| {
@@ -45,7 +45,7 @@ impl Wire {
     }
 }
 
-/// A wire whose log has a segment, which is made with the first batch.
+/// Returns a connection whose log already has a segment. The first batch creates that segment.
 fn begun(durability: &str) -> Wire {
     let mut wire = wire(durability);
     let ids = wire.send_together(&[produce(-1, 0, &batch(&["first"]))]);
@@ -63,7 +63,7 @@ fn values(wire: &mut Wire, partition: i32, count: usize) {
     let one = records(&batch(&["a"])).len();
     let (code, bytes) = found(&response, 0);
     assert_eq!(code, 0);
-    // The first record of `begun` has four letters more.
+    // The first record, written by `begun`, is four bytes longer.
     assert_eq!(bytes, count * one + 4);
 }
 
@@ -186,7 +186,8 @@ fn a_producer_that_repeats_or_leaves_a_gap_is_answered_as_ever() {
     values(&mut wire, 0, 5);
 }
 
-/// So many writes fail: the one for all, and then some of the single ones.
+/// `failing` is the number of writes that fail: first the combined write, then some of the
+/// individual ones.
 #[test]
 fn after_a_failed_write_no_later_batch_takes_its_place() {
     for failing in 1..=4 {
@@ -204,7 +205,7 @@ fn after_a_failed_write_no_later_batch_takes_its_place() {
         }
         wire.world.disk.clear_injections();
         values(&mut wire, 0, 1 + stored);
-        // The client sends them all again, and every one is there once.
+        // The client retries all batches, and each is stored exactly once.
         assert_eq!(wire.together(&requests), [(0, 1), (0, 2), (0, 3), (0, 4)]);
         values(&mut wire, 0, 5);
     }

@@ -1,5 +1,5 @@
-//! Batches whose topics want their records opened: what is stored, who is told what, and that the
-//! order of a connection's batches holds while others work on them.
+//! Tests of log validation for batches that must be decompressed: the stored result, the responses,
+//! and that a connection's batches stay in order while the validation pool works on them.
 
 use ottla_protocol::batch::{Compression, RecordBatch, RecordBatchView};
 
@@ -16,7 +16,7 @@ fn wire_of_topic(keys: &[(&str, &str)]) -> Wire {
     wire
 }
 
-/// From now on the work on records waits until the test does it.
+/// From here on, validation jobs stay queued until the test runs them.
 fn by_hand(wire: &Wire) {
     let is_queued = &wire.world.broker.openers.is_queued;
     is_queued.store(true, std::sync::atomic::Ordering::Relaxed);
@@ -94,7 +94,7 @@ fn a_later_batch_of_the_connection_waits_for_the_one_that_is_opened() {
     by_hand(&wire);
     let long = batch(&["first"]).compression(Compression::Gzip);
     let first = wire.send(9, &produce(-1, 0, &long));
-    // It would be appended at once, by itself.
+    // On its own, this batch would be appended immediately.
     let second = wire.send(9, &produce(-1, 0, &batch(&["second"])));
     let third = wire.send(9, &produce(-1, 1, &batch(&["third"])));
     wire.flush();
@@ -140,7 +140,8 @@ fn a_commit_that_waits_for_the_disk_is_told_after_the_opening() {
     assert_eq!(result(&mut wire, first), (0, 0));
 }
 
-/// A batch for partition 0 that must be opened, and one for partition 1 that takes no time.
+/// Builds a request with a batch for partition 0 that needs the validation pool and a trivial batch
+/// for partition 1.
 fn long_and_short() -> ProduceRequest {
     let long = records(&batch(&["long"]).compression(Compression::Gzip));
     let partitions = [(0, long), (1, records(&batch(&["short"])))];
@@ -204,7 +205,7 @@ fn a_partition_that_could_not_be_asked_as_its_disk_hung_is_asked_again() {
 fn a_partition_that_could_not_be_told_who_waits_is_asked_until_it_is_done() {
     let mut wire = wire("commit");
     by_hand(&wire);
-    // Only the short batch is appended, so that nothing else rings.
+    // Only the short batch is appended, so that nothing else wakes the connection.
     let mut request = long_and_short();
     let long = &mut request.topic_data[0].partition_data[0].records;
     let mut bytes = BytesMut::from(&long.take().unwrap()[..]);
@@ -216,7 +217,7 @@ fn a_partition_that_could_not_be_told_who_waits_is_asked_until_it_is_done() {
     let partition = wire.world.broker.replicas.partitions.get("t", 1).unwrap();
     partition.log_dir().hang.bound(1, Duration::from_millis(20));
     partition.with_lock(|| open(&mut wire));
-    // The disk answers again, and has not synced yet.
+    // The disk responds again but has not synced yet.
     wire.sleep(500);
     assert!(wire.frame().is_none());
     wire.flush();
@@ -330,7 +331,7 @@ fn what_nobody_can_read_is_refused_and_the_cause_is_named() {
             .into_bytes_mut();
         (1..).zip(&mut bytes[61..]).for_each(|(n, byte)| *byte = n);
         let mut garbage = RecordBatch::from_bytes(bytes).unwrap();
-        // The checksum is right.
+        // The checksum is valid.
         garbage.set_max_timestamp(1_001);
         let id = wire.send(9, &produce_bytes(-1, 0, Some(garbage.freeze())));
         wire.flush();
@@ -353,7 +354,7 @@ fn what_nobody_can_read_is_refused_and_the_cause_is_named() {
         (0, 0),
         "nothing was stored"
     );
-    // The log has told the first of them, and counts the others.
+    // The first rejection was logged, and the others were only counted.
     let broker = &wire.world.broker;
     let later = broker.clock.now() + crate::seldom::INTERVAL;
     assert_eq!(broker.refused.admit(later), Some(4));
@@ -367,7 +368,7 @@ fn records_of_known_software_are_looked_at_where_a_topic_limits_their_age() {
         .with_client_software_version(StrBytes::from_static_str("2.16.0"));
     let id = wire.send(3, &named);
     wire.answer::<ApiVersionsResponse>(id, 3);
-    // The header speaks of the first and the youngest record only.
+    // The batch header has the timestamps of only the first and the newest record.
     let now_ms = wire.world.broker.clock.wall_ms();
     for (age_ms, error) in [(HOUR_MS / 2, 0), (2 * HOUR_MS, 32)] {
         let mut sent = BatchBuilder::new().compression(Compression::Lz4);

@@ -1,4 +1,4 @@
-//! How long clients may keep a connection waiting, in virtual time.
+//! Tests of the connection timeouts, in virtual time.
 
 use super::*;
 
@@ -7,13 +7,13 @@ const SENDER_MS: u64 = 30_000;
 const READER_MS: u64 = 120_000;
 
 impl Wire {
-    /// The machine's own deadline, in milliseconds from now.
+    /// Returns the connection's next deadline, in milliseconds from now.
     fn deadline_ms(&self) -> Option<u64> {
         let at = self.connection.next_deadline()?;
         Some(at.saturating_duration_since(self.now).as_millis() as u64)
     }
 
-    /// The socket took some of the answers, all of them, or no more for now.
+    /// Simulates a write in which the socket accepted some, all or none of the response bytes.
     fn sent(&mut self, progressed: bool, all: bool) {
         let unsent = if all { 0 } else { 2 * OUTPUT_BYTES_MAX };
         self.connection
@@ -51,7 +51,8 @@ fn a_client_that_waits_for_its_answer_is_not_idle() {
     let polled = wire.send(11, &fetch(vec![fetch_at(0, 0)]).with_max_wait_ms(60_000));
     wire.sleep(59_999);
     assert_eq!(wire.closed(), None);
-    // The answer is on its way, too: the client reads it slowly, and that has its own limit.
+    // A connection with a response in transit is not idle either. A slow reader has a separate
+    // timeout.
     wire.sent(true, false);
     wire.sleep(1);
     wire.sent(true, false);

@@ -1,18 +1,19 @@
-//! Connections that wait while other threads produce, flush and read from the disk, under many
-//! schedules: whoever waits is woken, and answered with what it asked for. Time stands still, so a
-//! lost wake-up is a deadlock, which shuttle reports.
+//! Tests of connections that wait while other threads produce, flush and read from disk, under many
+//! thread schedules. Every waiting request must be woken and get the correct response. The clock
+//! does not advance, so a lost wake-up is a deadlock, which shuttle reports.
 //!
 //! The whole core runs: connections, handlers, purgatory, partitions with their locks, the flush
-//! queue, the queue of cold reads. Only the threads around it and their bells are the tests'.
+//! queue and the cold read queue. The tests supply only the threads and their notifiers.
 //!
-//! Defects that were planted one at a time, and that these tests caught:
-//! - a waiter that is rearmed after its condition was looked at, or that is marked after its
-//!   connection was told; a signal that is marked after its owner was woken;
-//! - a fetch that is registered, or that expects more, without a second look at what changed;
-//! - a change that is counted after those who wait for it were looked for;
-//! - a request's produce that fires before its last partition was added;
-//! - work that is queued after the bell was rung, a cold read that tells before it has a result;
-//! - what a cold read found taken for all there is by now (as it was until these tests).
+//! These tests detect each of the following bugs when it is injected:
+//! - rearming a waiter after checking its condition, or marking it after notifying its connection;
+//!   marking a signal after waking its owner;
+//! - registering a fetch, or raising the bytes it waits for, without checking again for changes;
+//! - counting a change after looking up its waiters;
+//! - completing a Produce request before its last partition was added;
+//! - queueing work after notifying the worker, or signalling a cold read before its result is
+//!   stored;
+//! - treating the result of a cold read as all the data that is available by then.
 
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -24,10 +25,10 @@ use shuttle::thread;
 
 use super::*;
 
-/// A broker is made for each.
+/// The number of schedules to explore. Each one creates a new broker.
 const SCHEDULES: usize = 150;
 
-/// A thread's doorbell.
+/// A notifier that wakes one thread.
 #[derive(Default)]
 struct Bell {
     rung: Mutex<bool>,
@@ -49,7 +50,7 @@ impl Bell {
     }
 }
 
-/// A broker's thread: works whenever it is rung, until it is told to stop.
+/// A broker worker thread. It runs each time it is notified, until it is stopped.
 struct Worker {
     bell: Arc<Notifier>,
     stop: Arc<AtomicBool>,
@@ -88,7 +89,7 @@ impl Worker {
     }
 }
 
-/// A client of its own thread.
+/// A client that runs on its own thread.
 struct Client {
     wire: Wire,
     bell: Arc<Bell>,
@@ -103,7 +104,7 @@ impl Client {
         Client { wire, bell }
     }
 
-    /// As a session does: works, and waits to be woken.
+    /// Like a network session, alternates between processing and waiting to be woken.
     fn answer<R: Response>(&mut self, id: i32, version: i16) -> R {
         while self.wire.received.is_empty() {
             self.bell.wait();
@@ -127,7 +128,7 @@ fn world(durability: &str) -> Arc<TestBroker> {
     Arc::new(world)
 }
 
-/// One request with a batch for each of both partitions.
+/// Builds one request with a batch for each of the two partitions.
 fn produce_to_both(batch: &BatchBuilder) -> ProduceRequest {
     let mut request = produce(-1, 0, batch);
     let other = produce(-1, 1, batch);
@@ -150,7 +151,7 @@ fn produce_twice(world: &Arc<TestBroker>) -> thread::JoinHandle<()> {
     })
 }
 
-/// Reads both partitions until the end of what is produced to them, and waits for all of it.
+/// Fetches both partitions, waiting until all produced records have been returned.
 fn consume_all(world: &Arc<TestBroker>) {
     let len = records(&batch(&["a"])).len();
     let mut client = Client::new(world);

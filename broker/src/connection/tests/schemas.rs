@@ -1,4 +1,5 @@
-//! What the schema registry needs of Produce: topics that check ids, and appends on a condition.
+//! Tests of the Produce features that the schema registry needs: schema id validation and
+//! conditional appends.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 

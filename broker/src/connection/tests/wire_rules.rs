@@ -1,5 +1,5 @@
-//! Rules of the wire that single clients depend on; `docs/reference/client-rules.md` lists them
-//! all with their tests.
+//! Tests of protocol behaviour that particular clients depend on. `docs/reference/client-rules.md`
+//! lists each rule with its test.
 
 use ottla_protocol::batch::Compression;
 
@@ -7,7 +7,7 @@ use super::*;
 
 const TOPIC: i8 = 2;
 
-/// A world whose topic has one key set.
+/// Creates a broker whose topic has one config key set.
 fn wire_of_topic(key: &str, value: &str) -> Wire {
     let wire = wire("memory");
     wire.world.set_config(TOPIC, "t", key, value);
@@ -32,7 +32,8 @@ fn a_client_without_a_name_is_served() {
 #[test]
 fn bytes_after_a_request_are_ignored_and_the_connection_goes_on() {
     let mut wire = wire("memory");
-    // Metadata 13 of librdkafka 2.16: null topics in an empty tagged header, three bytes too many.
+    // A Metadata v13 request as librdkafka 2.16 sends it: an empty tagged header, null topics and
+    // three extra bytes.
     let mut frame = BytesMut::new();
     frame.put_slice(&[0, 0, 0, 18, 0, 3, 0, 13, 0, 0, 0, 9, 0xff, 0xff, 0]);
     frame.put_slice(&[0, 0, 0, 0, 1, 0, 0]);
@@ -154,7 +155,7 @@ fn nobody_waits_for_more_bytes_while_there_are_records_left() {
         let request = fetch(vec![fetch_at(0, from)]);
         request.with_min_bytes(1 << 20).with_max_wait_ms(500)
     };
-    // An answer spans a few segments.
+    // The response spans several segments.
     let response = wire.fetch(11, &request(0));
     assert!(found(&response, 0).1 > 0);
     let id = wire.send(11, &request(5));

@@ -72,7 +72,7 @@ impl Topics for ImageTopics<'_> {
     }
 }
 
-/// What is set for `name`, within the bounds of `config`.
+/// Returns the configuration of the group `name`, within the bounds set by `config`.
 pub(super) fn group_config(image: &MetadataImage, config: &Config, name: &str) -> GroupConfig {
     let set = image.configs.of(&ConfigResource::Group(Arc::from(name)));
     group::effective(set, config)

@@ -24,7 +24,7 @@ impl GroupRuntime {
         guard: Guard,
         command: CommitOffsets,
     ) -> CoordinatorResult<Committed> {
-        // Markers are written under the same lock.
+        // Transaction markers are written under the same lock, so the check cannot race with them.
         self.write(shard, now, |machine, turn| {
             if guard.is_late(shard.last_marker(producer)?) {
                 return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
@@ -59,7 +59,8 @@ impl GroupRuntime {
 
 impl GroupShard {
     pub fn last_marker(&self, producer: Producer) -> Result<Option<Offset>, ErrorCode> {
-        // Clients abort the transaction when a coordinator answers with the error of a partition.
+        // Map partition errors to NOT_COORDINATOR, because clients abort the transaction if a
+        // coordinator returns a partition-level error.
         let marker = self.partition.last_marker(producer.id);
         marker.map_err(|_| ErrorCode::NOT_COORDINATOR)
     }

@@ -27,7 +27,7 @@ pub enum Entry<'a> {
         /// The producer whose transaction the record belongs to, if any.
         within: Option<ProducerId>,
     },
-    /// A producer's transaction has ended.
+    /// A transaction marker that commits or aborts a producer's transaction.
     End {
         producer: ProducerId,
         committed: bool,
@@ -154,7 +154,7 @@ fn batch(
     let within = header.is_transactional().then_some(header.producer_id);
     while let Some(record) = records.next_ref() {
         match record {
-            // A read begins with the whole batch that its offset is in.
+            // A read starts at the beginning of the batch that contains the requested offset.
             Ok(record) if record.offset < from => {}
             Ok(record) => match record.key() {
                 Some(key) => visit(Entry::Record {

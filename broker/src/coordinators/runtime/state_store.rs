@@ -352,7 +352,7 @@ impl Inner {
             self.held.insert(index, Held { partition, image });
         }
         let held = self.held.get_mut(&index);
-        Ok(held.expect("it was found or inserted"))
+        Ok(held.expect("the image was found or has just been inserted"))
     }
 
     fn forget(&mut self, partition: &Partition) -> Result<(), ImageError> {

@@ -1,4 +1,5 @@
-//! A coordinator that was closed, or whose leader epoch is over, writes nothing to the log.
+//! Tests that a coordinator writes nothing to the log after it was closed or its leader epoch has
+//! ended.
 
 use ottla_protocol::types::{Offset, TopicId};
 

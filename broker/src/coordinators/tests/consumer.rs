@@ -1,11 +1,11 @@
-//! Consumer groups of KIP-848 from the wire to the log and back.
+//! End-to-end tests of KIP-848 consumer groups, from request to log and back.
 
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use uuid::Uuid;
 
 use super::*;
 
-/// A target assignment is made at once, not a second after the last.
+/// Computes a new target assignment immediately instead of one second after the previous one.
 const EAGER: (&str, &str) = ("group.consumer.assignment.interval.ms", "0");
 
 fn broker_with(pairs: &[(&str, &str)]) -> TestBroker {
@@ -48,7 +48,8 @@ fn owning(
 
 type Assigned = Vec<(Uuid, Vec<i32>)>;
 
-/// Error, epoch, and what is assigned; `None`: unchanged.
+/// Sends a heartbeat and returns the error code, the member epoch and the assignment (`None` if
+/// unchanged).
 fn told(
     broker: &TestBroker,
     request: ConsumerGroupHeartbeatRequest,
@@ -192,7 +193,7 @@ fn a_regular_expression_subscribes_to_what_it_matches() {
     assert!(refused.error_message.unwrap().contains("or("));
     let (error, epoch, _) = told(&broker, matching("or.*"));
     assert_eq!(error, 0);
-    // Like in Kafka, what it matches may be there with a later heartbeat only.
+    // As in Kafka, the topics that match the regex may appear only with a later heartbeat.
     told(&broker, beat("m1", epoch));
     let group = describe(&broker, "g");
     let member = &group.members[0];

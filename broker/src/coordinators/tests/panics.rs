@@ -1,4 +1,5 @@
-//! A coordinator whose command panicked is what its log says again, and no request is left waiting.
+//! Tests that a coordinator is restored from its log after a command panics, and that no request is
+//! left waiting.
 
 use ottla_coordinator::records::GroupRecord;
 use ottla_coordinator::transactions::TransactionRecord;
@@ -8,7 +9,8 @@ use crate::coordinators::transactions::command::Until;
 use crate::panics::catch;
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 
-/// A command that forgets the offset of group `g` without writing that down, and panics.
+/// Runs a command that removes the offset of group `g` from memory without writing a record, and
+/// then panics.
 fn panic_in_group_command(test: &TestBroker) {
     let (broker, now) = (&test.broker, test.now);
     let shard = broker.coordinators.groups.shard_for("g").unwrap();

@@ -22,7 +22,7 @@ use crate::reply::{Parked, Reply};
 /// How long a command waits for pending markers.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// When a command is answered.
+/// The point at which a command is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
     Committed,

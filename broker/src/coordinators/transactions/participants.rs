@@ -1,9 +1,10 @@
-//! Partitions as participants of transactions: before a producer's first batch their leader asks
-//! the coordinator, wherever that is; in the end a marker is written.
+//! The partition leader's side of transactions. Before a producer's first batch in a transaction,
+//! the leader calls the transaction coordinator, which may be on another broker (Kafka's
+//! `AddPartitionsToTxnManager`). At the end of the transaction it writes a transaction marker.
 //!
-//! Clients of the older generation have named the partition before, and the leader only makes sure
-//! of it; for those of the newer one it names the partition itself. Either way no record gets into
-//! a partition whose coordinator would not end the transaction there.
+//! Clients of the older protocol have already added the partition, and the leader only verifies
+//! that. For clients of the newer protocol, the leader adds the partition itself. Either way, no
+//! record is appended to a partition for which the coordinator would not write a marker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,10 +38,10 @@ use crate::coordinators::runtime::{coordinator_for, schedule_disk_work};
 use crate::errors::ToErrorCode;
 use crate::reply::Reply;
 
-/// How long another broker may take to answer.
+/// The timeout for a response from another broker.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A producer is about to write to partitions that this broker leads.
+/// The partitions led by this broker to which a producer is about to write in a transaction.
 #[derive(Clone, Debug)]
 pub struct Joining {
     pub transactional_id: String,
@@ -136,12 +137,12 @@ impl TransactionRuntime {
     }
 }
 
-/// What a client of Produce is told when its transaction may not go on there.
+/// Maps a coordinator error to the error code for the Produce response.
 pub fn told_to_producer(error: ErrorCode, knows_abortable: bool) -> ErrorCode {
     match error {
         ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
         ErrorCode::TRANSACTION_ABORTABLE if !knows_abortable => ErrorCode::INVALID_TXN_STATE,
-        // Every client sends again after this one.
+        // Every client retries on this error.
         ErrorCode::CONCURRENT_TRANSACTIONS
         | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
         | ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -166,7 +167,8 @@ impl Joining {
     }
 }
 
-/// All partitions get the same answer, unless one does not exist.
+/// Returns the first error in the result. All partitions have the same result unless one of them
+/// does not exist.
 fn first_error(result: &AddPartitionsToTxnResult) -> Result<(), ErrorCode> {
     let topics = result.topic_results.iter();
     let mut codes = topics
@@ -179,7 +181,7 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// A marker as brokers send it to each other.
+/// A transaction marker as sent between brokers.
 pub(super) struct WireMarker(pub(super) WritableTxnMarker);
 
 impl WireMarker {
@@ -211,7 +213,7 @@ impl WireMarker {
     }
 }
 
-/// What a marker of another broker, or of an operator, asks for.
+/// Decodes a transaction marker sent by another broker or by an operator.
 pub fn marker_of(wire: &WritableTxnMarker) -> (Marker, Epochs) {
     let tags = &wire.unknown_tagged_fields;
     let number = |tag| Some(i64::from_be_bytes(tags.get(&tag)?[..].try_into().ok()?));
@@ -229,7 +231,7 @@ pub fn marker_of(wire: &WritableTxnMarker) -> (Marker, Epochs) {
     (marker, epochs)
 }
 
-/// What another broker did with a marker.
+/// Another broker's response to a transaction marker.
 pub(super) struct WireMarkerResults(pub(super) Result<WritableTxnMarkerResult, ErrorCode>);
 
 impl WireMarkerResults {

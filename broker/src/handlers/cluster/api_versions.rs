@@ -1,10 +1,10 @@
-//! ApiVersions: which requests this broker answers, and which features are finalized. Derived
-//! from `APIS`.
+//! ApiVersions: lists the APIs that this broker serves (derived from `APIS`) and the finalized
+//! features.
 //!
-//! Clients send it first on each connection and switch features on by what it says, so a range
-//! that is not complete is not advertised, and default-valued tagged fields are never written:
-//! librdkafka 2.0 cannot skip them. Newer clients say here which cluster and node they mean, so
-//! that one whose addresses have gone to others starts again from its bootstrap servers.
+//! Clients send it first on each connection and enable features based on the response, so only
+//! fully implemented versions are advertised. Tagged fields with default values are never written,
+//! because librdkafka 2.0 cannot skip them. Newer clients include the cluster id and node id they
+//! expect, so that a client whose address now leads to a different node can rebootstrap.
 
 use ottla_controller::MetadataImage;
 use ottla_controller::decide::FEATURES;
@@ -20,12 +20,13 @@ use crate::broker::Cluster;
 use crate::context::RequestContext;
 use crate::reply::Reply;
 
-/// From this version on a feature may have a minimum level of 0; older clients fail to read that.
+/// The first version in which a feature may have a minimum level of 0. Older clients fail to parse
+/// that.
 const ZERO_LEVELS_FROM: i16 = 4;
-/// From this version on clients name their software.
+/// The first version in which clients send their software name.
 const SOFTWARE_NAME_FROM: i16 = 3;
 
-/// What a client says that does not know whom it talks to.
+/// The node id sent by a client that does not know which node it is connected to.
 const NO_NODE: i32 = -1;
 
 pub fn handle(
@@ -53,7 +54,8 @@ pub fn handle(
     Reply::Now(response)
 }
 
-/// Why a request gets no list. Fields that its version lacks have their defaults.
+/// Validates the request and returns the error code, if any. Fields that its version lacks have
+/// their default values.
 fn refusal(cluster: Cluster<'_>, version: i16, request: &ApiVersionsRequest) -> ErrorCode {
     let named = is_software_name(&request.client_software_name)
         && is_software_name(&request.client_software_version);
@@ -72,7 +74,7 @@ fn refusal(cluster: Cluster<'_>, version: i16, request: &ApiVersionsRequest) -> 
     }
 }
 
-/// The answer, in version 0, to a version newer than ours.
+/// Builds the version 0 response to a request whose version is newer than the broker supports.
 pub fn unsupported_version() -> ApiVersionsResponse {
     ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UNSUPPORTED_VERSION.0)
@@ -104,8 +106,8 @@ fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
         .collect()
 }
 
-/// What the cluster agreed on. `metadata.version` is always there: tools take a cluster without it
-/// for a very old one.
+/// Returns the cluster's finalized features. `metadata.version` is always included, because tools
+/// treat a cluster without it as very old.
 fn finalized_features(image: &MetadataImage) -> Vec<FinalizedFeatureKey> {
     let finalized = image.features.iter().filter(|(_, level)| *level > 0);
     finalized
@@ -164,12 +166,12 @@ mod tests {
     fn default_valued_tags_are_not_written() {
         let bare = ApiVersionsResponse::default();
         let frame = ottla_protocol::messages::encode_response(9, 3, &bare).expect("it fits");
-        // Length, correlation id, error, no rows, throttle time, no tags.
+        // Length, correlation id, error code, empty API list, throttle time, and no tagged fields.
         assert_eq!(frame.len(), 4 + 4 + 2 + 1 + 4 + 1);
         assert_eq!(frame[frame.len() - 1], 0);
     }
 
-    /// As measured on Apache Kafka 4.4.0.
+    /// The expected results were observed on Apache Kafka 4.4.0.
     #[test]
     fn a_client_that_means_another_cluster_or_node_is_sent_back_to_its_bootstrap_servers() {
         let broker = TestBroker::new();

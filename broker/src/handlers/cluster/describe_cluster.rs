@@ -1,5 +1,6 @@
-//! DescribeCluster: the cluster's id, its brokers as one listener sees them, and whom to ask for
-//! changes. In private tagged fields it also gives this broker's health report and stray folders.
+//! DescribeCluster: returns the cluster id, the brokers' addresses for the client's listener, and
+//! the node to send admin requests to. Private tagged fields add this broker's health report and
+//! its stray log folders.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,8 @@ use crate::handlers::wire::{
 use crate::observe::problems::problems;
 use crate::reply::Reply;
 
-/// Brokers; the other type, 2, asks a controller for the controllers.
+/// The endpoint type for brokers. The other type, 2, requests the list of controllers from a
+/// controller.
 const ENDPOINT_BROKER: i8 = 1;
 const ENDPOINT_CONTROLLER: i8 = 2;
 const FENCED_BROKERS_FROM: i16 = 2;
@@ -63,7 +65,8 @@ pub fn handle(
     )
 }
 
-/// The guard has removed the tags from the request of a user who may not describe the cluster.
+/// Builds the private tagged fields. The authorization guard has already removed the tags from the
+/// request if the user may not describe the cluster.
 fn private_fields(
     ctx: &RequestContext<'_>,
     request: &DescribeClusterRequest,
@@ -78,7 +81,8 @@ fn private_fields(
     fields
 }
 
-/// The report names topics to whoever may describe the cluster, as DescribeLogDirs does.
+/// Builds the health report. Like DescribeLogDirs, it reveals topic names to any principal that may
+/// describe the cluster.
 fn report(ctx: &RequestContext<'_>) -> Report {
     let (broker, who) = (ctx.broker, ctx.client.identity());
     let may_describe =
@@ -96,7 +100,7 @@ fn report(ctx: &RequestContext<'_>) -> Report {
 }
 
 fn json(value: &impl serde::Serialize) -> Bytes {
-    Bytes::from(serde_json::to_vec(value).expect("texts and integers are JSON"))
+    Bytes::from(serde_json::to_vec(value).expect("strings and integers always serialize to JSON"))
 }
 
 fn wrong_endpoint(endpoint_type: i8) -> DescribeClusterResponse {

@@ -1,5 +1,5 @@
-//! DescribeQuorum: the state of the metadata log's quorum, which tools ask for under the name of
-//! Kafka's metadata topic. A private tag adds the versions of the nodes.
+//! DescribeQuorum: returns the state of the metadata quorum, which tools request under the name of
+//! Kafka's metadata topic. A private tagged field adds the version of each node.
 
 use ottla_controller::{MetadataImage, QuorumState};
 use ottla_protocol::error::ErrorCode;
@@ -17,7 +17,7 @@ use crate::reply::Reply;
 
 /// The metadata topic has one partition.
 const PARTITION: i32 = 0;
-/// From here the answer has texts and the addresses of the voters.
+/// The first version whose response has error messages and the voters' addresses.
 const NODES_FROM: i16 = 2;
 const UNKNOWN: i64 = -1;
 
@@ -85,8 +85,8 @@ fn partition(quorum: &QuorumState, now_ms: i64) -> PartitionData {
         .with_observers(observers.collect())
 }
 
-/// Whoever has everything that is committed has caught up when it was heard last; when another one
-/// did is not known.
+/// Builds the wire form of a replica's state. A replica that has all committed records is reported
+/// as caught up at the time of its last heartbeat. For other replicas that time is unknown.
 fn told(replica: &ottla_controller::raft::ReplicaState, end: Offset, now_ms: i64) -> ReplicaState {
     let silent_ms = replica.silent_ms.and_then(|ms| i64::try_from(ms).ok());
     let heard_ms = silent_ms.map_or(UNKNOWN, |silent_ms| now_ms - silent_ms);
@@ -98,7 +98,7 @@ fn told(replica: &ottla_controller::raft::ReplicaState, end: Offset, now_ms: i64
         .with_last_caught_up_timestamp(if has_all { heard_ms } else { UNKNOWN })
 }
 
-/// Where the voters are reached; controllers share the listeners of their brokers.
+/// Returns the voters' addresses. Controllers share the listeners of their brokers.
 fn nodes(quorum: &QuorumState, image: &MetadataImage) -> Vec<Node> {
     let nodes = quorum.voters.iter().map(|voter| {
         let broker = image.brokers.get(voter.id);

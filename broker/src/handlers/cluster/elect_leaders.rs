@@ -1,5 +1,5 @@
-//! ElectLeaders: makes preferred replicas leaders again, or gives partitions that have lost all
-//! replicas in sync a leader that may miss records.
+//! ElectLeaders: runs a preferred leader election, or an unclean leader election for partitions
+//! that have lost their whole ISR. An unclean leader may be missing records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::reply::Reply;
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-/// Why a partition has no election, or the place of its result among those of the controller.
+/// The index of a partition's result in the controller's reply, or the error that prevents its
+/// election.
 type Verdict = Result<usize, (ErrorCode, &'static str)>;
 
 pub fn handle(
@@ -120,7 +121,7 @@ fn response(
         };
         let told = told.with_error_code(code.0).with_error_message(message);
         let of_topic = topics.entry(name).or_default();
-        // Of all partitions those without need of an election are left out, as in Kafka.
+        // As in Kafka, a request for all partitions omits those that need no election.
         if !(is_for_all && code == ErrorCode::ELECTION_NOT_NEEDED) {
             of_topic.push(told);
         }

@@ -1,5 +1,5 @@
-//! AlterPartitionReassignments and ListPartitionReassignments: partitions get other replicas, which
-//! are filled before the old ones go.
+//! AlterPartitionReassignments and ListPartitionReassignments: move partitions to other replicas.
+//! The new replicas catch up before the old ones are removed.
 
 use std::collections::BTreeMap;
 
@@ -106,7 +106,8 @@ pub fn alter(
     })
 }
 
-/// Each partition with the place of its result; `None`: there is no such topic.
+/// Each requested partition with the index of its result in the controller's reply, or `None` if
+/// the topic does not exist.
 type Asked = Vec<(TopicName, Vec<(i32, Option<usize>)>)>;
 
 fn response(

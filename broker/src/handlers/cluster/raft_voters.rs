@@ -1,4 +1,5 @@
-//! AddRaftVoter and RemoveRaftVoter: the voters of the metadata quorum are fixed when it forms.
+//! AddRaftVoter and RemoveRaftVoter: both are rejected, because the voters of the metadata quorum
+//! are fixed when it forms.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{

@@ -1,8 +1,8 @@
-//! GetTelemetrySubscriptions and PushTelemetry: a client learns which of its metrics are wanted,
-//! and pushes them. The last push stays with its connection.
+//! GetTelemetrySubscriptions and PushTelemetry: a client learns which of its metrics are subscribed
+//! to, and pushes them. The latest push is kept with the client's connection.
 //!
-//! No codec is accepted: a push is some kilobytes every few seconds at most, and what is not
-//! compressed cannot expand.
+//! No compression codec is accepted. A push is at most a few kilobytes every few seconds, and
+//! uncompressed data cannot be a decompression bomb.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{
@@ -18,7 +18,8 @@ use crate::handlers::wire::text;
 use crate::reply::Reply;
 use crate::telemetry::{Asked, pushed};
 
-/// Told in ApiVersions only while there is a subscription: every client that sees them uses them.
+/// The telemetry API keys. They are advertised in ApiVersions only while a subscription exists,
+/// because every client that sees them uses them.
 pub const KEYS: [i16; 2] = [
     GetTelemetrySubscriptionsRequest::KEY,
     PushTelemetryRequest::KEY,
@@ -42,7 +43,7 @@ pub fn subscriptions(
         .with_subscription_id(asked.id)
         .with_push_interval_ms(asked.interval_ms)
         .with_telemetry_max_bytes(cluster.config.monitoring.telemetry_max_bytes)
-        // Only the last push is kept, so it must have the totals.
+        // Only the latest push is kept, so it must contain cumulative values.
         .with_delta_temporality(false)
         .with_requested_metrics(asked.metrics.iter().map(text).collect());
     Reply::Now(response)

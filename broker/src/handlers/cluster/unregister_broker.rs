@@ -1,5 +1,5 @@
-//! UnregisterBroker: forgets a broker that will not come back. One that is running is not
-//! forgotten.
+//! UnregisterBroker: removes the registration of a broker that will not return. A running broker
+//! cannot be unregistered.
 
 use ottla_controller::{Command, CommandReply};
 use ottla_protocol::error::ErrorCode;
@@ -12,7 +12,7 @@ use crate::errors::Failure;
 use crate::handlers::wire::unexpected;
 use crate::reply::Reply;
 
-/// The request has no timeout of its own.
+/// The request has no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
 pub fn handle(

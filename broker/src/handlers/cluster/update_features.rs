@@ -1,4 +1,4 @@
-//! UpdateFeatures: finalises the levels of features. All updates of a request happen, or none.
+//! UpdateFeatures: finalises feature levels. The updates of a request are applied atomically.
 
 use ottla_controller::command::{FeatureUpdate, FeatureUpdateMode};
 use ottla_controller::{Command, CommandReply};
@@ -13,9 +13,9 @@ use crate::errors::Failure;
 use crate::handlers::wire::{owned, unexpected};
 use crate::reply::Reply;
 
-/// From here the direction of an update is told by a number.
+/// The first version that uses the numeric upgrade type instead of `allow_downgrade`.
 const UPGRADE_TYPE_FROM: i16 = 1;
-/// From here there is one result for all.
+/// The first version with a single result for all updates.
 const ONE_RESULT_FROM: i16 = 2;
 
 pub fn handle(

@@ -1,9 +1,10 @@
-//! IncrementalAlterConfigs and AlterConfigs: changes of the configuration of topics, brokers, the
-//! default of all brokers, groups and subscriptions to the metrics of clients, which are
-//! replicated, and of this process's log levels, which are not.
+//! IncrementalAlterConfigs and AlterConfigs. Changes to topics, brokers, the cluster-wide broker
+//! defaults, groups and client metrics subscriptions are replicated. Changes to this process's log
+//! levels are not.
 //!
-//! Values are checked here against the tables of keys; who exists, and what a list is appended to,
-//! is decided by the controller. Each resource succeeds or fails on its own, with all of its keys.
+//! Values are validated here against the config key tables. The controller checks that the resource
+//! exists and applies list appends to the current value. Each resource succeeds or fails
+//! independently, with all of its keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,22 +34,22 @@ use crate::handlers::wire::{owned, unexpected};
 use crate::reply::Reply;
 use crate::telemetry::subscription_name;
 
-/// The requests have no timeout of their own.
+/// These requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// A resource as the request names it, told back in the answer.
+/// A resource as named in the request, echoed in the response.
 struct Named {
     kind: i8,
     name: StrBytes,
 }
 
-/// What is wanted of one resource.
+/// The change requested for one resource.
 enum Wanted {
     Replicated(ConfigAlteration),
     Loggers(Vec<LoggerChange>),
 }
 
-/// One resource of a request on its way to an answer.
+/// One resource of a request, with its validated change or its error.
 struct Entry {
     named: Named,
     wanted: Result<Wanted, Failure>,
@@ -130,9 +131,9 @@ fn no_log_levels() -> Failure {
     invalid_request("log levels are changed one by one, with IncrementalAlterConfigs")
 }
 
-/// Checks the changes as a whole against what is set now. What is sent on are the operations
-/// themselves, not their result: two clients that append to a list at the same time must both find
-/// their element in it.
+/// Validates the changes together against the current configuration. The operations, not their
+/// result, are sent to the controller, so that concurrent appends to a list by two clients both
+/// take effect.
 fn incremental_change(
     configs: &Configs<'_>,
     resource: Resource,
@@ -185,7 +186,7 @@ fn incremental_change(
     Ok(Wanted::Replicated(ConfigAlteration { resource, change }))
 }
 
-/// Which table of keys applies.
+/// Returns the config key table that applies to a resource.
 fn target(resource: &ConfigResource) -> Target {
     match resource {
         _ if subscription_name(resource).is_some() => Target::ClientMetrics,
@@ -196,7 +197,8 @@ fn target(resource: &ConfigResource) -> Target {
     }
 }
 
-/// A value that a key of brokers does not take is a bad request to Kafka, not a bad configuration.
+/// Converts a validation error. As in Kafka, an invalid value for a broker key yields
+/// INVALID_REQUEST rather than INVALID_CONFIG.
 fn refusal(target: Target, error: AlterError) -> Failure {
     let is_value = matches!(
         error,
@@ -208,7 +210,7 @@ fn refusal(target: Target, error: AlterError) -> Failure {
     }
 }
 
-/// What a list is appended to while nothing is set.
+/// Returns a key's default value, which list operations start from if the key is not set.
 fn key_default(target: Target, name: &str) -> &'static str {
     let key = match target {
         Target::Topic => topic_key(name),
@@ -245,7 +247,8 @@ fn replacement(
     let target = target(&resource);
     let mut stored = alter::replace(target, current, wanted, configs.config)
         .map_err(|error| refusal(target, error))?;
-    // A tool that only sets the retention must not make a mirror writable.
+    // Keep the mirror setting: a tool that only means to set the retention must not make a mirror
+    // topic writable.
     if let Some(mark @ None) = stored.get_mut(MIRROR_OF) {
         *mark = current.get(MIRROR_OF).map(ToString::to_string);
     }
@@ -256,7 +259,8 @@ fn replacement(
     Ok(Wanted::Replicated(ConfigAlteration { resource, change }))
 }
 
-/// Sends what was accepted to the controller and gives every entry its answer, in the order asked.
+/// Submits the valid changes to the controller and returns a result for each entry, in request
+/// order.
 fn alter(
     ctx: &RequestContext<'_>,
     mut entries: Vec<Entry>,
@@ -289,7 +293,7 @@ fn alter(
     })
 }
 
-/// A resource that comes twice is refused each time, before anything is changed.
+/// Rejects every occurrence of a resource that appears more than once, before anything is changed.
 fn refuse_repeated(entries: &mut [Entry]) {
     let key = |named: &Named| (named.kind, named.name.to_string());
     let mut seen = BTreeSet::new();
@@ -310,7 +314,8 @@ fn refuse_repeated(entries: &mut [Entry]) {
 
 type Outcomes = BTreeMap<ConfigResource, Result<(), Failure>>;
 
-/// What the controller said of each resource, and what to say of those it did not mention.
+/// Returns the controller's result for each resource, and the failure to use for resources missing
+/// from its reply.
 fn outcomes(reply: Result<CommandReply, TimedOut>) -> (Outcomes, Failure) {
     match reply {
         Ok(CommandReply::ConfigsAltered(results)) => {

@@ -1,5 +1,5 @@
-//! DescribeConfigs: every key of a topic, broker, group, the default of all brokers, or this
-//! process's log levels, with its value and where that comes from.
+//! DescribeConfigs: returns every key, with its value and source, for a topic, a broker, a group,
+//! the cluster-wide broker defaults or this process's log levels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -75,7 +75,7 @@ fn entries(
             Err(Failure::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message))
         }
         ConfigResource::Topic(_) => Ok(topic_entries(configs, image, image.configs.of(&resource))),
-        // Only the broker itself knows its file.
+        // Only the broker itself knows its static configuration file.
         ConfigResource::Broker(id) if *id != configs.node_id => {
             let message = format!("this is broker {}; ask broker {id} itself", configs.node_id);
             Err(Failure::new(ErrorCode::INVALID_REQUEST, message))
@@ -96,13 +96,13 @@ fn entries(
 
 type Set = BTreeMap<Arc<str>, Arc<str>>;
 
-/// What is set for this broker, and for all of them.
+/// Returns the dynamic configuration of this broker and the cluster-wide broker defaults.
 fn broker_layers(node_id: BrokerId, image: &MetadataImage) -> (&Set, &Set) {
     let broker = image.configs.of(&ConfigResource::Broker(node_id));
     (broker, image.configs.of(&ConfigResource::BrokerDefault))
 }
 
-/// What a topic on which `set` is set is configured to.
+/// Returns the effective configuration of a topic with the overrides in `set`.
 pub(crate) fn topic_entries(
     configs: &Configs<'_>,
     image: &MetadataImage,
@@ -112,7 +112,7 @@ pub(crate) fn topic_entries(
     describe::describe_topic(set, broker, cluster, configs.config)
 }
 
-/// No list of keys means all of them; so does an empty one, in Kafka and so here.
+/// Filters the entries by the requested keys. As in Kafka, a null or empty list means all keys.
 fn wanted(
     entries: Vec<ConfigEntry>,
     resource: &DescribeConfigsResource,

@@ -1,4 +1,4 @@
-//! Links as a resource of the requests for configurations; see [`ottla_protocol::link`].
+//! Cluster links as a resource type of the config APIs; see [`ottla_protocol::link`].
 
 use ottla_config::alter::Operation;
 use ottla_controller::MetadataImage;
@@ -14,7 +14,8 @@ use crate::errors::Failure;
 use crate::handlers::wire::{owned, text};
 use crate::links;
 
-/// A link that does not exist has no keys; its report names the topics that it has left.
+/// Describes a link. A link that does not exist has no keys, but its report lists the topics that
+/// it left behind.
 pub(super) fn rows(configs: &Configs<'_>, image: &MetadataImage, name: &str) -> Vec<Row> {
     let row = |key: &str, value: &str| {
         let row = Row::default().with_name(text(key));
@@ -64,9 +65,10 @@ pub(super) fn change(
         return refused("there is no link of this name");
     }
     let ops = changes.iter().map(|change| {
-        // With another address or without TLS, the stored password would go to somebody else.
+        // Changing the address or disabling TLS could disclose the stored password to a third
+        // party.
         if &*change.name == FROM || change.name.starts_with(CLIENT_PREFIX) {
-            return refused("the way to a source cannot be changed; create the link again");
+            return refused("the connection settings of a link cannot be changed; create the link again");
         }
         let op = match (Operation::from_code(change.config_operation), &change.value) {
             (Some(Operation::Set), Some(value)) => ConfigOp::Set(owned(value)),

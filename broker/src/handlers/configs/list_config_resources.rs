@@ -1,4 +1,5 @@
-//! ListConfigResources: what can have a configuration. Version 0 knew client metrics only.
+//! ListConfigResources: lists the resources that can have a configuration. Version 0 lists only
+//! client metrics subscriptions.
 
 use ottla_controller::MetadataImage;
 use ottla_controller::record::ConfigResource as OurResource;
@@ -14,7 +15,7 @@ use crate::links::link_name;
 use crate::reply::Reply;
 use crate::telemetry::subscription_name;
 
-/// From here the client says which types; none means all.
+/// The first version in which the client lists resource types. An empty list means all types.
 const TYPES_FROM: i16 = 1;
 
 const ALL: &[ResourceType] = &[

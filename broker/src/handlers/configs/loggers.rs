@@ -1,6 +1,6 @@
-//! The log levels of this process as a configuration resource: `kafka-configs --entity-type
-//! broker-loggers` reads and changes them while the broker runs. They are not replicated and end
-//! with the process.
+//! This process's log levels as a config resource, which
+//! `kafka-configs --entity-type broker-loggers` reads and changes at runtime. The levels are not
+//! replicated and do not survive a restart.
 
 use ottla_config::alter::Operation;
 use ottla_config::describe::{ConfigEntry, ConfigSource};
@@ -10,13 +10,13 @@ use ottla_protocol::messages::incremental_alter_configs_request::AlterableConfig
 use crate::errors::Failure;
 use crate::logging::{LevelError, ROOT, levels};
 
-/// A checked change of one logger.
+/// A validated change to one logger.
 pub(super) enum LoggerChange {
     Set {
         logger: String,
         level: String,
     },
-    /// The logger inherits its level again.
+    /// Removes the override, so that the logger inherits its level.
     Unset {
         logger: String,
     },
@@ -36,8 +36,8 @@ pub(super) fn entries() -> Vec<ConfigEntry> {
     levels().rows().into_iter().map(entry).collect()
 }
 
-/// All changes of a request, checked before the first is made. A logger that comes twice is
-/// refused.
+/// Validates all changes of a request before any is applied. A logger that appears twice is
+/// rejected.
 pub(super) fn changes(configs: &[AlterableConfig]) -> Result<Vec<LoggerChange>, Failure> {
     let mut seen = std::collections::BTreeSet::new();
     if let Some(twice) = configs.iter().find(|config| !seen.insert(&*config.name)) {

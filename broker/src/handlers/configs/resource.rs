@@ -1,4 +1,4 @@
-//! What a configuration belongs to, as requests name it: a type and a text.
+//! Config resources, which requests identify by a type and a name.
 
 use ottla_controller::record::ConfigResource;
 use ottla_protocol::error::ErrorCode;
@@ -10,7 +10,7 @@ use crate::handlers::wire::owned;
 use crate::links::link_name;
 use crate::telemetry;
 
-/// Kafka's numbers for the types.
+/// Kafka's config resource types.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum ResourceType {
     Topic,
@@ -46,11 +46,11 @@ impl ResourceType {
 /// A resource that a request may read or change.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Resource {
-    /// Kept in the metadata.
+    /// A resource whose configuration is stored in the cluster metadata.
     Replicated(ConfigResource),
-    /// The log levels of this very process.
+    /// The log levels of this process.
     Loggers,
-    /// Kept in the metadata, by rules of its own.
+    /// A cluster link. It is stored in the cluster metadata but has its own validation rules.
     Link(String),
 }
 
@@ -80,11 +80,11 @@ impl Resource {
                 other => invalid(format!("this is broker {node_id}, not {other}")),
             },
             ResourceType::ClientMetrics if name.is_empty() => {
-                invalid("the name of a client metrics subscription is not empty".to_owned())
+                invalid("the name of a client metrics subscription must not be empty".to_owned())
             }
             ResourceType::ClientMetrics => Ok(Resource::Replicated(telemetry::resource(name))),
             ResourceType::Group if name.is_empty() => {
-                invalid("the name of a group is not empty".to_owned())
+                invalid("the name of a group must not be empty".to_owned())
             }
             ResourceType::Group => {
                 let group = ConfigResource::Group(owned(name));

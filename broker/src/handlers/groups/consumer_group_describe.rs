@@ -1,5 +1,5 @@
-//! ConsumerGroupDescribe: consumer groups (KIP-848) with their members, what these have and what
-//! they will have.
+//! ConsumerGroupDescribe: describes KIP-848 consumer groups, with each member's current and target
+//! assignment.
 
 use ottla_coordinator::command::{
     AssignedTopic, DescribedConsumerGroup, DescribedConsumerMember, Refusal,
@@ -18,7 +18,7 @@ use crate::handlers::groups::{
 use crate::handlers::wire::{OPERATIONS_NOT_ASKED, text, wire_name};
 use crate::reply::Reply;
 
-/// Which protocol a member speaks.
+/// The member type, which is the group protocol that a member uses.
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
@@ -92,7 +92,7 @@ fn member(member: DescribedConsumerMember) -> Member {
         .with_client_id(text(member.client.id))
         .with_client_host(text(member.client.host))
         .with_subscribed_topic_names(names.map(|name| wire_name(name)).collect())
-        // Kafka tells an empty one when there is none.
+        // Kafka returns an empty string if there is no regex.
         .with_subscribed_topic_regex(Some(text(
             member.subscribed_topic_regex.unwrap_or_default(),
         )))

@@ -1,5 +1,6 @@
-//! ConsumerGroupHeartbeat: a member of a consumer group (KIP-848) joins, lives, tells what it gave
-//! up, and leaves. The rules are the machine's; an answer is told when what it says is committed.
+//! ConsumerGroupHeartbeat: a member of a KIP-848 consumer group joins, heartbeats, acknowledges
+//! revoked partitions or leaves. The coordinator's state machine implements the rules. The response
+//! is sent once the records behind it are committed.
 
 use ottla_coordinator::command::{ConsumerHeartbeat, ConsumerHeartbeatReply, TopicPartitions};
 use ottla_protocol::error::ErrorCode;
@@ -19,7 +20,7 @@ use crate::handlers::groups::{
 use crate::handlers::wire::text;
 use crate::reply::Reply;
 
-/// From here clients make their member ids themselves.
+/// The first version in which clients generate their own member ids.
 const OWN_MEMBER_ID_FROM: i16 = 1;
 
 pub fn handle(

@@ -1,5 +1,5 @@
-//! DeleteGroups: empty groups and their offsets go, each with its own result. From version 3 on the
-//! result says in words why a group was not deleted; Kafka leaves these words out.
+//! DeleteGroups: deletes empty groups and their offsets, with one result per group. From version 3
+//! on, a failed result includes an error message, which Kafka leaves out.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub fn handle(
     request: DeleteGroupsRequest,
 ) -> Reply<DeleteGroupsResponse> {
     let mut ends: Ends = Vec::new();
-    // A group that is named twice is deleted once.
+    // A group that is listed twice is deleted once.
     let names: BTreeSet<&str> = request
         .groups_names
         .iter()
@@ -86,7 +86,7 @@ mod tests {
         let names = ["no", ""].map(|name| GroupId(text(name)));
         let request = DeleteGroupsRequest::default().with_groups_names(names.to_vec());
         let broker = TestBroker::with_config(&[("offsets.topic.num.partitions", "1")]);
-        // It makes the topic of the coordinators.
+        // This request creates the offsets topic.
         broker.call(3, FindCoordinatorRequest::default().with_key(text("no")));
         let response = broker.call(3, request);
         let told: Vec<_> = response

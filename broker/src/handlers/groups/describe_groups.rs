@@ -1,4 +1,4 @@
-//! DescribeGroups: members, their subscriptions and assignments, by group.
+//! DescribeGroups: returns each group's members with their subscriptions and assignments.
 
 use ottla_coordinator::command::{DescribedGroup as Described, Refusal};
 use ottla_protocol::error::ErrorCode;
@@ -11,7 +11,8 @@ use crate::handlers::groups::{ALL_GROUP_OPERATIONS, Ends, group_id, when_committ
 use crate::handlers::wire::{OPERATIONS_NOT_ASKED, text};
 use crate::reply::Reply;
 
-/// From here an unknown group is an error; before it is one in state Dead.
+/// The first version in which an unknown group is an error. Earlier versions report it in state
+/// Dead.
 const NOT_FOUND_FROM: i16 = 6;
 
 pub fn handle(

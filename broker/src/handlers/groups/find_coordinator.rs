@@ -1,6 +1,6 @@
-//! FindCoordinator: which broker looks after a group or a transactional id. The topics in which
-//! coordinators keep their logs are created when the first one is asked for; with that of the
-//! transactions also that of the groups, for a transaction may commit offsets.
+//! FindCoordinator: returns the broker that coordinates a group or a transactional id. The
+//! coordinators' internal topics are created on the first lookup. Creating the transaction state
+//! topic also creates the offsets topic, because a transaction may commit offsets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,9 +24,9 @@ use crate::reply::Reply;
 pub(crate) const GROUP: i8 = 0;
 pub(crate) const TRANSACTION: i8 = 1;
 const SHARE_PARTITION: i8 = 2;
-/// From here one request asks for many keys.
+/// The first version in which one request can look up several keys.
 pub(crate) const BATCHED_FROM: i16 = 4;
-/// From here share partitions have coordinators.
+/// The first version that can look up share partition coordinators.
 const SHARE_PARTITION_FROM: i16 = 6;
 const NO_PORT: i32 = -1;
 
@@ -55,12 +55,13 @@ pub fn handle(
     }
     let creation = creation(&topics, request.key_type == TRANSACTION);
     ctx.submit(creation, CREATION_TIMEOUT_MS, move |_| {
-        // Whoever created it: what counts is whether it is there.
+        // Ignore the controller's reply: it only matters whether the topic exists now, not which
+        // request created it.
         response(&broker, &listener, version, &request)
     })
 }
 
-/// Where the coordinators of this type keep their logs.
+/// Returns the internal topic for a coordinator type.
 fn topic_of(key_type: i8) -> Option<&'static str> {
     match key_type {
         GROUP => Some(OFFSETS_TOPIC),
@@ -94,7 +95,8 @@ fn creation(topics: &Topics<'_>, of_transactions: bool) -> Command {
 }
 
 fn new_topic(topics: &Topics<'_>, name: &str, wanted: &InternalTopic) -> NewTopic {
-    // In a young cluster not all have come yet: the topic waits for them.
+    // In a new cluster some brokers may not have registered yet. Counting the voters makes topic
+    // creation wait for them.
     let known = topics.metadata.image().brokers.iter().count();
     let voters = match topics.config.replication.is_controller {
         true => topics.config.replication.voters.len(),
@@ -202,7 +204,7 @@ fn find(
     }
 }
 
-/// `group:topicId:partition`; the group may have colons of its own.
+/// Checks for the format `group:topicId:partition`. The group id may itself contain colons.
 fn is_share_partition(key: &str) -> bool {
     let mut parts = key.rsplitn(3, ':');
     let partition = parts.next().is_some_and(|text| text.parse::<u32>().is_ok());

@@ -1,4 +1,4 @@
-//! Heartbeat: a member lives, and learns whether it has to join again.
+//! Heartbeat: keeps a member's session alive, and indicates whether the member must rejoin.
 
 use ottla_coordinator::command::Heartbeat;
 use ottla_protocol::error::ErrorCode;
@@ -27,7 +27,8 @@ pub fn handle(
     });
     let error: ErrorCode = match heard {
         Ok((_, written)) => written.result,
-        // As Kafka: nobody has to do anything but wait.
+        // As in Kafka, report success while the coordinator is loading, because the member only
+        // needs to wait.
         Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => ErrorCode::NONE,
         Err(error) => error,
     };

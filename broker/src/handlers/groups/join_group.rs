@@ -1,4 +1,5 @@
-//! JoinGroup: waits until everybody has joined. The rules are the machine's.
+//! JoinGroup: waits until all members have joined. The coordinator's state machine implements the
+//! rules.
 
 use ottla_coordinator::Answer;
 use ottla_coordinator::command::{JoinGroup, JoinReply};
@@ -12,11 +13,11 @@ use crate::handlers::groups::{client, optional_text, owned_text};
 use crate::handlers::wire::text;
 use crate::reply::Reply;
 
-/// From here the session timeout and the rebalance timeout are two.
+/// The first version with a rebalance timeout separate from the session timeout.
 const REBALANCE_TIMEOUT_FROM: i16 = 1;
-/// From here a new member is told its id before it joins.
+/// The first version in which a new member must obtain its member id before joining.
 const KNOWN_MEMBER_ID_FROM: i16 = 4;
-/// From here "no protocol" is null; before it is empty.
+/// The first version in which a missing protocol name is null rather than an empty string.
 const NULL_PROTOCOL_FROM: i16 = 7;
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
 
@@ -50,7 +51,7 @@ pub fn handle(
 
 fn command(ctx: &RequestContext<'_>, request: &JoinGroupRequest) -> JoinGroup {
     let protocols = request.protocols.iter().map(|protocol| {
-        // What is kept must not pin the request's frame.
+        // Copy the metadata, so that the stored value does not keep the request's frame allocated.
         let metadata = bytes::Bytes::copy_from_slice(&protocol.metadata);
         (owned_text(&protocol.name), metadata)
     });

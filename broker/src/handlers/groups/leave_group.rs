@@ -1,4 +1,4 @@
-//! LeaveGroup: one member, or from version 3 several, each with its own result.
+//! LeaveGroup: removes one member or, from version 3 on, several members with one result each.
 
 use ottla_coordinator::command::{LeaveGroup, LeavingMember, LeftMember};
 use ottla_protocol::error::ErrorCode;
@@ -11,7 +11,7 @@ use crate::handlers::groups::{optional_text, owned_text, when_committed, write};
 use crate::handlers::wire::text;
 use crate::reply::Reply;
 
-/// From here several members may leave at once.
+/// The first version in which several members can leave in one request.
 const MEMBERS_FROM: i16 = 3;
 
 pub fn handle(

@@ -1,4 +1,4 @@
-//! ListGroups: the groups of all coordinators of this broker, with their states and types.
+//! ListGroups: lists the groups of all coordinators on this broker, with their states and types.
 
 use ottla_coordinator::command::ListFilter;
 use ottla_protocol::error::ErrorCode;
@@ -27,7 +27,8 @@ pub fn handle(
     };
     for shard in groups.coordinator.shards() {
         if !shard.is_responsive() {
-            // As Kafka, when it cannot tell all groups: what it can, and an error.
+            // As in Kafka, if some groups cannot be listed, return the others together with an
+            // error.
             error = ErrorCode::COORDINATOR_NOT_AVAILABLE;
             continue;
         }

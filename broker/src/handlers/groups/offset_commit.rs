@@ -1,5 +1,5 @@
-//! OffsetCommit: answered when the offsets are committed to the coordinator's log. Partitions that
-//! do not exist are refused one by one. From version 10 topics are named by their ids.
+//! OffsetCommit: responds once the offsets are committed to the coordinator's log. Partitions that
+//! do not exist are rejected individually. From version 10 on, topics are identified by id.
 
 use ottla_controller::MetadataImage;
 use ottla_coordinator::command::{CommitOffsets, CommittedOffset, TopicPartitionId};
@@ -18,9 +18,10 @@ use crate::handlers::wire::wire_name;
 use crate::reply::Reply;
 use crate::views::{Named, Views};
 
-/// From here the generation may be the epoch of a consumer group's member.
+/// The first version in which the generation field may hold the member epoch of a consumer group
+/// member.
 const MEMBER_EPOCH_FROM: i16 = 9;
-/// From here topics have ids and no names.
+/// The first version that identifies topics by id instead of by name.
 pub(crate) const TOPIC_IDS_FROM: i16 = 10;
 
 pub fn handle(
@@ -62,8 +63,8 @@ pub fn handle(
     }
 }
 
-/// The offsets of a request, in or outside a transaction: those for the coordinator, and in the
-/// order of the request why the others are refused.
+/// The offsets of a transactional or non-transactional commit request, split into those passed to
+/// the coordinator and, in request order, the errors of the rejected ones.
 #[derive(Default)]
 pub(super) struct Sorted {
     pub(super) offsets: Vec<(TopicPartitionId, CommittedOffset)>,
@@ -98,7 +99,7 @@ impl Sorted {
     }
 }
 
-/// Gives the result of one partition after the other, in the order of the request.
+/// Returns a function that yields each partition's result in request order.
 pub(super) fn results(
     refused: Vec<Option<ErrorCode>>,
     committed: Committed,
@@ -110,7 +111,7 @@ pub(super) fn results(
     }
 }
 
-/// The topic or view that the request means.
+/// Resolves the topic or view that the request refers to.
 pub(super) fn named<'a>(
     views: &Views,
     image: &'a MetadataImage,

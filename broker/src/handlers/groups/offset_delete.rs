@@ -1,4 +1,4 @@
-//! OffsetDelete: offsets of topics that the group no longer reads.
+//! OffsetDelete: deletes a group's offsets for topics that it no longer subscribes to.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_delete_response::{

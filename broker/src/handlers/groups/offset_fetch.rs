@@ -1,6 +1,7 @@
-//! OffsetFetch: what groups have committed, of one group, or from version 8 of several. What is
-//! told is committed itself: a crash cannot take it back. From version 10 topics are named by their
-//! ids; the coordinators know them by name.
+//! OffsetFetch: returns the committed offsets of one group or, from version 8 on, of several. The
+//! response is sent only when the records behind it are committed to the log, so a crash cannot
+//! undo them. From version 10 on, topics are identified by id, whereas the coordinators store them
+//! by name.
 
 use std::collections::BTreeMap;
 
@@ -22,13 +23,15 @@ use crate::handlers::wire::{text, wire_name};
 use crate::reply::Reply;
 use crate::views::Views;
 
-/// From here one request asks for several groups.
+/// The first version in which one request can query several groups.
 pub(crate) const GROUPS_FROM: i16 = 8;
-/// From here a null list of topics means all; before it means none, as an empty list does.
+/// The first version in which a null topic list means all topics. In earlier versions it means
+/// none, like an empty list.
 const ALL_TOPICS_FROM: i16 = 2;
-/// From here there is an error for the whole group; before only for each partition.
+/// The first version with a group-level error code. Earlier versions have only per-partition
+/// errors.
 pub(crate) const GROUP_ERROR_FROM: i16 = 2;
-/// From here topics have ids and no names.
+/// The first version that identifies topics by id instead of by name.
 const TOPIC_IDS_FROM: i16 = 10;
 
 struct Found {
@@ -52,7 +55,8 @@ pub fn handle(
     let mut found = Vec::new();
     for wanted in wanted(version, &request) {
         let read = match groups.coordinator.shard_for(&wanted.group) {
-            // Its successor may have newer offsets, and a consumer would read records again.
+            // If this coordinator may have been deposed, its successor may have newer offsets, and
+            // stale ones would make a consumer read records again.
             Ok(shard) if shard.partition.may_be_deposed(ctx.now) => {
                 Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
             }
@@ -87,8 +91,8 @@ pub fn handle(
     })
 }
 
-/// Gives the topics of the request their names. Those that nobody has are taken out, and given back
-/// by group, as they are answered.
+/// Resolves the request's topic ids to names. Unknown topics are removed from the request and
+/// returned per group as error entries for the response.
 fn name_topics(
     views: &Views,
     image: &MetadataImage,
@@ -127,7 +131,7 @@ fn unknown_topic(asked: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics 
         .with_partitions(partitions.collect())
 }
 
-/// Gives the topics of the answer their ids; of topics that were deleted nothing is told.
+/// Fills in the topic ids of the response. Topics that have been deleted are omitted.
 fn identify_topics(
     views: &Views,
     image: &MetadataImage,
@@ -222,7 +226,7 @@ fn response(version: i16, found: Vec<Found>) -> OffsetFetchResponse {
     }
 }
 
-/// By topic, in the order of their names.
+/// Groups the offsets by topic, sorted by topic name.
 fn by_topic(offsets: Vec<FetchedOffset>) -> BTreeMap<String, Vec<FetchedOffset>> {
     let mut topics: BTreeMap<String, Vec<FetchedOffset>> = BTreeMap::new();
     for offset in offsets {
@@ -231,7 +235,7 @@ fn by_topic(offsets: Vec<FetchedOffset>) -> BTreeMap<String, Vec<FetchedOffset>>
     topics
 }
 
-/// Offset, epoch and metadata of a partition; nothing committed is not an error.
+/// Returns a partition's offset, leader epoch and metadata. A missing commit is not an error.
 fn told_of(fetched: &FetchedOffset) -> (i64, i32, &str) {
     match fetched.committed.as_ref().filter(|_| !fetched.unstable) {
         Some(committed) => (

@@ -1,4 +1,4 @@
-//! SyncGroup: the leader hands in the assignment, everybody waits for theirs.
+//! SyncGroup: the group leader submits the assignment, and every member waits to receive its part.
 
 use ottla_coordinator::Answer;
 use ottla_coordinator::command::{SyncGroup, SyncReply};
@@ -11,7 +11,7 @@ use crate::handlers::groups::{member, optional_text, owned_text};
 use crate::handlers::wire::text;
 use crate::reply::Reply;
 
-/// From here the member names the protocol it believes in, and must.
+/// The first version in which the member must state the protocol type and name that it expects.
 const PROTOCOL_FROM: i16 = 5;
 
 pub fn handle(

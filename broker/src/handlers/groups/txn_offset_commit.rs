@@ -1,5 +1,6 @@
-//! TxnOffsetCommit: a producer commits the offsets of a group inside its transaction, usually of
-//! what it has consumed for it. Readers of offsets see them when the transaction is committed.
+//! TxnOffsetCommit: a producer commits a group's offsets within its transaction, usually those of
+//! the records it consumed for that transaction. The offsets become visible when the transaction
+//! commits.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -26,9 +27,10 @@ use crate::coordinators::transactions::participants::Joining;
 use crate::handlers::groups::member;
 use crate::reply::Reply;
 
-/// From here the group's offsets become part of the transaction with the commit.
+/// The first version in which this request implicitly adds the offsets partition to the
+/// transaction.
 const IMPLICIT_FROM: i16 = 5;
-/// From here clients know TRANSACTION_ABORTABLE.
+/// The first version whose clients understand TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 4;
 
 pub fn handle(
@@ -78,7 +80,7 @@ pub fn handle(
     })
 }
 
-/// Why partitions are refused, and the command for the others.
+/// Returns the errors of the rejected partitions and the commit command for the others.
 fn command(
     groups: &Groups<'_>,
     request: &TxnOffsetCommitRequest,
@@ -129,9 +131,10 @@ fn told(error: ErrorCode, version: i16) -> ErrorCode {
         ErrorCode::TRANSACTION_ABORTABLE if version < ABORTABLE_FROM => {
             ErrorCode::INVALID_TXN_STATE
         }
-        // Clients know it from the coordinator of the transaction only; they send again after this.
+        // Clients expect CONCURRENT_TRANSACTIONS only from the transaction coordinator. This code
+        // makes them retry.
         ErrorCode::CONCURRENT_TRANSACTIONS => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        // The coordinator of the transaction does not know the topic of the offsets yet.
+        // The transaction coordinator's metadata does not include the offsets topic yet.
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         error => error,
     }

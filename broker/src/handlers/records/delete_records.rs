@@ -1,5 +1,6 @@
-//! DeleteRecords: raises where logs begin. The records below are not read any more, and their
-//! segments go when all of a segment is below; the answer leaves once that would survive a crash.
+//! DeleteRecords: advances the log start offset. Records below it can no longer be read, and a
+//! segment is deleted once it lies entirely below it. The response is sent when the new offset is
+//! durable.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -24,9 +25,9 @@ use crate::handlers::records::hosted;
 use crate::handlers::wire::is_internal;
 use crate::reply::{Parked, Reply};
 
-/// Stands for the high watermark in a request.
+/// The offset that means "the high watermark" in a request.
 const HIGH_WATERMARK: i64 = -1;
-/// In an answer: nothing was deleted.
+/// The low watermark in a response when nothing was deleted.
 const NO_LOW_WATERMARK: i64 = -1;
 
 pub fn handle(
@@ -34,7 +35,7 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: DeleteRecordsRequest,
 ) -> Reply<DeleteRecordsResponse> {
-    // Where something was deleted.
+    // The log directories in which records were deleted.
     let mut dirs: Vec<Arc<LogDir>> = Vec::new();
     let topics: Vec<_> = request
         .topics
@@ -53,7 +54,8 @@ pub fn handle(
     }))
 }
 
-/// The records are gone already: the answer waits however long the disks take.
+/// Waits for the new log start offsets to be written to disk. There is no timeout, because the
+/// records are already unreadable.
 struct AwaitFiles {
     writing: Arc<Writing>,
     response: Option<DeleteRecordsResponse>,
@@ -107,7 +109,8 @@ fn delete_in(
         .with_partitions(results)
 }
 
-/// Where the log begins now, and the directory it is in.
+/// Deletes the records before an offset. Returns the new log start offset and the partition's log
+/// directory.
 fn delete_before(
     logs: &Logs<'_>,
     key: &TopicKey,
@@ -129,7 +132,8 @@ fn delete_before(
     Ok((log_start, partition.log_dir()))
 }
 
-/// What was deleted may be back after a crash: nobody is told that it is gone.
+/// Turns the successful results into storage errors. The new log start offsets are not durable, so
+/// the records could reappear after a crash.
 fn not_deleted(mut response: DeleteRecordsResponse) -> DeleteRecordsResponse {
     let results = response.topics.iter_mut();
     for result in results.flat_map(|topic| &mut topic.partitions) {

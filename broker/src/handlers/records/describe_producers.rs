@@ -1,5 +1,5 @@
-//! DescribeProducers: the idempotent and transactional producers that partitions know, for whoever
-//! looks for the one that hangs.
+//! DescribeProducers: lists the idempotent and transactional producers known to partitions, which
+//! helps to find a hanging transaction.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
 use crate::reply::Reply;
 
-/// No transaction is open.
+/// The transaction start offset of a producer without an open transaction.
 const NO_TRANSACTION: i64 = -1;
 
 pub fn handle(
@@ -27,7 +27,8 @@ pub fn handle(
     _ctx: &RequestContext<'_>,
     request: DescribeProducersRequest,
 ) -> Reply<DescribeProducersResponse> {
-    // Each partition is told about once: the answer is no longer than what is known.
+    // Describe each partition only once, so that duplicates in the request cannot inflate the
+    // response.
     let mut told = BTreeSet::new();
     let topics = request.topics.into_iter();
     let topics = topics.map(|topic| {

@@ -1,7 +1,8 @@
-//! Fetch: translates the request, plans it with the client's session, and answers at once or parks
-//! until enough bytes are readable (`fetch/long_poll.rs`) and what is only on the disk has been
-//! found (`fetch/warming.rs`). Record data is never copied: an answer
-//! is a list of pieces, slices of the shared tail and ranges of files.
+//! Fetch: parses the request and resolves its partitions using the client's fetch session. It then
+//! responds immediately, or parks the request until enough bytes are readable
+//! (`fetch/long_poll.rs`) and data that is not in memory has been read from disk
+//! (`fetch/warming.rs`). Record data is never copied: a response is a list of slices of the shared
+//! in-memory log tail and of file ranges.
 
 mod answer;
 mod long_poll;
@@ -26,12 +27,12 @@ use crate::reply::{Answer, CloseReason, Reply};
 use answer::Writer;
 use pass::Pass;
 
-/// The first version in which topics are given by id.
+/// The first version that identifies topics by id.
 const TOPIC_ID_FROM: i16 = 13;
-/// A client that asks to wait longer is answered after this long.
+/// The upper limit on a request's `max_wait_ms`.
 const MAX_WAIT_MS_MAX: i32 = 10 * 60 * 1000;
 
-/// Kafka's id for tools that look into any replica.
+/// Kafka's replica id for debugging tools, which may read from any replica.
 const COMPARES_REPLICAS: BrokerId = BrokerId(-2);
 
 pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
@@ -90,8 +91,8 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     long_poll::park(ctx, (pass, cold), writer, min_bytes, max_wait_ms)
 }
 
-/// Who fetches to have a replica: a broker of this cluster, under the registration that it has now.
-/// What an earlier process of it had does not count.
+/// Identifies the follower that sent a replica fetch. It must be another broker of this cluster and
+/// use its current broker epoch; a fetch from an earlier incarnation is rejected.
 fn follower(
     ctx: &RequestContext<'_>,
     request: &FetchRequest,
@@ -131,7 +132,7 @@ fn translate(
                 partition.fetch_offset,
                 max_bytes,
             );
-            // In a Fetch, Kafka takes every negative epoch for none.
+            // In a Fetch request, Kafka treats every negative leader epoch as absent.
             target.current_leader_epoch = partition.current_leader_epoch.max(LeaderEpoch::NONE);
             target.last_fetched_epoch = partition.last_fetched_epoch;
             asked.push(target);
@@ -157,7 +158,7 @@ fn topic_key(ctx: &RequestContext<'_>, topic: &FetchTopic, body: &[u8]) -> Topic
     }
 }
 
-/// Negative limits are none at all.
+/// Converts a byte limit, treating negative values as 0.
 fn limit(bytes: i32) -> u32 {
     u32::try_from(bytes).unwrap_or(0)
 }

@@ -1,5 +1,5 @@
-//! From the names and ids of a request to partitions on this broker, and what to answer when there
-//! is none: shared by every request that touches records.
+//! Resolves the topic names and ids in a request to local partitions, and chooses the error if
+//! there is no such partition. Shared by all requests that access records.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::context::RequestContext;
 use crate::reply::Reply;
 use crate::views::{REFUSED, View};
 
-/// The hosted topic, if any of its partitions live here.
+/// Returns the topic if this broker hosts any of its partitions.
 pub(super) fn topic(logs: &Logs<'_>, key: &TopicKey) -> Option<Arc<HostedTopic>> {
     match key {
         TopicKey::Name(name) => logs.partitions.topic(name),
@@ -24,7 +24,7 @@ pub(super) fn topic(logs: &Logs<'_>, key: &TopicKey) -> Option<Arc<HostedTopic>>
     }
 }
 
-/// The partition, or the error and who leads it instead.
+/// Returns the local partition, or an error code and the current leader.
 pub(super) fn partition(
     logs: &Logs<'_>,
     key: &TopicKey,
@@ -35,7 +35,7 @@ pub(super) fn partition(
         return Ok(Arc::clone(partition));
     }
     match view(logs, key) {
-        // It has no log to write to or to delete from.
+        // A view has no log to append to or delete from.
         Some(_) => Err((REFUSED, None)),
         None => Err(missing(&logs.metadata.image(), key, index)),
     }
@@ -45,7 +45,7 @@ pub(super) fn view(logs: &Logs<'_>, key: &TopicKey) -> Option<Arc<View>> {
     logs.broker.views.named(&logs.metadata.image(), key)?.view
 }
 
-/// The partition of its topic that a partition of a view shows.
+/// Returns the topic partition that backs a view's partition.
 pub(super) fn behind(
     logs: &Logs<'_>,
     view: &View,
@@ -55,8 +55,9 @@ pub(super) fn behind(
     partition(logs, &key, topic(logs, &key).as_deref(), index)
 }
 
-/// Ready when the ends of the views among `topics` are known. Each comes with the number of
-/// partitions that are asked for; without any, another broker only tells the name.
+/// Completes when the end offsets of the views among `topics` are known. Each topic comes with its
+/// number of requested partitions. An entry without partitions is only another broker announcing
+/// the view's name, and is not waited for.
 pub(super) fn when_views_end<'a>(
     ctx: &RequestContext<'_>,
     topics: impl Iterator<Item = (&'a str, usize)>,
@@ -88,8 +89,8 @@ fn missing(
     }
 }
 
-/// Who leads a partition of which this broker has a replica, for an error that says that it does
-/// not.
+/// Returns the current leader of a partition with a local replica, if `error` means that this
+/// broker is not the leader.
 pub(super) fn leader_of(
     broker: &Broker,
     partition: &Partition,
@@ -103,12 +104,13 @@ pub(super) fn leader_of(
         return None;
     }
     let topic = TopicKey::Id(partition.topic_id);
-    // Roles change before the image is published, which may still name this broker.
+    // Partition roles change before the new metadata image is published, so the image may still
+    // name this broker.
     leader_hint(&broker.metadata.image(), &topic, partition.index)
         .filter(|leader| leader.leader_id != broker.node_id)
 }
 
-/// Where the leaders named in an answer are reached, for the listener the client came in on.
+/// Returns the endpoints of the leaders named in a response, for the client's listener.
 pub(super) fn endpoints<'a>(
     image: &'a MetadataImage,
     listener: &ListenerName,

@@ -1,6 +1,6 @@
-//! InitProducerId: an idempotent producer gets a fresh id with epoch 0, whatever it had before. A
-//! transactional one goes on with the id of its transactional id and the next epoch, which locks
-//! out whoever had it until now.
+//! InitProducerId. An idempotent producer always gets a new producer id with epoch 0. A
+//! transactional producer keeps the producer id of its transactional id and gets the next epoch,
+//! which fences the previous producer.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,9 +20,9 @@ use crate::errors::TimedOut;
 use crate::errors::ToErrorCode;
 use crate::reply::Reply;
 
-/// The request has no timeout of its own.
+/// The request has no timeout field for this.
 const ALLOCATE_TIMEOUT_MS: i32 = 10_000;
-/// From here clients know PRODUCER_FENCED.
+/// The first version whose clients understand PRODUCER_FENCED.
 const FENCED_FROM: i16 = 4;
 
 pub fn handle(
@@ -34,7 +34,8 @@ pub fn handle(
         return transactional(producers, ctx, &request);
     }
     let broker = Arc::clone(ctx.broker);
-    // Somebody else may have used a new block up already; the client asks again.
+    // Other requests may already have used up the new block of ids. In that case the client
+    // retries.
     with_ids(producers, ctx, move |_| {
         let id = broker.producer_ids.take();
         let id = id.ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
@@ -50,7 +51,7 @@ fn transactional(
 ) -> Reply<InitProducerIdResponse> {
     let id = request.transactional_id.as_ref();
     if request.enable_2_pc {
-        // Nobody may keep a transaction open without a time yet.
+        // Two-phase commit, which keeps a transaction open without a timeout, is not supported yet.
         return Reply::Now(failed(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED));
     }
     let had = (request.producer_id.0 >= 0).then_some(Producer {
@@ -79,7 +80,8 @@ fn transactional(
     })
 }
 
-/// Goes on once this broker has producer ids to give, as far as it can get some.
+/// Calls `next` once this broker has producer ids available, first requesting a block from the
+/// controller if necessary.
 pub fn with_ids<T: Send + 'static>(
     producers: Producers<'_>,
     ctx: &RequestContext<'_>,
@@ -118,7 +120,8 @@ fn add_block(
         Ok(CommandReply::ProducerIdsAllocated(Err(
             error @ AllocateProducerIdsError::Exhausted,
         ))) => Err(error.error_code()),
-        // Producers retry after a coordinator's errors; the controller's are fatal to many.
+        // Return a coordinator error, which producers retry. Many clients treat controller errors
+        // as fatal.
         Ok(CommandReply::ProducerIdsAllocated(Err(_)) | CommandReply::Refused(_))
         | Err(TimedOut) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
         Ok(_) => Err(ErrorCode::UNKNOWN_SERVER_ERROR),

@@ -1,8 +1,8 @@
-//! ListOffsets: the offset of a point in time, or of one of Kafka's special timestamps.
+//! ListOffsets: returns the offset for a timestamp or for one of Kafka's special timestamp values.
 //!
-//! A search by time may have to wait for the disk, so a request with one is answered by a thread
-//! that may wait, without any partition's lock (`ottla_replica::cold_reads`). So is another
-//! broker that asks for the lag of its groups ([`leaders`]).
+//! A lookup by timestamp may block on the disk, so a request that contains one is handled on a cold
+//! read thread, without holding any partition's lock (`ottla_replica::cold_reads`). The same
+//! applies to another broker's query for the lag of its groups ([`leaders`]).
 
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -35,14 +35,15 @@ const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
-/// The first version that tells the leader epoch.
+/// The first version whose response includes the leader epoch.
 const LEADER_EPOCH_FROM: i16 = 4;
-/// The first version that may ask for each of them.
+/// The first version that supports each special timestamp.
 const MAX_TIMESTAMP_FROM: i16 = 7;
 const EARLIEST_LOCAL_FROM: i16 = 8;
 const LATEST_TIERED_FROM: i16 = 9;
 const EARLIEST_PENDING_UPLOAD_FROM: i16 = 11;
-/// Before, an offset that is not known yet was "no leader".
+/// The first version with OFFSET_NOT_AVAILABLE. Earlier versions get LEADER_NOT_AVAILABLE for an
+/// offset that is not known yet.
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
 
 pub fn handle(
@@ -101,7 +102,8 @@ fn asks_by_time(request: &ListOffsetsRequest) -> bool {
     timestamps.any(|timestamp| timestamp >= 0 || timestamp == MAX_TIMESTAMP)
 }
 
-/// Whose disk it may wait for: that of one directory, or of several.
+/// Chooses the cold read queue for a request: that of its log directory, or the shared queue if it
+/// spans several directories.
 fn line(logs: &Logs<'_>, request: &ListOffsetsRequest) -> usize {
     let of_topic = |topic: &ListOffsetsTopic| logs.partitions.topic(&topic.name.0);
     let dirs = request.topics.iter().flat_map(|topic| {
@@ -120,7 +122,7 @@ fn line(logs: &Logs<'_>, request: &ListOffsetsRequest) -> usize {
     }
 }
 
-/// An answer that is being made by a thread that may wait for the disk.
+/// A response that is being built on a thread that may block on the disk.
 struct Search {
     waiter: Arc<Waiter>,
     answer: Mutex<Option<ListOffsetsResponse>>,
@@ -133,7 +135,7 @@ fn carry_out(
     request: ListOffsetsRequest,
 ) {
     let Some(search) = wanted.upgrade() else {
-        return; // the connection went away
+        return; // the connection was closed
     };
     let mut tell = Tell {
         answer: Some(lost(&request)),
@@ -142,7 +144,7 @@ fn carry_out(
     tell.answer = Some(answer(&broker.logs(), version, request));
 }
 
-/// What is answered if the search ends by a defect.
+/// Builds the response that is sent if the lookup panics.
 fn lost(request: &ListOffsetsRequest) -> ListOffsetsResponse {
     let topics = request.topics.iter().map(|topic| {
         let code = ErrorCode::UNKNOWN_SERVER_ERROR;
@@ -154,7 +156,8 @@ fn lost(request: &ListOffsetsRequest) -> ListOffsetsResponse {
     ListOffsetsResponse::default().with_topics(topics.collect())
 }
 
-/// Tells the request when it is dropped: also when the work ended by a defect.
+/// Stores the response and wakes the request when dropped, so that the request also completes if
+/// the lookup panics.
 struct Tell {
     search: Arc<Search>,
     answer: Option<ListOffsetsResponse>,
@@ -174,7 +177,7 @@ impl Parked<ListOffsetsResponse> for Await {
         &self.0.waiter
     }
 
-    /// As long as a read takes.
+    /// There is no timeout: the request waits as long as the read takes.
     fn deadline(&self) -> Option<Instant> {
         None
     }
@@ -246,7 +249,7 @@ fn answer_topic(
 enum Unknown {
     #[error(transparent)]
     Partition(#[from] PartitionError),
-    #[error("this leadership has not committed its first offset yet")]
+    #[error("the high watermark has not reached the start of this leader epoch yet")]
     NotAvailableYet,
     #[error("no such special timestamp in this version")]
     Timestamp,
@@ -280,7 +283,7 @@ fn look_up(
         EARLIEST_LOCAL if version >= EARLIEST_LOCAL_FROM => {
             earliest(partition, marks.log_start_offset)?
         }
-        // Nothing is tiered here, so nothing waits for its upload either.
+        // There is no tiered storage, so no offset is tiered or pending upload.
         LATEST_TIERED if version >= LATEST_TIERED_FROM => NOTHING,
         EARLIEST_PENDING_UPLOAD if version >= EARLIEST_PENDING_UPLOAD_FROM => NOTHING,
         timestamp if timestamp >= 0 || timestamp == MAX_TIMESTAMP => {
@@ -309,8 +312,9 @@ fn look_up(
         .with_leader_epoch(epoch.0))
 }
 
-/// A view begins at 0 and ends at its cut. A time is looked up in its topic: the record found there
-/// may be one of the view's gaps, but all that the view has before it is older.
+/// Looks up an offset in a view, which starts at offset 0 and ends at its cut. A timestamp is
+/// looked up in the underlying topic. The resulting offset may be a gap in the view, but all
+/// earlier records of the view are older than the timestamp.
 fn look_up_in_view(
     logs: &Logs<'_>,
     view: &View,
@@ -325,7 +329,7 @@ fn look_up_in_view(
     let found = match asked.timestamp {
         LATEST => found.with_offset(end),
         EARLIEST | EARLIEST_LOCAL => found.with_offset(0),
-        // Only reading all of the view would tell.
+        // Unsupported, because it would require reading the whole view.
         MAX_TIMESTAMP => return Err(Unknown::Timestamp.code(version)),
         _ if found.offset >= end => found.with_offset(-1).with_timestamp(-1),
         _ => found,
@@ -333,7 +337,7 @@ fn look_up_in_view(
     Ok(found.with_leader_epoch(LeaderEpoch::NONE.0))
 }
 
-/// "There is none", which is not an error.
+/// The result when no offset matches. This is not an error.
 const NOTHING: (i64, i64, LeaderEpoch) = (-1, -1, LeaderEpoch::NONE);
 
 fn earliest(

@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch: where a leadership ended, so that a reader can tell whether its position
-//! still belongs to the same history.
+//! OffsetForLeaderEpoch: returns the end offset of a leader epoch, so that a client can detect
+//! whether the log was truncated below its position.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ fn answer_topic(logs: &Logs<'_>, topic: OffsetForLeaderTopic) -> OffsetForLeader
                 let found = partition.end_offset_for_epoch(current, epoch);
                 let found = found.map_err(|error| error.error_code())?;
                 match &view {
-                    // Every leader has the same view: no position in it is ever taken back.
+                    // A view is the same on every leader, so it is never truncated.
                     Some(view) => Ok(Some((epoch, view.end(asked.partition)?))),
                     None => Ok(found),
                 }

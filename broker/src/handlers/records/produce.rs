@@ -1,11 +1,11 @@
-//! Produce, the hot path: the frame is walked in place, each batch is checked (framing, CRC and
-//! records) before any lock, appended under its partition's lock, and the answer waits as long as
-//! the acks and the topic's durability class say.
+//! Produce, the hot path. The frame is parsed in place. Each batch goes through log validation
+//! (framing, CRC and records) before any lock is taken, and is appended under its partition's lock.
+//! The response is delayed as required by `acks` and the topic's durability class.
 //!
-//! Batches are cut out of the frame without a copy (what is kept of small ones for readers is
-//! copied where it is kept). Where the work on the records may take long, it is done elsewhere
-//! (`produce/opening.rs`) before the batch is appended. Errors are per partition; with acks=0
-//! there is nobody to tell, so any error ends the connection.
+//! Batches are split off the frame without copying (small batches are copied only where they are
+//! cached for consumers). Validation that may be slow runs on the validation pool
+//! (`produce/opening.rs`) before the append. Errors are reported per partition. With acks=0 there
+//! is no response, so any error closes the connection.
 
 pub mod gather;
 mod mirror;
@@ -46,13 +46,13 @@ use crate::traces::trace::Trace;
 use opening::{Opening, ParkedProduce};
 use transaction::Beginning;
 
-/// The first version in which topics are given by id.
+/// The first version that identifies topics by id.
 const TOPIC_ID_FROM: i16 = 13;
 
-/// The acks of a producer that wants its records on all replicas in sync.
+/// The `acks` value (acks=all) that waits for all replicas in the ISR.
 const ALL_IN_SYNC: i16 = -1;
 
-/// The one client id that may write to internal topics, as in Kafka.
+/// The only client id that may write to internal topics, as in Kafka.
 const ADMIN_CLIENT: &str = "__admin_client";
 
 pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
@@ -78,7 +78,7 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     reply(produce, waits.commits, ctx.now, view.timeout_ms)
 }
 
-/// The answer to a request whose batches are all appended or refused.
+/// Builds the reply to a request whose batches have all been appended or rejected.
 fn reply(produce: Produce, commits: LazyWait<'_>, now: Instant, timeout_ms: i32) -> Reply<Answer> {
     match commits.finish() {
         None if produce.acks != 0 => Reply::Now(produce.write()),
@@ -91,14 +91,14 @@ fn reply(produce: Produce, commits: LazyWait<'_>, now: Instant, timeout_ms: i32)
     }
 }
 
-/// What a request may come to wait for.
+/// The events that a Produce request may have to wait for.
 struct Waits<'a> {
     commits: LazyWait<'a>,
-    /// Batches that are opened elsewhere.
+    /// Waits for batches that are being validated on the validation pool.
     opens: LazyWait<'a>,
 }
 
-/// One request on its way: what its topics are and what happened to each partition so far.
+/// A Produce request in progress: its topics and the outcome so far for each partition.
 struct Produce {
     broker: Arc<Broker>,
     listener: ListenerName,
@@ -125,15 +125,16 @@ struct Outcome {
     message: Option<String>,
     record_errors: Vec<(i32, Option<String>)>,
     current_leader: Option<CurrentLeader>,
-    /// Not to be acknowledged yet: what has to come true.
+    /// The commit condition that must be met before the batch is acknowledged.
     awaits: Option<(Arc<Partition>, Promise)>,
-    /// Appended while the disk's budget is spent: the offset that is to be on the disk first.
+    /// Set if the batch was appended while the disk's dirty-bytes budget was exhausted: the offset
+    /// that must be flushed before responding.
     slowed: Option<(Arc<Partition>, Offset)>,
-    /// Not appended yet: its records are being opened.
+    /// Set while the batch is being validated and has not been appended yet.
     opening: Option<Arc<Opening>>,
 }
 
-/// Why a partition's records were refused before its log saw them.
+/// The reason why a partition's batch was rejected.
 #[derive(Debug, thiserror::Error)]
 enum Refused {
     #[error("acks must be -1, 0 or 1")]
@@ -146,9 +147,9 @@ enum Refused {
     NoTransactionalId,
     #[error("the checksum of the batch does not match its bytes")]
     Checksum,
-    #[error("the batch cannot become part of its transaction now ({0:?})")]
+    #[error("the partition cannot be added to the transaction now ({0:?})")]
     Transaction(ErrorCode),
-    #[error("a transaction cannot ask where the log ends")]
+    #[error("a transactional batch cannot be combined with an expected log end offset")]
     ConditionInTransaction,
     #[error(transparent)]
     Schema(#[from] SchemaRefusal),
@@ -172,7 +173,7 @@ impl ToErrorCode for Refused {
             Refused::Checksum => ErrorCode::CORRUPT_MESSAGE,
             Refused::Transaction(error) => *error,
             Refused::ConditionInTransaction => ErrorCode::INVALID_REQUEST,
-            // Every client sends again after this one, and knows that nothing was stored.
+            // Every client retries on this error and knows that nothing was stored.
             Refused::Schema(SchemaRefusal::Away(_)) => ErrorCode::NOT_ENOUGH_REPLICAS,
             Refused::Schema(_) => ErrorCode::INVALID_RECORD,
             Refused::Partition(error) => error.error_code(),
@@ -189,7 +190,7 @@ fn append_all(
     let logs = ctx.broker.logs();
     let mut produce = Produce::new(ctx, view);
     produce.transactional_id = view.transactional_id(&body).map(str::to_owned);
-    // Names are read before the body is taken apart.
+    // Resolve the topic names first, because the body is split up afterwards.
     let topics: Vec<(TopicKey, Option<Arc<HostedTopic>>)> = view
         .topics()
         .iter()
@@ -233,7 +234,7 @@ fn topic_key(ctx: &RequestContext<'_>, id: TopicId, name: &str) -> TopicKey {
     if ctx.version >= TOPIC_ID_FROM {
         return TopicKey::Id(id);
     }
-    // The interned name of a topic we host; a copy of anything else.
+    // Reuse the interned name of a hosted topic, and copy any other name.
     match ctx.broker.replicas.partitions.topic(name) {
         Some(hosted) => TopicKey::Name(Arc::clone(&hosted.name)),
         None => TopicKey::Name(Arc::from(name)),
@@ -247,7 +248,7 @@ fn sender(ctx: &RequestContext<'_>) -> Sender {
     }
 }
 
-/// Cuts the batches out of the body, front to back.
+/// Splits the batches off the request body, front to back.
 struct Records {
     body: BytesMut,
     consumed: usize,
@@ -303,7 +304,8 @@ impl Produce {
         }
     }
 
-    /// Appends one partition's batch, or has its records looked at elsewhere first.
+    /// Validates and appends one partition's batch. The append is deferred if validation is slow or
+    /// the batch starts a transaction.
     fn take(
         &self,
         partition: &Arc<Partition>,
@@ -349,7 +351,7 @@ impl Produce {
         }
     }
 
-    /// The second half: the records were looked at.
+    /// Appends a batch whose records have been validated.
     fn append_opened(
         &self,
         partition: &Arc<Partition>,
@@ -381,17 +383,20 @@ impl Produce {
     }
 
     fn refused(&self, partition: &Arc<Partition>, index: i32, refused: &Refused) -> Outcome {
-        // What was gathered is appended while the connection is at a later request.
+        // A coalesced request is appended while the connection is handling a later one, so re-enter
+        // this request's log context.
         let _entered = self.id.map(RequestId::enter);
         let code = match refused.error_code() {
-            // The batch before it came a moment before its log was open. librdkafka answers a gap
-            // with a new epoch, in which it sends again what other partitions have stored.
+            // The previous batch was rejected because it arrived just before the log was opened.
+            // Avoid a sequence error: librdkafka reacts to it by bumping its epoch and resending
+            // batches that other partitions have already stored.
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if self.follows_refusal => {
                 ErrorCode::NOT_LEADER_OR_FOLLOWER
             }
             code => code,
         };
-        // Whose records nobody could read goes on losing them until somebody looks.
+        // Log invalid records as a rate-limited warning, because the producer keeps losing them
+        // until an operator notices.
         let invalid = matches!(code, ErrorCode::INVALID_RECORD | ErrorCode::CORRUPT_MESSAGE);
         let seldom = || self.broker.refused.admit(self.broker.clock.now());
         match invalid.then(seldom).flatten() {
@@ -472,7 +477,7 @@ impl Drop for Produce {
     }
 }
 
-/// The records at fault, each with what is wrong with it (KIP-467).
+/// Returns the invalid records, each with its error message (KIP-467).
 fn record_errors(refused: &Refused) -> Vec<(i32, Option<String>)> {
     if let Refused::Schema(SchemaRefusal::Records(named)) = refused {
         return named
@@ -530,7 +535,8 @@ impl Outcome {
         }
     }
 
-    /// The batch was appended but its commit did not come: the client must not count on it.
+    /// Fails a batch that was appended but not committed. The client must not assume that it is
+    /// stored.
     fn not_committed(&mut self, error: ErrorCode, current_leader: Option<CurrentLeader>) {
         *self = Outcome {
             current_leader,

@@ -14,7 +14,7 @@ use crate::reply::{Parked, Reply};
 
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// `None`: it is an ordinary ListOffsets.
+/// Handles a state query. Returns `None` for an ordinary ListOffsets request.
 pub(crate) fn handle(
     ctx: &RequestContext<'_>,
     request: &ListOffsetsRequest,
@@ -57,7 +57,8 @@ impl Parked<ListOffsetsResponse> for Await {
         Some(self.deadline)
     }
 
-    /// One answer of this size at a time, for a client that does not read them.
+    /// Allow only one such large response at a time, in case the client does not read its
+    /// responses.
     fn holds_back(&self) -> bool {
         true
     }

@@ -1,5 +1,5 @@
-//! DescribeAcls, CreateAcls, DeleteAcls. Without an authorizer all three are refused, as in Kafka:
-//! nobody should trust a list that protects nothing.
+//! DescribeAcls, CreateAcls and DeleteAcls. As in Kafka, all three are rejected if no authorizer is
+//! configured, so that operators do not rely on ACLs that are not enforced.
 
 use ottla_controller::command::SecurityChange;
 use ottla_protocol::error::ErrorCode;
@@ -40,7 +40,7 @@ pub fn describe(
         .with_permission_type(request.permission_type);
     let mut response = DescribeAclsResponse::default();
     (response.error_code, response.error_message) = code_and_message(&needs_authorizer(cluster));
-    // A filter with a code of a later release matches nothing, as in Kafka.
+    // As in Kafka, a filter with a code from a newer release matches nothing.
     if let Ok(filter) = filter(cluster, &asked) {
         let image = cluster.metadata.image();
         let found = Vec::from_iter(image.acls.iter().filter(|acl| filter.matches(acl)));
@@ -150,7 +150,7 @@ fn acl(cluster: Cluster<'_>, asked: &AclCreation) -> Result<Acl, Failure> {
         permission: one("permission", asked.permission_type, Permission::from_code)?,
     };
     if acl.name.is_empty() {
-        return Err(invalid("the name of a resource is not empty; * means all"));
+        return Err(invalid("the name of a resource must not be empty; * means all"));
     }
     if acl.resource_type == ResourceType::Cluster && *acl.name != *CLUSTER {
         return Err(invalid(format!("in ACLs the cluster is called {CLUSTER}")));

@@ -1,4 +1,4 @@
-//! The one way from these handlers to the controller.
+//! Submits the changes of all security handlers to the controller.
 
 use ottla_controller::command::{SecurityChange, SecurityChanged};
 use ottla_controller::{Command, CommandReply};
@@ -10,14 +10,15 @@ use crate::errors::Failure;
 use crate::handlers::wire::unexpected;
 use crate::reply::Reply;
 
-/// These requests have no timeout of their own.
+/// These requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
-/// A longer text could not be told to clients of older versions, which would spoil their listings.
+/// A longer name cannot be encoded in older API versions, which would break listings for older
+/// clients.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;
 
 pub(super) type Outcome = Result<SecurityChanged, Failure>;
 
-/// Submits those that passed their check, and answers for all in their order.
+/// Submits the changes that passed validation, and returns an outcome for every change in order.
 pub(super) fn submit(
     ctx: &RequestContext<'_>,
     checked: impl IntoIterator<Item = Result<SecurityChange, Failure>>,

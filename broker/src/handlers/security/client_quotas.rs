@@ -63,7 +63,7 @@ fn has(entity: &Entity, asked: &ComponentData) -> bool {
     if asked.match_type == MATCH_ANY {
         return entity.pairs().any(|pair| pair.0 == &*asked.entity_type);
     }
-    // Parsed, because an address has several spellings.
+    // Parse the entity before comparing, because an IP address can be written in several ways.
     let asked = Entity::parse([(&*asked.entity_type, asked._match.as_deref())]);
     asked.is_ok_and(|asked| entity.pairs().any(|pair| asked.pairs().eq([pair])))
 }
@@ -128,7 +128,7 @@ fn change(asked: &EntryData, seen: &mut BTreeSet<Entity>) -> Result<SecurityChan
     let mut rates = BTreeMap::new();
     for op in &asked.ops {
         let kind = match entity.kind(&op.key) {
-            // What cannot be set is removed already.
+            // Removing a key that cannot be set is a no-op.
             Err(_) if op.remove => continue,
             kind => kind?,
         };

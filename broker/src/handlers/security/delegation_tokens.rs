@@ -1,6 +1,7 @@
-//! Create-, Renew-, Expire- and DescribeDelegationToken. A token's HMAC is its password: it is
-//! computed from the id whenever it is needed, and never reaches the controller.
-//! Who may create and see the tokens of others is decided around these handlers, in `authorize.rs`.
+//! CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken and DescribeDelegationToken.
+//! A token's HMAC is its password. It is computed from the token id when needed and is never sent
+//! to the controller. The guards in `authorize.rs` decide which principals may create and describe
+//! other users' tokens.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,13 +29,13 @@ use crate::handlers::wire::text;
 use crate::reply::Reply;
 
 const NO_TIME: i64 = -1;
-/// From here answers name who has asked for a token.
+/// The first version whose responses include the token's requester.
 const REQUESTER_FROM: i16 = 3;
-/// Of a token's owner and renewers together.
+/// The limit on the combined size of a token's owner and renewer principals.
 const PRINCIPALS_BYTES_MAX: usize = 4096;
 
-/// The key that signs tokens, for those who may deal with them. Who has only a token gets no other:
-/// it would outlive the first.
+/// Returns the key that signs tokens, if the client may make delegation token requests. A client
+/// that logged in with a delegation token may not create one: the new token could outlive the old.
 fn secret_key<'a>(ctx: &RequestContext<'a>) -> Result<&'a Secret, ErrorCode> {
     let identity = ctx.client.identity();
     if identity.by_token || identity.principal == Principal::anonymous() {
@@ -56,7 +57,7 @@ fn type_and_name(principal: &Principal) -> (StrBytes, StrBytes) {
     (text(principal_type), text(name))
 }
 
-/// Who asks for no time gets the most.
+/// Caps a requested duration at `max_ms`. A request for no positive duration gets the maximum.
 fn at_most(asked_ms: i64, max_ms: i64) -> i64 {
     if asked_ms > 0 {
         asked_ms.min(max_ms)
@@ -65,7 +66,8 @@ fn at_most(asked_ms: i64, max_ms: i64) -> i64 {
     }
 }
 
-/// Answers with the expiry, where the change has one to tell.
+/// Submits one change and returns its error code and the token's expiry time, if the change reports
+/// one.
 fn submit_one(ctx: &RequestContext<'_>, change: SecurityChange) -> Reply<(ErrorCode, i64)> {
     submit(ctx, [Ok(change)]).map(|mut outcomes| match outcomes.pop() {
         Some(Ok(changed)) => (ErrorCode::NONE, changed.expiry_ms.unwrap_or(NO_TIME)),
@@ -90,7 +92,8 @@ pub fn create(
         Ok(made) => made,
         Err(code) => return Reply::Now(refused(code)),
     };
-    // Without the first bit its text cannot begin with a dash, which would be taken for a flag.
+    // Clear the top bit so that the encoded id cannot start with a dash, which would look like a
+    // command-line flag.
     let random = ctx.broker.rng.lock().random::<u128>() >> 1;
     let id: Arc<str> = BASE64_URL_SAFE_NO_PAD.encode(random.to_be_bytes()).into();
     let told = described(key, &id, &token, ctx.version);
@@ -172,7 +175,8 @@ fn end_after(ctx: &RequestContext<'_>, hmac: &[u8], period_ms: i64) -> Reply<(Er
     let found = secret_key(ctx).and_then(|key| {
         let (image, given) = (ctx.broker.metadata.image(), Secret::new(hmac));
         let mut ids = image.credentials.tokens.keys();
-        // The length first: a comparison hashes all that was sent.
+        // Compare the lengths first, because comparing secrets hashes everything that the client
+        // sent.
         let is_given = |own: Secret| own.expose().len() == hmac.len() && own == given;
         let id = ids.find(|id| is_given(token_hmac(key, id))).cloned();
         id.ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)

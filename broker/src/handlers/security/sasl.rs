@@ -1,5 +1,6 @@
-//! SaslHandshake and SaslAuthenticate on a listener without SASL: the client is told so, rather
-//! than cut off without a reason. With SASL, `broker/src/connection/gate.rs` answers both.
+//! SaslHandshake and SaslAuthenticate on a listener without SASL: the client gets an error instead
+//! of being disconnected without a reason. On a SASL listener, `broker/src/connection/gate.rs`
+//! handles both.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{
@@ -19,7 +20,7 @@ pub fn handshake(
     ctx: &RequestContext<'_>,
     _request: SaslHandshakeRequest,
 ) -> Reply<SaslHandshakeResponse> {
-    // The answer has no room for words.
+    // The response has no error message field, so log the mismatch.
     let strangers = &ctx.broker.strangers;
     strangers.note(Stranger::SaslToPlain, &ctx.peer, ctx.now);
     Reply::Now(SaslHandshakeResponse::default().with_error_code(CODE))

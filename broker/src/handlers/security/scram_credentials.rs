@@ -1,5 +1,6 @@
-//! DescribeUserScramCredentials and AlterUserScramCredentials. Clients salt passwords themselves;
-//! of a credential only its mechanism and iterations are told, but to a backup.
+//! DescribeUserScramCredentials and AlterUserScramCredentials. Clients salt the passwords
+//! themselves. Only a credential's mechanism and iteration count are returned, except to a backup,
+//! which also gets the stored keys.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +23,10 @@ use crate::errors::Failure;
 use crate::handlers::wire::text;
 use crate::reply::Reply;
 
-/// The salt is sent to anybody who claims the user's name.
+/// The salt is limited because it is sent to any client that claims the user's name.
 const SALT_BYTES_MAX: usize = 1024;
 
-/// One answer for each user; who is named twice is refused.
+/// Collects one result per user. A user that is listed twice gets an error.
 fn by_user<'a, T>(
     all: impl Iterator<Item = (&'a str, Result<T, Failure>)>,
 ) -> BTreeMap<&'a str, Result<T, Failure>> {
@@ -43,8 +44,9 @@ fn by_user<'a, T>(
     users
 }
 
-/// With an authorizer the guard has decided. Without one, anybody can get a token of a super user
-/// or speak for one, so only its own login counts.
+/// Whether the client may read stored keys. With an authorizer, the guard has already checked this.
+/// Without one, any client can obtain a delegation token for a super user or act on behalf of one,
+/// so only a super user's own login qualifies.
 fn may_read_keys(ctx: &RequestContext<'_>) -> bool {
     let (rights, who) = (&ctx.broker.config.rights, ctx.client.identity());
     rights.has_authorizer || (!who.by_token && rights.policy.super_users.contains(&who.principal))
@@ -122,7 +124,7 @@ fn change(
     given: Option<&ScramCredentialUpsertion>,
 ) -> Result<SecurityChange, Failure> {
     if user.is_empty() {
-        return Err(unacceptable("the name of a user is not empty"));
+        return Err(unacceptable("the name of a user must not be empty"));
     }
     let mechanism = ScramMechanism::from_code(mechanism).ok_or_else(|| {
         let message = "the mechanism is neither SCRAM-SHA-256 nor SCRAM-SHA-512";
@@ -141,7 +143,8 @@ fn credential(
 ) -> Result<ScramCredential, Failure> {
     let (salt, salted) = (&given.salt, &given.salted_password);
     let keys = given.unknown_tagged_fields.get(&KEYS_TAG);
-    // Negated beside keys, so that brokers which do not know the tag refuse the request.
+    // When stored keys are sent, the iteration count is negated, so that brokers that do not know
+    // the tag reject the request.
     let iterations = match keys {
         Some(_) => given.iterations.wrapping_neg().cast_unsigned(),
         None => given.iterations.cast_unsigned(),
@@ -155,7 +158,7 @@ fn credential(
             .filter(|stored| (1..=SALT_BYTES_MAX).contains(&stored.salt.len()))
             .ok_or_else(|| unacceptable("a stored credential has two keys and a salt"));
     }
-    // With an empty salted password anybody could log in.
+    // An empty salted password would let any client log in.
     if salted.is_empty() || !(1..=SALT_BYTES_MAX).contains(&salt.len()) {
         return Err(unacceptable(format!(
             "a credential has a salted password, and a salt of 1 to {SALT_BYTES_MAX} bytes"

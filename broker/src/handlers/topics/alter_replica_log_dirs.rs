@@ -1,6 +1,6 @@
-//! AlterReplicaLogDirs: moves replicas between the directories of this broker. The answer says that
-//! the move was begun; DescribeLogDirs shows how far it has come. A private tagged field names
-//! stray folders to remove.
+//! AlterReplicaLogDirs: moves replicas between this broker's log directories. The response only
+//! confirms that the move has started; DescribeLogDirs shows its progress. A private tagged field
+//! lists stray folders to remove.
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
@@ -63,7 +63,7 @@ fn decide(logs: &Logs<'_>, dir: &AlterReplicaLogDir, topic: &str, partition: i32
     }
     match logs.mover.ask(&partition, dir) {
         Ok(()) => ErrorCode::NONE,
-        // As Kafka tells it here.
+        // Kafka returns this error code for this API.
         Err(PartitionError::NotHosted | PartitionError::Moving) => ErrorCode::REPLICA_NOT_AVAILABLE,
         Err(error) => error.error_code(),
     }

@@ -1,5 +1,4 @@
-//! CreatePartitions: more partitions for topics that exist. The count asked for is the total
-//! afterwards.
+//! CreatePartitions: adds partitions to existing topics. The requested count is the new total.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,7 +42,7 @@ pub fn handle(
     })
 }
 
-/// Partitions are asked for that the topic has not, and nobody says where.
+/// Whether the request adds partitions to the topic without a manual replica assignment.
 fn grows(topics: &Topics<'_>, topic: &CreatePartitionsTopic) -> bool {
     let image = topics.metadata.image();
     let has = image
@@ -69,7 +68,7 @@ fn names_in_order(topics: &[CreatePartitionsTopic]) -> Vec<Arc<str>> {
 }
 
 fn more_partitions(topic: &CreatePartitionsTopic) -> MorePartitions {
-    // Some clients send an empty list where they mean "place them yourself".
+    // Some clients send an empty list to request automatic replica placement.
     let assignments = topic
         .assignments
         .as_ref()
@@ -86,7 +85,8 @@ fn more_partitions(topic: &CreatePartitionsTopic) -> MorePartitions {
     }
 }
 
-/// `placeless` are the topics that were not asked for, for want of a place.
+/// Builds the response. `placeless` holds the topics that were not submitted because no log
+/// directory accepts new partitions.
 fn response(
     names: &[Arc<str>],
     reply: Result<CommandReply, TimedOut>,

@@ -1,6 +1,6 @@
-//! CreateTopics: each topic of the request is created or refused on its own, in one command to the
-//! controller. Answers when the topics are durable and visible here, or when the client's time is
-//! up.
+//! CreateTopics: submits all topics in one controller command, in which each is created or rejected
+//! independently. Responds when the topics are durable and visible on this broker, or when the
+//! request times out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +26,8 @@ use crate::handlers::wire::{
 };
 use crate::reply::Reply;
 
-/// From here the answer carries the topic's configuration and shape.
+/// The first version whose response includes the topic's configuration, partition count and
+/// replication factor.
 const CONFIGS_FROM: i16 = 5;
 
 type Outcome = Result<CreatedTopic, Failure>;
@@ -69,7 +70,7 @@ pub fn handle(
     })
 }
 
-/// Each name once.
+/// Returns the topic names in request order, without duplicates.
 fn names_in_order(topics: &[CreatableTopic]) -> Vec<Arc<str>> {
     let mut seen = BTreeSet::new();
     let names = topics.iter().map(|topic| owned(&topic.name.0));
@@ -88,7 +89,7 @@ fn new_topic(topics: &Topics<'_>, topic: &CreatableTopic) -> Result<NewTopic, Fa
         let message = format!("the name {CLUSTER_METADATA_TOPIC} is reserved");
         return Err(Failure::new(ErrorCode::INVALID_REQUEST, message));
     }
-    // One that is there already is refused for that.
+    // Skip the capacity checks for an existing topic, so that it is rejected as already existing.
     if topics.metadata.image().topics.by_name(&name).is_none() {
         if topic.assignments.is_empty() {
             topics.log_dirs.takes_more()?;
@@ -110,7 +111,7 @@ fn new_topic(topics: &Topics<'_>, topic: &CreatableTopic) -> Result<NewTopic, Fa
     })
 }
 
-/// A key that is there twice has its last value, as in Kafka.
+/// Validates the topic's configuration. As in Kafka, the last value wins if a key is repeated.
 fn configs(
     topics: &Topics<'_>,
     configs: &[CreatableTopicConfig],
@@ -124,7 +125,8 @@ fn configs(
             .iter()
             .map(|(key, value)| (owned(key), owned(value)))
             .collect()),
-        // Elsewhere null is a malformed request; here Kafka takes it for a bad value.
+        // Elsewhere a null value is an invalid request, but for this API Kafka reports an invalid
+        // config.
         Err(error @ AlterError::NullValue { .. }) => {
             Err(Failure::new(ErrorCode::INVALID_CONFIG, error.to_string()))
         }
@@ -194,7 +196,7 @@ fn described(
         .with_configs(Some(configs))
 }
 
-/// Everything the topic is configured to, its defaults included.
+/// Returns the topic's effective configuration, including defaults.
 fn created_configs(broker: &Broker, created: &CreatedTopic) -> Vec<CreatableTopicConfigs> {
     let entries = topic_entries(
         &broker.configs(),

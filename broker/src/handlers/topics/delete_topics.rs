@@ -1,5 +1,5 @@
-//! DeleteTopics: by name, or by id from version 6. Answers when the topics are gone here too; their
-//! files follow.
+//! DeleteTopics: deletes topics by name or, from version 6 on, by id. Responds once the deletion is
+//! visible on this broker. The files are removed afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use crate::errors::TimedOut;
 use crate::handlers::wire::{owned, text, unexpected, wire_name};
 use crate::reply::Reply;
 
-/// From here topics may be named by id.
+/// The first version in which topics may be identified by id.
 const TOPIC_IDS_FROM: i16 = 6;
-/// From here clients know what TOPIC_DELETION_DISABLED means.
+/// The first version whose clients understand TOPIC_DELETION_DISABLED.
 const DELETION_DISABLED_FROM: i16 = 3;
 
-/// One entry of the request: what it names, or why it names nothing.
+/// One entry of the request, with the topic it refers to or the reason why it is invalid.
 struct Entry {
     name: Option<Arc<str>>,
     id: TopicId,
@@ -110,8 +110,8 @@ fn refuse_all(entries: &mut [Entry], version: i16) {
     }
 }
 
-/// A topic that is meant twice, by its name or its id, is refused once; an entry that repeats
-/// another is dropped, so that every topic has one answer.
+/// Rejects a topic that the request refers to more than once, by name or by id. The repeated
+/// entries are dropped, so that each topic has one result.
 fn refuse_repeated(entries: &mut Vec<Entry>, image: &MetadataImage) {
     let meant = |entry: &Entry| match entry.target.as_ref().ok()? {
         TopicRef::Name(name) => Some(match image.topics.by_name(name) {

@@ -1,4 +1,4 @@
-//! DescribeLogDirs: where the partitions of this broker lie and how large they are.
+//! DescribeLogDirs: returns the log directory and size of each partition on this broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::context::RequestContext;
 use crate::handlers::wire::{text, wire_name};
 use crate::reply::Reply;
 
-/// Topics and partitions asked for; `None`: all.
+/// The requested topics and partitions, or `None` for all.
 type Asked = Option<BTreeMap<String, BTreeSet<i32>>>;
 
 pub fn handle(
@@ -49,7 +49,7 @@ fn result(dir: &LogDir, topics: Vec<DescribeLogDirsTopic>) -> DescribeLogDirsRes
         .with_is_cordoned(dir.is_cordoned())
         .with_topics(topics);
     if !dir.is_online() {
-        // As Kafka: nothing else is known of it.
+        // As in Kafka, an offline directory is reported with only its path and an error.
         return DescribeLogDirsResult::default()
             .with_log_dir(text(&dir.path))
             .with_error_code(ErrorCode::KAFKA_STORAGE_ERROR.0);
@@ -81,7 +81,7 @@ fn told(dir: &Arc<LogDir>, topic: &HostedTopic, asked: &Asked) -> Option<Describ
     })
 }
 
-/// The partition, or its copy on the way there, if one of them is in the directory.
+/// Describes the partition if it is in `dir`, or its future replica if it is being moved there.
 fn told_partition(dir: &Arc<LogDir>, partition: &Partition) -> Option<DescribeLogDirsPartition> {
     let size = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
     let told = DescribeLogDirsPartition::default().with_partition_index(partition.index);

@@ -1,5 +1,5 @@
-//! DescribeTopicPartitions: topics in the order of their names, a bounded number of partitions at a
-//! time, with a cursor to go on from.
+//! DescribeTopicPartitions: returns topics sorted by name, with a limited number of partitions per
+//! response and a cursor for the next page.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::handlers::wire::{
 use crate::reply::Reply;
 use crate::views::{Named, Views};
 
-/// The version of Metadata that knows every error code used here.
+/// A Metadata version that supports every error code used here.
 const LIKE_METADATA_VERSION: i16 = 12;
 
 pub fn handle(
@@ -51,7 +51,7 @@ pub fn handle(
     Reply::Now(page.fill(names, usize::try_from(limit).unwrap_or(usize::MAX)))
 }
 
-/// Where to begin: the cursor, or the first partition of everything.
+/// The position at which the page starts: the request's cursor, or the very first partition.
 struct Start {
     topic: Arc<str>,
     partition: usize,
@@ -78,7 +78,7 @@ impl Start {
         })
     }
 
-    /// The first partition of `topic` to be told.
+    /// Returns the first partition of `topic` to include in the page.
     fn partition_of(&self, topic: &str) -> usize {
         if *self.topic == *topic {
             self.partition
@@ -121,7 +121,8 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
-    /// Topics until `limit` partitions are told. A topic without partitions to tell costs nothing.
+    /// Adds topics until the page has `limit` partitions. A topic that contributes no partitions
+    /// does not count towards the limit.
     fn fill(&self, names: BTreeSet<Arc<str>>, limit: usize) -> DescribeTopicPartitionsResponse {
         let mut told = Vec::new();
         let mut left = limit;
@@ -145,7 +146,7 @@ impl Page<'_> {
         answer(told, None)
     }
 
-    /// Partitions `first` to `after`, exclusive.
+    /// Describes a topic's partitions in the range `first..after`.
     fn topic(
         &self,
         named: &Named<'_>,

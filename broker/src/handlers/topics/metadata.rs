@@ -1,12 +1,12 @@
-//! Metadata: which brokers there are, which topics, who leads their partitions, seen from one
-//! listener. Asking for a topic may create it.
+//! Metadata: returns the brokers, the topics and their partition leaders, with the addresses for
+//! the client's listener. Requesting a topic may auto-create it.
 //!
-//! An answer is made from one image. A topic that is created on the way is awaited for a moment, so
-//! that the client usually gets it in the first answer; if that takes too long it is told to ask
-//! again, which clients do by themselves.
+//! A response is built from a single metadata image. The request waits briefly for auto-created
+//! topics, so that the client usually gets them in the first response. If creation takes too long,
+//! the client gets a retriable error.
 //!
-//! A view is told only to who names it, and only after its cut was looked at: this is where clients
-//! take an error as final.
+//! A view is returned only to a client that requests it explicitly, and only after its cut has been
+//! checked, because clients treat an error in this response as final.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,28 +38,29 @@ use crate::handlers::wire::{
 use crate::reply::Reply;
 use crate::views::{Named, REFUSED, Views};
 
-/// How long an answer waits for the topics it creates.
+/// How long a request waits for the topics that it auto-creates.
 const CREATION_WAIT_MS: i32 = 1_000;
-/// Below it, whether a topic may be created is not the client's choice.
+/// The first version in which the client can disable topic auto-creation.
 const AUTO_CREATION_CHOICE_FROM: i16 = 4;
-/// From here an empty list of topics means none; before, it means all.
+/// The first version in which an empty topic list means no topics. In version 0 it means all
+/// topics.
 const EMPTY_MEANS_NONE_FROM: i16 = 1;
-/// Topic ids are on the wire from version 10, and work from 12.
+/// Topic ids are in the request schema from version 10 on, but supported only from version 12 on.
 const TOPIC_IDS_ON_WIRE_FROM: i16 = 10;
 const TOPIC_IDS_FROM: i16 = 12;
-/// From here clients know LISTENER_NOT_FOUND.
+/// The first version whose clients understand LISTENER_NOT_FOUND.
 const LISTENER_NOT_FOUND_FROM: i16 = 6;
-/// The cluster's operations are told in versions 8 to 10.
+/// The versions whose response includes the cluster's authorized operations.
 const CLUSTER_OPERATIONS: std::ops::RangeInclusive<i16> = 8..=10;
 const TOPIC_OPERATIONS_FROM: i16 = 8;
 
-/// What is asked for, in the order asked, each once.
+/// The requested topics, in request order and without duplicates.
 enum Asked {
     All,
     These(Vec<TopicKey>),
 }
 
-/// How the image is told to this client.
+/// The per-request settings for building a response from a metadata image.
 struct Telling {
     version: i16,
     listener: ListenerName,
@@ -136,7 +137,7 @@ impl Asked {
     }
 }
 
-/// Whom an answer names as leaders.
+/// Returns the brokers that the response would name as partition leaders.
 fn leaders(views: &Views, image: &MetadataImage, asked: &Asked) -> BTreeSet<BrokerId> {
     let topics: Vec<&TopicImage> = match asked {
         Asked::All => image.topics.iter().map(|topic| &**topic).collect(),
@@ -149,7 +150,7 @@ fn leaders(views: &Views, image: &MetadataImage, asked: &Asked) -> BTreeSet<Brok
     partitions.map(|partition| partition.leader).collect()
 }
 
-/// Versions 10 and 11 have the fields but no broker understands them there.
+/// Rejects topic ids in versions 10 and 11, which have the fields although no broker supports them.
 fn refuse_early_topic_ids(version: i16, request: &MetadataView<'_>) -> Option<MetadataResponse> {
     let by_id = |topic: AskedTopic<'_>| topic.topic_id != TopicId::ZERO || topic.name.is_none();
     if !(TOPIC_IDS_ON_WIRE_FROM..TOPIC_IDS_FROM).contains(&version) || !request.topics().any(by_id)
@@ -172,7 +173,7 @@ fn asked(request: &MetadataView<'_>, version: i16) -> Asked {
         Some(_) => {}
     }
     let mut seen = BTreeSet::new();
-    // Grows with what is different, not with what is repeated.
+    // Not preallocated, so that memory grows only with the number of distinct topics.
     let mut wanted = Vec::new();
     for topic in request.topics() {
         let next = match topic.name {
@@ -187,10 +188,11 @@ fn asked(request: &MetadataView<'_>, version: i16) -> Asked {
     Asked::These(wanted)
 }
 
-/// Names that may become topics. Internal topics are made by whoever owns them, with their own
-/// settings.
+/// Returns the requested names that may be auto-created. Internal topics are excluded, because
+/// their owners create them with their own settings.
 fn creatable(topics: &Topics<'_>, asked: &Asked, image: &MetadataImage) -> Vec<Arc<str>> {
-    // As long as no directory has room the topic is unknown, and the client asks again.
+    // While no log directory accepts new partitions, the topic stays unknown and the client
+    // retries.
     let dirs = topics.log_dirs;
     if dirs.room_for_more().is_err() || dirs.takes_more().is_err() {
         return Vec::new();
@@ -223,7 +225,8 @@ pub fn creation(topics: &Topics<'_>, names: Vec<Arc<str>>) -> Command {
     })
 }
 
-/// What -1 means in a request that creates topics.
+/// Returns the defaults that replace a partition count or replication factor of -1 in topic
+/// creation.
 pub(crate) fn default_shape(topics: &Topics<'_>) -> TopicDefaults {
     let factor = topics.config.default_replication_factor;
     TopicDefaults {
@@ -232,7 +235,8 @@ pub(crate) fn default_shape(topics: &Topics<'_>) -> TopicDefaults {
     }
 }
 
-/// Why a topic may still be absent after its creation was asked for.
+/// Returns the error to report for each topic that may still be missing after auto-creation was
+/// attempted.
 fn reasons(
     outcome: Result<CommandReply, TimedOut>,
     asked: &Asked,
@@ -241,7 +245,8 @@ fn reasons(
         Ok(CommandReply::TopicsCreated(results)) => results
             .into_iter()
             .map(|(name, result)| match result {
-                // Somebody was faster; this broker will know the topic in a moment.
+                // The topic exists, possibly created by a concurrent request, and will soon appear
+                // in this broker's metadata.
                 Ok(_) | Err(CreateTopicError::AlreadyExists { .. }) => {
                     (name, ErrorCode::LEADER_NOT_AVAILABLE)
                 }
@@ -318,8 +323,8 @@ impl Telling {
         MetadataResponse::default()
             .with_brokers(brokers.collect())
             .with_cluster_id(Some(text(&image.cluster_id)))
-            // Every broker takes what a controller is asked and passes it on, so each may name
-            // itself.
+            // Every broker forwards admin requests to the controller, so each broker can report
+            // itself as the controller.
             .with_controller_id(broker_id(self.broker.node_id))
             .with_topics(topics)
             .with_cluster_authorized_operations(self.cluster_operations)
@@ -356,7 +361,8 @@ impl Telling {
         let missing = MetadataResponseTopic::default()
             .with_name(Some(wire_name(name)))
             .with_is_internal(is_internal(name));
-        // A view is unknown as long as its topic is.
+        // For a view name, validate the underlying topic's name: the view is unknown as long as
+        // that topic is.
         let viewed = view_name::topic_of(name).filter(|_| view_name::cut_of(name).is_ok());
         if let Err(error) = topic_name::validate(viewed.unwrap_or(name)) {
             return missing.with_error_code(error.error_code().0);
@@ -400,13 +406,13 @@ impl Telling {
     }
 }
 
-/// A partition's leader as clients of one listener see it.
+/// A partition's leader as seen by the clients of one listener.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Leader {
     Reachable(BrokerId),
-    /// Nobody leads, or whoever should is not there.
+    /// The partition has no leader, or its leader is offline.
     Absent,
-    /// There is one, but without an address on this listener.
+    /// The leader has no endpoint for this listener.
     WithoutListener,
 }
 
@@ -430,7 +436,7 @@ impl Leader {
         }
     }
 
-    /// `version`: of a Metadata request.
+    /// Returns the partition's error code for the given Metadata version.
     pub(super) fn error_code(self, version: i16) -> ErrorCode {
         match self {
             Leader::Reachable(_) => ErrorCode::NONE,

@@ -1,5 +1,5 @@
-//! AddOffsetsToTxn: a client of the older generation is about to commit offsets of a group inside
-//! its transaction.
+//! AddOffsetsToTxn: a client of the older transaction protocol adds a group's offsets partition to
+//! its transaction before committing offsets.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
-//! AddPartitionsToTxn. Clients of the older generation name the partitions that they are about to
-//! write to; from version 4 it is the leaders of partitions who ask, for many transactions at once,
-//! some only whether it is so.
+//! AddPartitionsToTxn. Clients of the older transaction protocol add the partitions that they are
+//! about to write to. From version 4 on, the request comes from partition leaders, batches many
+//! transactions, and may only verify that partitions were added.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::context::RequestContext;
 use crate::coordinators::transactions::command::Until;
 use crate::reply::{Parked, Reply};
 
-/// From here the leaders of partitions ask.
+/// The first version that is sent by partition leaders and batches transactions.
 pub(crate) const BATCHED_FROM: i16 = 4;
 
 type Added = Result<(), ErrorCode>;
@@ -123,7 +123,7 @@ pub(crate) fn results(
     topics.collect()
 }
 
-/// One of many transactions: what was asked, and its answer once it is there.
+/// One transaction of a batched request, with its completed or pending result.
 struct One {
     transaction: AddPartitionsToTxnTransaction,
     reply: Result<Added, Box<dyn Parked<Added>>>,

@@ -1,4 +1,5 @@
-//! ListTransactions and DescribeTransactions: what the coordinators of this broker know.
+//! ListTransactions and DescribeTransactions: report the state of this broker's transaction
+//! coordinators.
 
 use ottla_coordinator::transactions::{State, TransactionValue};
 use ottla_protocol::error::ErrorCode;
@@ -15,7 +16,8 @@ use crate::context::RequestContext;
 use crate::handlers::wire::{text, wire_name};
 use crate::reply::Reply;
 
-/// Kafka knows one more, which nobody can see.
+/// An additional Kafka transaction state. It is a valid filter, but no transaction is ever seen in
+/// it.
 const UNSEEN_STATE: &str = "PrepareEpochFence";
 
 pub fn list(
@@ -62,10 +64,10 @@ pub fn list(
     Reply::Now(response.with_transaction_states(listed))
 }
 
-/// The default of the crate `regex`.
+/// The default size limit of the `regex` crate.
 const PATTERN_BYTES_MAX: usize = 10 << 20;
 
-/// As Java's `matches` does.
+/// Compiles a pattern that must match the whole string, like Java's `matches`.
 fn whole(pattern: &str) -> Result<Regex, regex::Error> {
     ottla_config::java_pattern::whole(pattern, PATTERN_BYTES_MAX)
 }

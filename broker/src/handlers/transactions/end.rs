@@ -1,5 +1,5 @@
-//! EndTxn: commits or aborts a transaction. From version 5 the answer has the id and epoch with
-//! which the producer goes on.
+//! EndTxn: commits or aborts a transaction. From version 5 on, the response has the producer id and
+//! epoch for the next transaction.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::coordinators::transactions::command::Until;
 use crate::handlers::records::init_producer_id::with_ids;
 use crate::reply::Reply;
 
-/// From here each transaction has an epoch of its own.
+/// The first version that bumps the producer epoch after every transaction.
 const OWN_EPOCH_FROM: i16 = 5;
 
 pub fn handle(

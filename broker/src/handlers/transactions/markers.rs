@@ -1,5 +1,6 @@
-//! WriteTxnMarkers: another broker coordinates a transaction and tells how it ended, or an operator
-//! ends one that hangs. Answered when the markers are committed.
+//! WriteTxnMarkers: writes transaction markers (commit or abort) to local partitions, for a
+//! transaction coordinator on another broker or for an operator who ends a hanging transaction.
+//! Responds once the markers are committed.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Transactions over the wire, by both generations of clients.
+//! End-to-end tests of transactions, with both the older and the newer transaction protocol.
 #![allow(clippy::unwrap_used)]
 
 mod flink;
@@ -31,7 +31,7 @@ use crate::handlers::testing::TestBroker;
 use crate::handlers::wire::{text, wire_name};
 use crate::reply::Reply;
 
-/// The version of Produce that a client of each generation speaks.
+/// The Produce version used by clients of each transaction protocol.
 const OLD: i16 = 9;
 const NEW: i16 = 12;
 
@@ -65,7 +65,7 @@ impl Client {
         Client { broker }
     }
 
-    /// From now on requests come on this connection; later ones have larger numbers.
+    /// Sends subsequent requests on this connection. Later connections have larger ids.
     fn on(&self, connection: u64) -> &Client {
         self.broker.connection.store(connection, Ordering::Relaxed);
         self
@@ -97,7 +97,7 @@ impl Client {
         partitions.map(|one| one.partition_error_code).collect()
     }
 
-    /// One record to `t-0`; the error.
+    /// Produces one record to `t-0` and returns the error code.
     fn produce(&self, version: i16, producer: Producer, sequence: i32) -> i16 {
         self.produce_value(version, producer, sequence, b"v")
     }
@@ -137,7 +137,7 @@ impl Client {
         }
     }
 
-    /// Up to where readers see records, without and with what is open.
+    /// Returns the end offset visible under read_committed and under read_uncommitted.
     fn seen(&self) -> [i64; 2] {
         [1, 0].map(|isolation| {
             let partition = ListOffsetsPartition::default().with_timestamp(-1);
@@ -376,7 +376,7 @@ fn who_waits_for_committed_records_is_woken_by_the_end_of_their_transaction() {
     assert!(records.as_ref().unwrap().len() > 600);
 }
 
-/// The client got no answer in time, said it again on a new connection, and went on.
+/// The client timed out, repeated the request on a new connection, and continued.
 #[test]
 fn what_was_said_on_a_connection_that_was_given_up_does_not_end_the_next_transaction() {
     let client = Client::new();
@@ -444,7 +444,7 @@ fn a_producer_is_told_to_retry_while_the_controller_gives_no_ids() {
     }
 }
 
-/// Between the question to its coordinator and the commit the transaction has ended.
+/// The transaction ends between the check with its coordinator and the offset commit.
 #[test]
 fn offsets_that_come_after_the_end_do_not_get_into_the_next_transaction() {
     let client = Client::new();

@@ -1,4 +1,5 @@
-//! Each bad state appears in the list with its names, and a healthy broker has no problem.
+//! Tests that each unhealthy state is listed with the affected names, and that a healthy broker
+//! reports no problem.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use ottla_storage::log::quarantine;
 use super::*;
 use crate::handlers::testing::TestBroker;
 
-/// The names of each problem by its id. The quorum of a test broker always has a silent voter.
+/// Returns each problem's id and names. Lagging voters are excluded, because a test broker's quorum
+/// always has an unresponsive voter.
 fn found(test: &TestBroker) -> Vec<String> {
     let all = problems(&test.broker).into_iter();
     let all = all.filter(|problem| !problem.is(health::VOTERS_BEHIND));

@@ -1,8 +1,8 @@
-//! Three voters and a broker without a vote, whose heartbeats are carried by hand.
+//! Tests with three voters and one non-voting broker, whose heartbeats are delivered manually.
 
 use super::*;
 
-/// A lease lasts for 1,400 ms of it.
+/// With this session timeout, a lease lasts 1,400 ms.
 const SESSION: Duration = Duration::from_millis(1_600);
 const ALL: [i32; 4] = [1, 2, 3, 4];
 
@@ -12,7 +12,7 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// Node 1 leads.
+    /// Creates the nodes with node 1 as the leader.
     fn new() -> Nodes {
         let start = Instant::now();
         let node = |id| Heartbeats::new(BrokerId(id), Uuid::from_u128(1), SESSION, start);
@@ -51,7 +51,7 @@ impl Nodes {
             .heard((sender.me, sender.incarnation), said, self.at(heard_ms));
     }
 
-    /// A heartbeat to each of `voters`, and their answers.
+    /// Sends a heartbeat to each of `voters` and delivers their replies.
     fn beat(&self, from: i32, voters: &[i32], ms: u64) {
         for voter in voters {
             self.carry(from, *voter, (ms, ms));
@@ -77,7 +77,7 @@ fn a_lease_counts_from_sending_however_late_the_answer_is_read() {
     nodes.carry(1, 2, (300, 900));
     assert!(nodes.holds(2, 1_499) && !nodes.holds(2, 1_500));
     assert!(!nodes.condemns(1, 2, 1_750) && nodes.condemns(1, 2, 1_751));
-    // It was frozen, and reads what waited in its socket.
+    // The node was paused, and now reads a heartbeat that was waiting in its socket.
     nodes.carry(1, 2, (600, 5_000));
     assert!(!nodes.holds(2, 5_000));
 }
@@ -139,7 +139,8 @@ fn a_new_leader_fences_only_whom_no_earlier_one_can_have_given_a_lease() {
     let nodes = Nodes::new();
     nodes.beat(4, &[1, 2, 3], 0);
     nodes.beat(1, &[2, 3], 0);
-    // Node 2 hears neither of them any more, node 3 only the broker.
+    // Node 2 no longer receives heartbeats from node 1 or the broker. Node 3 still receives the
+    // broker's.
     nodes.beat(4, &[1, 3], 1_500);
     nodes.elect(&[2, 3], (2, 2), 1_700);
     assert!(!nodes.condemns(2, 1, 1_700), "node 3 has not told yet");

@@ -1,5 +1,6 @@
-//! The JSON that released nodes send each other. Each line of `golden.txt` has a level of
-//! `ottla.version` and a message. A new command or reply adds a line; no line is ever changed.
+//! Compatibility tests for the JSON that released nodes send each other. Each line of `golden.txt`
+//! has an `ottla.version` level and a message. Add a line for each new command or reply, and never
+//! change an existing line.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -17,7 +18,8 @@ fn lines() -> impl Iterator<Item = (Level, Value)> {
     })
 }
 
-/// Whether `new` has everything that `old` has. It may have more fields, which old nodes ignore.
+/// Whether `new` contains everything in `old`. It may have additional fields, which old nodes
+/// ignore.
 fn extends(new: &Value, old: &Value) -> bool {
     match (new, old) {
         (Value::Object(new), Value::Object(old)) => old
@@ -30,7 +32,7 @@ fn extends(new: &Value, old: &Value) -> bool {
     }
 }
 
-/// The variants of an enum, which serde lists when it meets an unknown one.
+/// Returns an enum's variant names, taken from serde's error message for an unknown variant.
 fn variants<T: DeserializeOwned + std::fmt::Debug>() -> BTreeSet<String> {
     let error = serde_json::from_str::<T>("\"?\"").unwrap_err().to_string();
     let quoted = error.split('`').skip(3).step_by(2);

@@ -1,4 +1,4 @@
-//! Laws that hold for any sequence of commands: snapshots, deltas and determinism.
+//! Properties that hold for any sequence of commands: snapshots, deltas and determinism.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -77,9 +77,9 @@ pub(crate) fn any_command() -> impl Strategy<Value = Command> {
 }
 
 proptest! {
-    /// The law of every machine: an image made of a snapshot and what follows equals the image made
-    /// of everything. `Cluster::run` checks after every command that the delta names every
-    /// difference and the image is sound.
+    /// An image built from a snapshot and the later records equals the image built from all
+    /// records. After every command, `Cluster::run` also checks that the delta lists every
+    /// difference and that the image's invariants hold.
     #[test]
     fn a_snapshot_and_the_records_after_it_make_the_same_image(
         commands in vec(any_command(), 1..40),
@@ -105,7 +105,8 @@ proptest! {
         prop_assert_eq!(restored, Some(cluster.image));
     }
 
-    /// One delta over many commands still names everything that differs at the end.
+    /// A single delta over many commands still lists every difference between the first and last
+    /// image.
     #[test]
     fn a_delta_over_many_entries_names_every_difference(commands in vec(any_command(), 1..30)) {
         let mut cluster = Cluster::with_brokers(2);
@@ -119,7 +120,7 @@ proptest! {
         }
         let exact = MetadataDelta::between(&before, &image);
         prop_assert!(delta.covers(&exact), "{:?} misses some of {:?}", delta, exact);
-        // Nothing is both there and not there.
+        // Deleted topics exist only in the old image, and created topics only in the new one.
         for id in delta.topics_deleted.keys() {
             prop_assert!(before.topics.by_id(*id).is_some() && image.topics.by_id(*id).is_none());
         }
@@ -128,7 +129,8 @@ proptest! {
         }
     }
 
-    /// The controller would refuse such a decision, and the command would fail during an upgrade.
+    /// The controller would reject a decision with a newer record, so the command would fail during
+    /// an upgrade.
     #[test]
     fn before_finalising_no_command_needs_a_newer_record(commands in vec(any_command(), 1..30)) {
         let mut cluster = Cluster::with_brokers(3);

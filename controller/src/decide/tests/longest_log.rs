@@ -10,12 +10,12 @@ struct Story {
     id: TopicId,
     heard: ReportedEnds,
     now: Instant,
-    /// What brokers say of their logs when they start and report.
+    /// The `is_intact` value that brokers report for their logs at startup.
     is_intact: bool,
 }
 
 impl Story {
-    /// All three are gone: broker 3 was the last in sync, and 2 is eligible.
+    /// All three brokers are fenced. Broker 3 was the last ISR member, and broker 2 is in the ELR.
     fn after_blackout() -> Story {
         let (mut cluster, id) = shared();
         cluster.limits.min_insync_replicas = 2;
@@ -42,7 +42,8 @@ impl Story {
         }
     }
 
-    /// The leader after a broker has reported its offsets and the epoch of its last record.
+    /// Reports a broker's offsets and the epoch of its last record, and returns the resulting
+    /// leader.
     fn report(&mut self, broker: i32, offsets: std::ops::Range<i64>, last_epoch: i32) -> i32 {
         let log = LogEnd {
             start_offset: Offset(offsets.start),

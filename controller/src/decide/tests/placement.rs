@@ -1,4 +1,4 @@
-//! Where replicas go when brokers are down, and when the replication factor of a topic changes.
+//! Replica placement when brokers are down, and when a topic's replication factor changes.
 
 use super::replicas::fence;
 use super::*;
@@ -10,7 +10,8 @@ const TWO_RACKS: [(i32, Option<&str>); 4] = [
     (4, Some("b")),
 ];
 
-/// The partitions with `factor` replicas each. All old replicas are in sync, and the first leads.
+/// Returns the partitions resized to `factor` replicas each. All old replicas are in sync, and the
+/// first is the leader.
 fn resized(live: &[(i32, Option<&str>)], partitions: &[&[i32]], factor: usize) -> Vec<Vec<i32>> {
     let replicas = || partitions.iter().flat_map(|replicas| ids(replicas));
     let live = live.iter().map(|(id, rack)| (BrokerId(*id), *rack));

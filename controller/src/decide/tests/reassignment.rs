@@ -1,4 +1,4 @@
-//! A partition on its way to other brokers.
+//! Tests of partition reassignment.
 
 use super::replicas::{fence, in_sync, shared, unfence};
 use super::*;
@@ -22,7 +22,7 @@ fn reassign(
     }
 }
 
-/// Replicas, those on their way in and out, the ISR, the leader and the leader epoch.
+/// Returns the replicas, the adding and removing replicas, the ISR, and the leader with its epoch.
 fn state(cluster: &Cluster, id: TopicId) -> [Vec<i32>; 5] {
     let p = &cluster.image.topics.by_id(id).unwrap().partitions[0];
     let numbers = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();

@@ -1,4 +1,5 @@
-//! Brokers that come and go, and what becomes of the partitions that they share.
+//! How fencing, unfencing and restarting brokers affect the ISR and leader of replicated
+//! partitions.
 
 use super::*;
 
@@ -54,7 +55,7 @@ fn a_fenced_broker_leaves_every_isr_and_the_last_one_stays_named() {
     assert_eq!(state(&cluster, id), (2, vec![2], 1));
     fence(&mut cluster, 2);
     assert_eq!(state(&cluster, id), (-1, vec![2], 2));
-    // Whoever may miss something does not lead.
+    // A replica that may lack records is not elected.
     unfence(&mut cluster, 1);
     assert_eq!(state(&cluster, id), (-1, vec![2], 2));
     unfence(&mut cluster, 2);
@@ -157,7 +158,7 @@ fn leadership_returns_to_the_preferred_replica_when_it_is_in_sync() {
     assert_eq!(state(&cluster, id), (1, vec![1, 2, 3], 2));
 }
 
-/// The leader says who is in sync.
+/// Submits an ISR change from the leader.
 pub(super) fn in_sync(
     cluster: &mut Cluster,
     id: TopicId,
@@ -203,7 +204,7 @@ fn who_left_when_nothing_more_could_be_committed_may_lead_when_nobody_in_sync_is
     );
     fence(&mut cluster, 3);
     assert_eq!(state(&cluster, id), (-1, vec![3], 3));
-    // The first has missed what the other two committed.
+    // Broker 1 lacks records that the other two have committed.
     unfence(&mut cluster, 1);
     assert_eq!(state(&cluster, id).0, -1);
     unfence(&mut cluster, 2);
@@ -253,7 +254,7 @@ fn who_may_miss_records_leads_only_when_that_is_asked_for() {
     assert_eq!(elect(&mut cluster), Err(ElectLeaderError::NotNeeded));
     fence(&mut cluster, 1);
     assert_eq!(elect(&mut cluster), Err(ElectLeaderError::NobodyThere));
-    // Configured, the running replicas compare their logs.
+    // With unclean elections enabled, the live replicas compare their logs.
     cluster.limits.unclean_elections = true;
     unfence(&mut cluster, 3);
     assert_eq!(state(&cluster, id).1, [0; 0]);

@@ -1,4 +1,4 @@
-//! A cluster of one: leads at once, keeps what it acknowledged, refuses what is not its own.
+//! A single-node cluster leads immediately, keeps acknowledged changes, and rejects foreign data.
 
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, Operation};
 use ottla_storage::disk::{Disk, read_file};
@@ -54,7 +54,7 @@ fn changes_are_told_before_the_replies_that_speak_of_them() {
             other => panic!("{other:?}"),
         })
         .collect();
-    // The second `a` was refused because of the first one, which was not even written then.
+    // The second `a` was rejected because of the first, which had not been written yet.
     assert_eq!(
         replies,
         [
@@ -82,7 +82,7 @@ fn everything_is_there_again_after_a_restart_and_epochs_go_on() {
         )
     };
     disk.crash(ottla_storage::disk::memory::Crash::Process);
-    // The same seed again must not make the same ids again.
+    // A restart with the same seed must not generate the same ids.
     let mut alone = Alone::open(&disk, 1).unwrap();
     assert_eq!(before.snapshot(), alone.controller.image().snapshot());
     assert_eq!(alone.controller.image().cluster_id, cluster_id);
@@ -207,7 +207,7 @@ fn data_of_another_node_or_cluster_is_refused() {
         let other = open(ControllerOptions::new(BrokerId(0), voters, 1));
         assert!(matches!(other, Err(ControllerError::InvalidVoters)));
     }
-    // What is there knows its voters; nobody founds anything.
+    // An existing quorum reads its voters from disk, and an empty voter list bootstraps nothing.
     let nobody = || ControllerOptions::new(BrokerId(0), Vec::new(), 1);
     assert_eq!(&*open(nobody()).unwrap(), "mine");
     let empty = Controller::open(Arc::new(MemoryDisk::new()), nobody(), Instant::now());
@@ -241,7 +241,7 @@ fn a_failed_sync_stops_the_controller_and_nothing_of_it_is_announced() {
     assert!(waiting.iter().any(answered), "{waiting:?}");
 }
 
-/// How a disk begins to take nothing, and what ends it.
+/// A function that makes the disk reject writes, and one that makes it accept them again.
 type Trouble = (fn(&MemoryDisk), fn(&MemoryDisk));
 
 #[test]
@@ -404,7 +404,7 @@ fn damage_that_would_lose_acknowledged_changes_is_an_error_not_a_start() {
         alone.register(1).unwrap();
         alone.create("a").unwrap();
         drop(alone);
-        // The second start stores how far the first one had come.
+        // The second startup stores the commit index that the first run reached.
         drop(Alone::open(&disk, 1).unwrap());
         disk
     };
@@ -449,7 +449,7 @@ fn what_a_start_would_find_is_told_without_a_change() {
         sound.damaged.is_empty() && sound.fatal.is_none(),
         "{sound:?}"
     );
-    // An older snapshot does it, too.
+    // An older snapshot is sufficient.
     let newest = *state::list_snapshots(&disk).unwrap().last().unwrap();
     let path = format!("ottla-metadata/{newest:020}.snapshot");
     disk.corrupt(&path, 30, &[0xff, 0xff]).unwrap();

@@ -1,5 +1,5 @@
-//! Three controllers on a bus that loses, repeats and reorders messages by seed: the same code
-//! path as a cluster of one, with company.
+//! Three controllers on a simulated network that drops, duplicates and reorders messages by seed.
+//! They use the same code path as a single node.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::*;
 const STEP_MS: u64 = 20;
 const BEGIN_MS: i64 = 1_800_000_000_000;
 
-/// How badly the bus treats a message, in percent.
+/// The probabilities of network faults per message, in percent.
 #[derive(Clone, Copy)]
 struct Weather {
     lost: u32,
@@ -33,27 +33,28 @@ const STORM: Weather = Weather {
 
 pub(super) struct Node {
     pub(super) disk: MemoryDisk,
-    /// `None` while it is down.
+    /// `None` while the node is down.
     pub(super) controller: Option<Controller>,
-    /// What it told last.
+    /// The image that the node announced last.
     told: MetadataImage,
     starts: u64,
 }
 
 pub(super) struct Bus {
     pub(super) nodes: Vec<Node>,
-    /// The first ones vote from the beginning.
+    /// The number of initial voters, which are the first nodes.
     pub(super) founders: usize,
-    /// These wait to be taken in when their disk is empty.
+    /// The nodes that wait to be added to the quorum when their disk is empty.
     pub(super) joining: Vec<usize>,
     messages: Vec<(u64, usize, usize, Vec<u8>)>,
     replies: BTreeMap<(usize, u64), CommandReply>,
     pub(super) now_ms: u64,
     rng: StdRng,
     weather: Weather,
-    /// Nobody hears or is heard by these.
+    /// The nodes that are partitioned from all others.
     cut_off: Vec<usize>,
-    /// Its disk has not answered yet: it reads and says nothing, and its process runs.
+    /// A node that is blocked on its disk: its process runs, but its controller neither receives
+    /// nor sends.
     waiting: Option<usize>,
     seed: u64,
     trace: Vec<String>,
@@ -64,7 +65,7 @@ impl Bus {
         Bus::with(seed, nodes, |_| {})
     }
 
-    /// `prepare` has its say before the nodes start.
+    /// Builds a cluster, calling `prepare` before the nodes start.
     pub(super) fn with(seed: u64, nodes: usize, prepare: impl FnOnce(&mut Bus)) -> Bus {
         let node = |_| Node {
             disk: MemoryDisk::new(),
@@ -132,7 +133,7 @@ impl Bus {
             if let Some(controller) = &mut self.nodes[to].controller
                 && !cut
             {
-                // A late message may be refused; that is the receiver's right.
+                // The receiver may reject a delayed message.
                 let _ = controller.step(BrokerId(from as i32), &message);
             }
         }
@@ -183,7 +184,7 @@ impl Bus {
         }
     }
 
-    /// What nodes tell each other of themselves when they are connected, and now and then.
+    /// Delivers the announcements that nodes exchange on connecting and then periodically.
     pub(super) fn greet(&mut self) {
         for node in 0..self.nodes.len() {
             let starts = u128::from(self.nodes[node].starts);
@@ -237,7 +238,7 @@ impl Bus {
         panic!("no leader in {} ms", 2_000 * STEP_MS);
     }
 
-    /// Asks whoever leads until the command is carried out; the answer.
+    /// Submits the command to the current leader until it is executed, and returns the reply.
     pub(super) fn run(&mut self, command: &Command) -> CommandReply {
         for _ in 0..100 {
             let leader = self.wait_for_leader();
@@ -259,7 +260,7 @@ impl Bus {
         self.nodes[node].controller.as_ref().unwrap().image()
     }
 
-    /// Whether the leader has applied an entry of its own term, and so everything before.
+    /// Whether the leader has applied an entry of its own term, and therefore all earlier entries.
     fn leader_is_ready(&self) -> bool {
         let leader = self
             .leader()
@@ -267,7 +268,7 @@ impl Bus {
         leader.is_some_and(|leader| leader.image().term == leader.quorum().leader_epoch)
     }
 
-    /// In good weather everybody comes to the same image.
+    /// Runs without network faults until all nodes have the same image.
     pub(super) fn settle(&mut self) -> Arc<MetadataImage> {
         self.weather = CALM;
         self.cut_off.clear();
@@ -319,7 +320,7 @@ fn only_the_leader_takes_commands_and_others_name_it() {
     let leader = Some(BrokerId(leader as i32));
     let refused = CommandReply::Refused(Refusal::NotLeader { leader });
     assert_eq!(bus.replies.get(&(other, ticket)), Some(&refused));
-    // A follower knows how far it is itself, and no more.
+    // A follower knows only its own log end.
     let quorum = bus.nodes[other].controller.as_ref().unwrap().quorum();
     assert_eq!(quorum.leader, leader);
     for voter in quorum.voters {
@@ -360,7 +361,7 @@ fn a_node_whose_log_went_back_refuses_messages_and_rejoins_as_a_learner() {
     let empty = bus.nodes[replaced].controller.as_mut().unwrap();
     let refused = empty.step(BrokerId(leader as i32), &wire::encode(&message));
     assert!(matches!(refused, Err(StepError::BeyondLog)), "{refused:?}");
-    // It has forgotten what it confirmed, so it comes back as a learner.
+    // The node has lost entries that it acknowledged, so it rejoins as a learner.
     assert!(empty.is_joining());
     let mut was_learner = false;
     for _ in 0..200 {
@@ -373,7 +374,7 @@ fn a_node_whose_log_went_back_refuses_messages_and_rejoins_as_a_learner() {
             .any(|one| one.id.0 == replaced as i32);
     }
     assert!(was_learner);
-    // Afterwards it votes again.
+    // Afterwards the node is a voter again.
     bus.stop(leader, Crash::Process);
     bus.wait_for_leader();
     bus.start(leader);
@@ -394,7 +395,7 @@ fn a_leader_that_is_cut_off_steps_down_and_answers_what_was_under_way() {
     let lost = CommandReply::Refused(Refusal::LeadershipLost { leader: None });
     assert_eq!(reply, Some(&lost));
     assert!(!bus.nodes[old].controller.as_ref().unwrap().is_leader());
-    // The others went on, and what nobody heard is overwritten.
+    // The other nodes have elected a new leader, and the unreplicated entry is overwritten.
     let new = bus.wait_for_leader();
     assert_ne!(new, old);
     bus.run(&create("heard"));
@@ -415,13 +416,13 @@ fn a_node_that_missed_too_much_is_brought_up_by_a_snapshot() {
     assert_eq!(image.topics.len(), 40);
     let store = bus.nodes[away].controller.as_ref().unwrap().node.store();
     assert!(store.first_index() > 20, "it caught up by entries alone");
-    // What it got that way survives its own restart.
+    // The installed snapshot survives a restart of the node.
     bus.stop(away, Crash::PowerLossOfAllUnsynced);
     bus.start(away);
     assert_eq!(bus.settle().topics.len(), 40);
 }
 
-/// Everybody is stopped and started in all weathers; what was acknowledged stays.
+/// Stops and restarts nodes under network faults, and checks that acknowledged changes survive.
 fn ordeal(seed: u64) -> (Arc<MetadataImage>, Vec<String>) {
     let mut bus = Bus::new(seed, 3);
     let mut chance = StdRng::seed_from_u64(seed ^ 0x0dea1);
@@ -430,7 +431,7 @@ fn ordeal(seed: u64) -> (Arc<MetadataImage>, Vec<String>) {
     let mut acknowledged = Vec::new();
     for i in 0..25 {
         let name = format!("topic-{i}");
-        // A command that was refused may have been carried out, and then exists already.
+        // A rejected command may still have taken effect, in which case the topic already exists.
         let CommandReply::TopicsCreated(results) = bus.run(&create(&name)) else {
             panic!()
         };
@@ -453,7 +454,7 @@ fn ordeal(seed: u64) -> (Arc<MetadataImage>, Vec<String>) {
                 bus.start(victim);
             }
             1 => {
-                // The power goes in the middle of whatever it is writing.
+                // Cut the power in the middle of a write.
                 bus.nodes[victim]
                     .disk
                     .halt_after(chance.random_range(0..12));
@@ -505,10 +506,10 @@ fn the_same_seed_gives_the_same_events() {
     }
 }
 
-/// The engine's issue 557: a late rejection that arrives while a peer is being probed makes the
-/// leader forget what it knows the peer has. The next index may then fall to or below the matched
-/// one, and the peer is sent entries, or even a snapshot, that it has. That costs traffic; it must
-/// not stop replication or panic.
+/// Issue 557 of the Raft library: a late rejection that arrives while a peer is being probed makes
+/// the leader forget the peer's progress. The next index may then fall to or below the matched
+/// index, and the peer is sent entries, or even a snapshot, that it already has. This wastes
+/// traffic, but must not stop replication or panic.
 #[test]
 fn a_late_rejection_does_not_stop_replication() {
     use ::raft::eraftpb::{Message, MessageType};
@@ -522,7 +523,7 @@ fn a_late_rejection_does_not_stop_replication() {
     let peer_id = raft_id(BrokerId(peer as i32));
     let controller = bus.nodes[leader].controller.as_mut().unwrap();
     for rejected in (1..=controller.node.raft.raft_log.last_index()).rev() {
-        // Unreachable: back to probing, at matched + 1.
+        // Reporting the peer as unreachable returns it to probing, at matched + 1.
         controller.node.report_unreachable(peer_id);
         let progress = controller.node.raft.prs().get(peer_id).unwrap();
         let (matched, next) = (progress.matched, progress.next_idx);

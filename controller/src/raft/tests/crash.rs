@@ -1,5 +1,5 @@
-//! A crash at every operation of the disk: bootstrap, proposals, snapshots, compaction, restarts.
-//! What was acknowledged is there afterwards; what was handed out is never handed out again.
+//! Crashes at every disk operation of bootstrap, proposals, snapshots, compaction and restarts.
+//! Acknowledged changes must survive, and allocated ids must never be allocated again.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use ottla_storage::disk::memory::Crash;
 
 use super::*;
 
-/// What the outside was told.
+/// The results that the controller has acknowledged.
 #[derive(Default)]
 struct Promised {
     cluster_id: Option<Arc<str>>,
@@ -19,7 +19,7 @@ struct Promised {
     leader_epochs: BTreeMap<String, i32>,
 }
 
-/// Three starts with enough changes for several snapshots. Ends early where the disk does.
+/// Runs three startups with enough changes for several snapshots. Ends early if the disk halts.
 fn story(disk: &MemoryDisk, promised: &mut Promised) -> Result<(), ControllerError> {
     for start in 0..3 {
         session(disk, start, promised)?;
@@ -45,7 +45,7 @@ fn session(disk: &MemoryDisk, start: u128, promised: &mut Promised) -> Result<()
     promised.producer_ids.push(alone.producer_ids()?);
     let name = format!("topic-{start}-0");
     let topics = vec![TopicRef::Name(Arc::from(name.as_str()))];
-    // Until it is acknowledged, the topic may be there or not.
+    // Until the deletion is acknowledged, the topic may or may not exist.
     promised.topics.remove(&name);
     alone.run(Command::DeleteTopics { topics })?;
     promised.deleted.push(name);
@@ -58,7 +58,7 @@ fn session(disk: &MemoryDisk, start: u128, promised: &mut Promised) -> Result<()
     Ok(())
 }
 
-/// Everything promised before is there in what was opened now.
+/// Checks that the reopened controller has every acknowledged change.
 fn check(alone: &mut Alone, promised: &mut Promised) {
     let image = alone.controller.image();
     image.check_invariants();
@@ -87,7 +87,7 @@ fn check(alone: &mut Alone, promised: &mut Promised) {
     }
 }
 
-/// After the crash: everything is there, and the node works.
+/// Checks that after the crash nothing is lost and the node works.
 fn aftermath(disk: &MemoryDisk, promised: &mut Promised) {
     let mut alone = Alone::open(disk, 99).unwrap();
     check(&mut alone, promised);

@@ -1,4 +1,4 @@
-//! A follower of a leader that exists only as messages: what it must not forget.
+//! Durability tests of a follower whose leader is simulated by hand-built messages.
 
 use ::raft::eraftpb::{Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 use ottla_storage::disk::memory::Crash;
@@ -28,7 +28,7 @@ fn message(from: i32, kind: MessageType) -> Message {
     }
 }
 
-/// What the follower answers to a message.
+/// Returns the follower's responses to a message.
 fn answers(
     controller: &mut Controller,
     from: i32,
@@ -94,7 +94,7 @@ fn entry(index: u64, term: u64, topic: u128) -> Entry {
     }
 }
 
-/// Entries after the bootstrap, and word that all of them are committed.
+/// Builds an append with entries after the bootstrap snapshot, all marked as committed.
 fn append(term: u64, topics: std::ops::Range<u64>) -> Message {
     let entries: Vec<Entry> = topics
         .map(|n| entry(n, TERM, u128::from(n + 1000 * term)))
@@ -135,8 +135,8 @@ fn snapshot() -> Message {
     }
 }
 
-/// Cuts the power at every operation that `message` causes. Afterwards the node must open, hold
-/// what it said that it holds, and take the message again.
+/// Cuts the power at every disk operation that `message` causes. Afterwards the node must open,
+/// still have everything it acknowledged, and accept the message again.
 fn cut_power_during(before: &[Message], message: &Message) {
     let prepare = || {
         let disk = MemoryDisk::new();

@@ -1,4 +1,4 @@
-//! Nodes that come to a quorum, come back without what they had, or are known to be gone.
+//! Tests of nodes that join a quorum, return without their state, or are known to have exited.
 
 use ottla_storage::disk::memory::Crash;
 
@@ -13,7 +13,7 @@ fn voters(bus: &mut Bus) -> Vec<i32> {
     voters
 }
 
-/// Lets time pass with greetings until the voters are these.
+/// Advances time, with heartbeats, until the voters are `wanted`.
 fn wait_for_voters(bus: &mut Bus, wanted: &[i32]) {
     for _ in 0..400 {
         bus.greet();
@@ -41,14 +41,14 @@ fn a_node_alone_takes_in_the_others_that_its_configuration_names() {
     bus.greet();
     bus.run_ms(5_000);
     assert_eq!(voters(&mut bus), [0], "nobody has told it to");
-    // It is started again with a configuration that names three.
+    // Restart the node with a configuration that lists three voters.
     bus.stop(0, Crash::Process);
     bus.founders = 3;
     bus.start(0);
     wait_for_voters(&mut bus, &[0, 1, 2]);
     let image = bus.settle();
     assert!(image.topics.by_name("before").is_some());
-    // Now it is not needed any more.
+    // The quorum now works without the first node.
     bus.stop(0, Crash::Process);
     bus.run(&create("after"));
 }
@@ -64,7 +64,7 @@ fn a_voter_with_a_new_disk_votes_for_nobody_until_it_has_been_brought_up_to_date
     bus.stop(lost, Crash::Process);
     bus.nodes[lost].disk = MemoryDisk::new();
     bus.joining = vec![lost];
-    // Of those who know what was promised only one is left: nobody is elected.
+    // Only one running node has the committed entries, so no leader is elected.
     bus.stop(leader, Crash::Process);
     bus.start(lost);
     bus.greet();
@@ -74,7 +74,7 @@ fn a_voter_with_a_new_disk_votes_for_nobody_until_it_has_been_brought_up_to_date
     bus.start(leader);
     wait_for_voters(&mut bus, &[0, 1, 2]);
     bus.settle();
-    // What it was given counts: it can take part in an election.
+    // Having caught up, the node can take part in an election.
     bus.stop(other, Crash::Process);
     bus.run(&create("b"));
     assert!(bus.image(lost).topics.by_name("a").is_some());
@@ -87,7 +87,7 @@ fn when_the_leader_is_known_to_have_ended_another_is_elected_at_once() {
         bus.settle();
         let leader = bus.wait_for_leader();
         bus.stop(leader, Crash::Process);
-        // What it had sent before arrives first.
+        // Deliver the messages that the leader sent before it stopped.
         bus.step();
         let began = bus.now_ms;
         for node in 0..3 {

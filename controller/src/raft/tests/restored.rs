@@ -12,7 +12,7 @@ const LAGGING: usize = 2;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Copied {
-    /// The lagging voter has seen the restored one go further.
+    /// The copy is so old that the lagging voter has seen the restored voter advance beyond it.
     Early,
     AfterLaggingStopped,
 }

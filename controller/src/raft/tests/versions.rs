@@ -1,4 +1,5 @@
-//! The feature level: where it starts, when it may rise, and what it keeps out of the log.
+//! Tests of the feature level: its initial value, when it may be raised, and which records it keeps
+//! out of the log.
 
 use ottla_storage::disk::memory::Crash;
 use ottla_storage::disk::write_file_atomically;
@@ -9,7 +10,7 @@ use crate::decide::bootstrap_at;
 use crate::raft::versions::snapshot_records;
 use crate::version::{Level, OTTLA_VERSION, Version};
 
-/// Every running node hears the version of every other one; the nodes in `old` announce none.
+/// Announces every node's version to every other running node. The nodes in `old` announce none.
 fn announce(bus: &mut Bus, old: &[usize]) {
     for node in 0..bus.nodes.len() {
         if bus.nodes[node].controller.is_none() {
@@ -48,7 +49,7 @@ fn finalize(bus: &mut Bus) -> Option<usize> {
     }
 }
 
-/// Three controllers without brokers that were founded at level 0, and one of the followers.
+/// Returns three controllers without brokers, bootstrapped at level 0, and one of the followers.
 fn mixed_cluster() -> (Bus, usize) {
     let mut bus = Bus::new(1, 3);
     announce(&mut bus, &[0, 1, 2]);
@@ -185,7 +186,7 @@ fn nothing_above_the_finalised_level_is_proposed_forwarded_or_put_into_a_snapsho
     assert!(alone.controller.check_forwarding(&local).is_err());
     assert_eq!(alone.controller.check_forwarding(&create("b")), Ok(()));
 
-    // The record may follow the new level before that is committed.
+    // The record may be proposed after the new level even before that level is committed.
     alone.controller.propose(&[feature(needed)], 0).unwrap();
     alone.controller.propose(&newer, 0).unwrap();
     alone.poll().unwrap();
@@ -198,7 +199,7 @@ fn a_node_that_lacks_the_finalised_level_stops_and_says_what_to_do() {
     let error = Alone::open(&disk_at(future), 1).err().unwrap().to_string();
     let expected = format!("finalised ottla.version {future}");
     assert!(error.contains(&expected) && error.contains("newer release"));
-    // The same holds for a node that is running when the level rises.
+    // A node that is running when the level is raised stops with the same error.
     let mut alone = Alone::open(&MemoryDisk::new(), 1).unwrap();
     alone.controller.propose(&[feature(future)], 0).unwrap();
     assert_eq!(alone.poll().unwrap_err().to_string(), error);

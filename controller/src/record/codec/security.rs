@@ -1,4 +1,4 @@
-//! Bytes of the records about ACLs, users, tokens and quotas.
+//! The binary encoding of ACL, SCRAM user, token and quota records.
 
 use ottla_security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use ottla_security::credential::{DelegationToken, ScramCredential, ScramMechanism};

@@ -1,6 +1,7 @@
-//! Members read different topics: everybody keeps what they have, what is free goes to the reader
-//! of the topic that has least, and then partitions move from those that have most to those that
-//! have least, topic by topic, until nothing gets better.
+//! The uniform assignor for members with different subscriptions. Each member keeps its partitions,
+//! and unassigned partitions go to the topic's least loaded subscriber. Then partitions move from
+//! the most loaded to the least loaded members, topic by topic, until the balance no longer
+//! improves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,20 +10,20 @@ use ottla_protocol::types::TopicId;
 use super::{Reader, Subscription, free, kept, target_of};
 use crate::consumer::assignment::Target;
 
-/// Where readers overlap in complicated ways, balancing topic by topic comes only closer and
-/// closer: each round about halves what is missing.
+/// The maximum number of balancing rounds. With complex overlaps between subscriptions, balancing
+/// topic by topic only converges gradually: each round roughly halves the imbalance.
 const ROUNDS_MAX: usize = 16;
 
 struct Topic {
     id: TopicId,
     partitions: i32,
-    /// Which of the readers read it.
+    /// The indexes of the members that subscribe to the topic.
     readers: Vec<usize>,
 }
 
 struct Shares {
     loads: Vec<usize>,
-    /// What each reader has of each topic.
+    /// The assigned partitions, by topic and member index.
     owned: BTreeMap<TopicId, BTreeMap<usize, BTreeSet<i32>>>,
 }
 
@@ -39,7 +40,7 @@ impl Shares {
         }
     }
 
-    /// The last one that the reader has of the topic.
+    /// Removes and returns the member's highest partition of the topic.
     fn take(&mut self, topic_id: TopicId, reader: usize) -> Option<i32> {
         let of_reader = self.owned.get_mut(&topic_id)?.get_mut(&reader)?;
         let partition = of_reader.pop_last()?;
@@ -84,7 +85,7 @@ pub(super) fn assign(readers: &[Reader<'_>], subscriptions: &[Subscription]) -> 
     targets.into_iter().map(target_of).collect()
 }
 
-/// Those with most partitions for each reader first.
+/// Returns the subscribed topics, sorted by partitions per subscriber in descending order.
 fn topics(readers: &[Reader<'_>], subscriptions: &[Subscription]) -> Vec<Topic> {
     let mut topics: BTreeMap<TopicId, Topic> = BTreeMap::new();
     for (at, reader) in readers.iter().enumerate() {
@@ -124,7 +125,8 @@ fn hand_out(topic: &Topic, taken: &BTreeMap<TopicId, BTreeSet<i32>>, shares: &mu
     }
 }
 
-/// Moves partitions of the topic while one of its readers has two more than another; how many.
+/// Moves partitions of the topic while one subscriber has at least two partitions more than
+/// another. Returns the number of moves.
 fn balance(topic: &Topic, shares: &mut Shares) -> usize {
     let by_load = topic
         .readers

@@ -1,6 +1,6 @@
-//! Ranges: each topic is cut into as many pieces as it has readers, larger ones first. Static
-//! members come first, by their instance ids, so that they keep theirs when they come again under
-//! another id.
+//! The range assignor: each topic is split into one range per subscriber, larger ranges first.
+//! Static members come first, sorted by instance id, so that they keep their ranges when they
+//! rejoin with a new member id.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::consumer::assignment::Target;
 struct Topic {
     partitions: i32,
     readers: i32,
-    /// How many readers have had their piece.
+    /// The number of subscribers that have already received their range.
     served: i32,
     next: i32,
 }

@@ -27,7 +27,7 @@ fn size(target: &Target) -> usize {
     target.values().map(BTreeSet::len).sum()
 }
 
-/// How many partitions are with the same member as before.
+/// Counts the partitions that stay with the same member.
 fn kept_of(before: &[Target], after: &[Target]) -> usize {
     let both = before.iter().zip(after).flat_map(|(before, after)| {
         before.iter().map(|(id, partitions)| {
@@ -39,7 +39,7 @@ fn kept_of(before: &[Target], after: &[Target]) -> usize {
     both.sum()
 }
 
-/// Every partition of every topic that somebody reads is with one of its readers.
+/// Asserts that every partition of every subscribed topic is assigned to one of its subscribers.
 fn assert_complete(targets: &[Target], subscriptions: &[Subscription], reads: &[usize]) {
     let mut owned = BTreeSet::new();
     for (at, target) in targets.iter().enumerate() {
@@ -137,7 +137,8 @@ fn ranges_are_the_same_for_all_topics_and_static_members_come_first() {
 
 #[test]
 fn readers_of_different_topics_are_balanced() {
-    // Two read both topics, one only the second: it gets of that as many as the others of all.
+    // Two members subscribe to both topics and one only to the second. That member gets as many
+    // partitions of the second topic as each of the others gets in total.
     let reads = vec![vec![(topic(1), 6), (topic(2), 6)], vec![(topic(2), 6)]];
     let names = ids(3);
     let targets = Assignor::Uniform.assign(&readers(&names, &[], &[0, 0, 1]), &reads);

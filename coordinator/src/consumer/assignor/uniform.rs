@@ -1,5 +1,6 @@
-//! All members read the same: each gets the same number of partitions, or one more. Who has more
-//! than that gives up what is over; who has less is filled up with what is free.
+//! The uniform assignor for members that all have the same subscription. Each member's quota is the
+//! same number of partitions, or one more. Members above their quota give up the excess, and
+//! members below it receive unassigned partitions.
 
 use std::collections::BTreeMap;
 
@@ -38,8 +39,8 @@ pub(super) fn assign(readers: &[Reader<'_>], reads: &[(TopicId, i32)]) -> Vec<Ta
     shares.into_iter().map(target_of).collect()
 }
 
-/// `least` for each and one more for `extra` of them: those that have it already, then those that
-/// have most.
+/// Returns each member's quota: `least`, plus one for `extra` members. Members that already have
+/// the extra partition are preferred, then those with the most partitions.
 fn quotas(shares: &[Vec<(TopicId, i32)>], least: usize, extra: usize) -> Vec<usize> {
     let mut order: Vec<usize> = (0..shares.len()).collect();
     let size = |at: &usize| shares.get(*at).map_or(0, Vec::len).min(least + 1);

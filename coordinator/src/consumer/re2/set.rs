@@ -1,7 +1,7 @@
-//! Classes of characters, as far as names of topics have them: what RE2/J calls by a name, and
-//! upper and lower case.
+//! Character classes restricted to the characters of topic names: RE2/J's named classes, and case
+//! folding.
 
-/// Characters of names, a bit for each ASCII code.
+/// A set of topic name characters, with one bit per ASCII code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Set(pub(super) u128);
 
@@ -50,10 +50,10 @@ impl Set {
         if !folds {
             return set;
         }
-        // Upper and lower case are 32 apart.
+        // The ASCII codes of upper and lower case letters differ by 32.
         let (upper, lower) = (set.0 & Set::UPPER.0, set.0 & Set::LOWER.0);
         set = Set(set.0 | upper << 32 | lower >> 32);
-        // The long s and the sign of Kelvin are letters of ASCII in another case.
+        // The long s and the Kelvin sign case-fold to ASCII letters.
         for (foreign, upper, lower) in [('\u{17f}', b'S', b's'), ('\u{212a}', b'K', b'k')] {
             if (first..=last).contains(&foreign) {
                 set = set.or(Set::one(upper)).or(Set::one(lower));
@@ -68,7 +68,7 @@ impl Set {
             "Any" => Set::ALL,
             "L" | "Latin" => Set::LETTERS,
             "Lu" if folds => Set::LETTERS,
-            // RE2/J finds only those that have a third form, such as the sign of Kelvin.
+            // RE2/J folds only the letters that have a third form, such as K with the Kelvin sign.
             "Ll" if folds => Set::LOWER.or(Set::one(b'K')).or(Set::one(b'S')),
             "Lu" => Set::UPPER,
             "Ll" => Set::LOWER,
@@ -108,7 +108,7 @@ impl Set {
         })
     }
 
-    /// `\d` and its like.
+    /// The Perl classes `\d`, `\s` and `\w`, and their negations.
     pub(super) fn of_letter(letter: char) -> Option<Set> {
         let set = match letter.to_ascii_lowercase() {
             'd' => Set::DIGITS,
@@ -120,7 +120,7 @@ impl Set {
     }
 }
 
-/// Categories and scripts that RE2/J 1.8 knows and that no character of a name belongs to.
+/// The Unicode categories and scripts known to RE2/J 1.8 that contain no topic name character.
 const ELSEWHERE: &str = "
     C Cc Cf Co Cs Lm Lo Lt M Mc Me Mn Nl No Pe Pf Pi Ps S Sc Sk Sm So Z Zl Zp Zs
     Arabic Armenian Avestan Balinese Bamum Batak Bengali Bopomofo Brahmi Braille Buginese Buhid

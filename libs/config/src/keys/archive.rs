@@ -1,5 +1,5 @@
-//! The keys of continuous archiving. Where records go and how long they stay is read-only: the
-//! right to alter configurations must not be enough to send topics elsewhere, or to delete backups.
+//! The keys of continuous archiving. The destination and the retention time are read-only, so that
+//! permission to alter configurations is not enough to send topics elsewhere or to delete backups.
 
 use std::time::Duration;
 
@@ -26,14 +26,14 @@ fn check_id(text: &str) -> Result<(), GrammarError> {
 pub(super) const KEYS: &[Key] = &[
     password(
         "ottla.archive.access.key.id",
-        "Access key of the archive's S3 store; without it, AWS_ACCESS_KEY_ID.",
+        "Access key for the archive's S3 store. If not set, AWS_ACCESS_KEY_ID is used.",
     )
     .sets(|c, v| c.archive.access_key_id = filled(v).map(Secret::new)),
     text(
         "ottla.archive.id",
         "",
-        "Set by the brokers when they begin to archive: the name of a mark that each of them must \
-         find in the archive. Delete it to begin in another place.",
+        "Set by the brokers when archiving starts: the name of a marker that every broker must \
+         find in the archive. Delete this key to start archiving to a different location.",
     )
     .grammar(check_id)
     .cluster_wide()
@@ -49,15 +49,16 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "ottla.archive.keep.ms",
         "-1",
-        "For how long times can be restored from the archive; what only earlier ones need is \
-         deleted. -1 keeps everything.",
+        "How far back in time the archive can restore. Data that is needed only for earlier times \
+         is deleted. -1 keeps everything.",
     )
     .at_least(-1)
     .sets(|c, v| c.archive.keep = u64::try_from(v.integer()).ok().map(Duration::from_millis)),
     long(
         "ottla.archive.max.bytes.per.second",
         "0",
-        "The fastest that one broker copies to the archive; 0 for no limit.",
+        "Maximum rate, in bytes per second, at which one broker copies to the archive; 0 for no \
+         limit.",
     )
     .at_least(0)
     .cluster_wide()
@@ -66,19 +67,20 @@ pub(super) const KEYS: &[Key] = &[
     }),
     password(
         "ottla.archive.options",
-        "Options of the archive's store, as endpoint=https://s3.example.com,region=eu-west-1.",
+        "Options for the archive's object store, for example \
+         endpoint=https://s3.example.com,region=eu-west-1.",
     )
     .sets(|c, v| c.archive.options = filled(v).map(Secret::new)),
     password(
         "ottla.archive.secret.access.key",
-        "Secret of that access key; without it, AWS_SECRET_ACCESS_KEY.",
+        "Secret for ottla.archive.access.key.id. If not set, AWS_SECRET_ACCESS_KEY is used.",
     )
     .sets(|c, v| c.archive.secret_access_key = filled(v).map(Secret::new)),
     list(
         "ottla.archive.topics",
         "",
-        "Regular expressions for the whole names of the topics that are archived, besides \
-         __consumer_offsets and _schemas. Empty for all.",
+        "Regular expressions that select the topics to archive, in addition to __consumer_offsets \
+         and _schemas. Each must match a whole topic name. Empty selects all topics.",
     )
     .grammar(check_patterns)
     .cluster_wide()
@@ -86,7 +88,8 @@ pub(super) const KEYS: &[Key] = &[
     list(
         "ottla.archive.topics.exclude",
         "",
-        "Regular expressions for the whole names of topics that are not archived.",
+        "Regular expressions that exclude topics from the archive. Each must match a whole topic \
+         name.",
     )
     .grammar(check_patterns)
     .cluster_wide()
@@ -95,7 +98,7 @@ pub(super) const KEYS: &[Key] = &[
         "ottla.archive.url",
         "",
         "Where topics are archived: s3://BUCKET/PREFIX, or a directory that all brokers share. \
-         Retention and compaction wait for the archive. Empty for none.",
+         Retention and compaction wait until records are archived. Empty disables archiving.",
     )
     .sets(|c, v| c.archive.url = filled(v)),
 ];

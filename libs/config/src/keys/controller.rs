@@ -1,4 +1,4 @@
-//! Keys of identity, the metadata quorum and the metadata log.
+//! Keys of the node's identity, the metadata quorum and the metadata log.
 
 use std::path::PathBuf;
 
@@ -16,21 +16,21 @@ pub(super) const KEYS: &[Key] = &[
     unset(
         "broker.rack",
         KeyType::String,
-        "Rack or zone of this broker, as clients see it.",
+        "Rack or availability zone of this broker, as reported to clients.",
     )
     .sets(|c, v| c.broker_rack = v.text_or_none()),
     int(
         "broker.session.timeout.ms",
         "9000",
-        "Time without heartbeats after which the controller takes a broker for dead; not set, it is \
-         1500.",
+        "Time without heartbeats after which the controller fences a broker. If the key is not \
+         set, Ottla uses 1500.",
     )
     .at_least(1)
     .combined(),
     boolean(
         "controlled.shutdown.enable",
         "true",
-        "Hand leadership over before stopping; always on.",
+        "Transfer partition leadership before stopping. Always enabled.",
     )
     .without_effect(why::SHUTDOWN),
     unset(
@@ -42,7 +42,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "controller.quorum.append.linger.ms",
         "25",
-        "Wait for more records before the metadata log is flushed.",
+        "Time to wait for more records before the metadata log is flushed.",
     )
     .at_least(0)
     .without_effect(why::RAFT),
@@ -55,51 +55,51 @@ pub(super) const KEYS: &[Key] = &[
     list(
         "controller.quorum.bootstrap.servers",
         "",
-        "Addresses of controllers from which the quorum is found.",
+        "Controller addresses that are used to discover the metadata quorum.",
     )
     .combined(),
     int(
         "controller.quorum.election.backoff.max.ms",
         "1000",
-        "Longest pause before another election is tried.",
+        "Maximum backoff before another election is started.",
     )
     .without_effect(why::RAFT),
     int(
         "controller.quorum.election.timeout.ms",
         "1000",
-        "Time without a leader after which a voter stands for election.",
+        "Time without a leader after which a voter starts an election.",
     )
     .without_effect(why::RAFT),
     int(
         "controller.quorum.fetch.max.bytes",
         "1048576",
-        "Most bytes of metadata records in one answer to a follower.",
+        "Maximum bytes of metadata records in one response to a follower.",
     )
     .at_least(1)
     .without_effect(why::RAFT),
     int(
         "controller.quorum.fetch.snapshot.max.bytes",
         "1048576",
-        "Most bytes of a metadata snapshot in one answer to a follower.",
+        "Maximum bytes of a metadata snapshot in one response to a follower.",
     )
     .at_least(1)
     .without_effect(why::RAFT),
     int(
         "controller.quorum.fetch.timeout.ms",
         "2000",
-        "Time without an answer after which a follower gives the quorum's leader up.",
+        "Time without a response after which a follower considers the quorum's leader lost.",
     )
     .without_effect(why::RAFT),
     int(
         "controller.quorum.request.timeout.ms",
         "2000",
-        "Longest wait for an answer between controllers.",
+        "Timeout for requests between controllers.",
     )
     .without_effect(why::RAFT),
     int(
         "controller.quorum.retry.backoff.ms",
         "20",
-        "Pause before a failed request between controllers is sent again.",
+        "Backoff before a failed request between controllers is retried.",
     )
     .without_effect(why::RAFT),
     list(
@@ -111,19 +111,19 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "controller.socket.timeout.ms",
         "30000",
-        "Longest wait for an answer of the controller.",
+        "Timeout for a response from the controller.",
     )
     .without_effect(why::PEERS),
     int(
         "initial.broker.registration.timeout.ms",
         "60000",
-        "Longest time that a starting broker tries to register.",
+        "Maximum time that a starting broker tries to register with the controller.",
     )
     .without_effect(why::PEERS),
     unset(
         "metadata.log.dir",
         KeyType::String,
-        "Directory of the metadata log when it is not the first data directory.",
+        "Directory of the metadata log. If not set, the first data directory is used.",
     )
     .sets(|c, v| c.metadata_log_dir = v.text_or_none().map(PathBuf::from)),
     long(
@@ -136,7 +136,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "metadata.log.max.snapshot.interval.ms",
         "3600000",
-        "Time after which a snapshot of the metadata is taken; 0 for never because of time.",
+        "Maximum time between snapshots of the metadata; 0 disables time-based snapshots.",
     )
     .at_least(0)
     .without_effect(why::RAFT),
@@ -150,7 +150,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "metadata.log.segment.ms",
         "604800000",
-        "Time after which a metadata segment is closed.",
+        "Time after which a new metadata log segment is rolled.",
     )
     .without_effect(why::RAFT),
     int(
@@ -163,26 +163,26 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "metadata.max.retention.bytes",
         "104857600",
-        "Size of metadata log and snapshots from which old ones are deleted.",
+        "Total size of the metadata log and its snapshots above which the oldest are deleted.",
     )
     .without_effect(why::RAFT),
     long(
         "metadata.max.retention.ms",
         "604800000",
-        "Age from which old metadata segments and snapshots are deleted.",
+        "Age after which metadata segments and snapshots are deleted.",
     )
     .without_effect(why::RAFT),
     unset(
         "node.id",
         KeyType::Int,
-        "Number of this node, unique in the cluster; 1 when not set.",
+        "Id of this node, unique in the cluster; 1 if not set.",
     )
     .at_least(0)
     .combined(),
     unset(
         "process.roles",
         KeyType::List,
-        "Roles of this process: broker, or both broker and controller.",
+        "Roles of this process: broker, controller, or both.",
     )
     .each_of(&["broker", "controller"])
     .combined(),

@@ -5,21 +5,21 @@ use ottla_coordinator::MigrationPolicy;
 use super::why;
 use crate::key::{Key, KeyType, boolean, int, list, long, short, text, unset};
 
-/// The four group protocols name their timings alike.
+/// The minimum for most timeouts, intervals and sizes of the four group protocols.
 const AT_LEAST_ONE: i64 = 1;
 
 pub(super) const KEYS: &[Key] = &[
     boolean(
         "errors.deadletterqueue.auto.create.topics.enable",
         "false",
-        "Whether the topic for records that a share group gives up is created when it is missing.",
+        "Whether a share group's dead-letter topic is created automatically if it does not exist.",
     )
     .cluster_wide()
     .without_effect(why::SHARE),
     text(
         "errors.deadletterqueue.topic.name.prefix",
         "dlq.",
-        "What names of topics for records that share groups give up begin with.",
+        "Required name prefix of the dead-letter topics of share groups.",
     )
     .cluster_wide()
     .without_effect(why::SHARE),
@@ -34,7 +34,8 @@ pub(super) const KEYS: &[Key] = &[
     list(
         "group.consumer.assignors",
         "uniform,range",
-        "Assignors of consumer groups, the first being the default; also Java class names.",
+        "Assignors available to consumer groups; the first is the default. Kafka's Java class \
+         names are also accepted.",
     )
     .not_empty()
     .sets(|c, v| c.group_limits.consumer.assignors = v.list().to_vec()),
@@ -69,15 +70,15 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "group.consumer.max.size",
         "2147483647",
-        "Most members of a consumer group.",
+        "Maximum number of members in a consumer group.",
     )
     .at_least(AT_LEAST_ONE)
     .sets(|c, v| c.group_limits.consumer.max_size = usize::try_from(v.i32()).unwrap_or(0)),
     text(
         "group.consumer.migration.policy",
         "bidirectional",
-        "Whether classic groups become consumer groups (upgrade), the reverse (downgrade), both or \
-         neither.",
+        "Whether classic groups can be converted to consumer groups (upgrade), consumer groups to \
+         classic groups (downgrade), both (bidirectional) or neither (disabled).",
     )
     .one_of(&["bidirectional", "upgrade", "downgrade", "disabled"])
     .sets(|c, v| {
@@ -108,14 +109,15 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "group.consumer.session.timeout.ms",
         "45000",
-        "Time without a heartbeat after which a consumer group loses a member.",
+        "Time without a heartbeat after which a member is removed from a consumer group.",
     )
     .at_least(AT_LEAST_ONE)
     .sets(|c, v| c.group_limits.consumer.session_timeout_ms = v.i32()),
     int(
         "group.coordinator.append.linger.ms",
         "-1",
-        "Wait of the coordinator for more records before it appends; -1 adapts it to the load.",
+        "Time that the coordinator waits for more records before it appends; -1 adapts it to the \
+         load.",
     )
     .at_least(-1)
     .without_effect(why::LINGER),
@@ -137,7 +139,7 @@ pub(super) const KEYS: &[Key] = &[
     list(
         "group.coordinator.rebalance.protocols",
         "classic,consumer,streams",
-        "Group protocols that are served.",
+        "Group protocols that are enabled.",
     )
     .each_of(&["classic", "consumer", "share", "streams"])
     .sets(|c, v| c.consumer_groups = v.list().iter().any(|name| name == "consumer")),
@@ -151,7 +153,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "group.initial.rebalance.delay.ms",
         "3000",
-        "Wait of an empty classic group for more members before its first rebalance.",
+        "Time that an empty classic group waits for more members before its first rebalance.",
     )
     .at_least(0)
     .sets(|c, v| c.group_limits.initial_rebalance_delay_ms = v.i32()),
@@ -164,7 +166,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "group.max.size",
         "2147483647",
-        "Most members of a classic group.",
+        "Maximum number of members in a classic group.",
     )
     .at_least(AT_LEAST_ONE)
     .sets(|c, v| c.group_limits.max_size = usize::try_from(v.i32()).unwrap_or(0)),
@@ -192,7 +194,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "group.share.delivery.count.limit",
         "5",
-        "Deliveries of a record after which a share group gives it up.",
+        "Maximum number of times that a share group delivers a record.",
     )
     .between(2, 10)
     .without_effect(why::SHARE),
@@ -248,14 +250,14 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "group.share.max.share.sessions",
         "2000",
-        "Most share sessions remembered at a time.",
+        "Maximum number of cached share sessions.",
     )
     .at_least(AT_LEAST_ONE)
     .without_effect(why::SHARE),
     int(
         "group.share.max.size",
         "200",
-        "Most members of a share group.",
+        "Maximum number of members in a share group.",
     )
     .between(1, 1000)
     .without_effect(why::SHARE),
@@ -304,21 +306,22 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "group.share.partition.max.record.locks",
         "2000",
-        "Most records of a partition that a share group may hold in delivery.",
+        "Maximum number of in-flight records per partition of a share group.",
     )
     .between(100, 10_000)
     .without_effect(why::SHARE),
     int(
         "group.share.record.lock.duration.ms",
         "30000",
-        "Time that a member of a share group has for a record before another gets it.",
+        "How long a share group's member holds the lock on a record before the record is \
+         delivered to another member.",
     )
     .between(1000, 3_600_000)
     .without_effect(why::SHARE),
     int(
         "group.share.session.timeout.ms",
         "45000",
-        "Time without a heartbeat after which a share group loses a member.",
+        "Time without a heartbeat after which a member is removed from a share group.",
     )
     .at_least(AT_LEAST_ONE)
     .without_effect(why::SHARE),
@@ -333,7 +336,8 @@ pub(super) const KEYS: &[Key] = &[
     list(
         "group.streams.assignors",
         "sticky",
-        "Assignors of streams groups, the first being the default; also Java class names.",
+        "Assignors available to streams groups; the first is the default. Java class names are \
+         also accepted.",
     )
     .not_empty()
     .without_effect(why::STREAMS),
@@ -347,7 +351,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "group.streams.initial.rebalance.delay.ms",
         "3000",
-        "Wait of an empty streams group for more members before its first assignment.",
+        "Time that an empty streams group waits for more members before its first assignment.",
     )
     .at_least(0)
     .without_effect(why::STREAMS),
@@ -375,14 +379,14 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "group.streams.max.size",
         "2147483647",
-        "Most members of a streams group.",
+        "Maximum number of members in a streams group.",
     )
     .at_least(AT_LEAST_ONE)
     .without_effect(why::STREAMS),
     int(
         "group.streams.max.standby.replicas",
         "2",
-        "Most standby replicas that a streams group may be configured with.",
+        "Largest number of standby replicas that a streams group may be configured with.",
     )
     .at_least(0)
     .without_effect(why::STREAMS),
@@ -410,20 +414,20 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "group.streams.num.standby.replicas",
         "0",
-        "Standby copies of each task's state in a streams group.",
+        "Number of standby replicas of each task in a streams group.",
     )
     .at_least(0)
     .without_effect(why::STREAMS),
     list(
         "group.streams.rack.aware.assignment.tags",
         "",
-        "Client tags over whose values a streams group spreads its standby tasks.",
+        "Client tags that a streams group uses for rack-aware placement of standby tasks.",
     )
     .without_effect(why::STREAMS),
     int(
         "group.streams.session.timeout.ms",
         "45000",
-        "Time without a heartbeat after which a streams group loses a member.",
+        "Time without a heartbeat after which a member is removed from a streams group.",
     )
     .at_least(AT_LEAST_ONE)
     .without_effect(why::STREAMS),
@@ -436,7 +440,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "offset.metadata.max.bytes",
         "4096",
-        "Longest text that a commit may carry with an offset.",
+        "Maximum length of the metadata string of a committed offset.",
     )
     .sets(|c, v| {
         c.group_limits.offset_metadata_max_bytes = usize::try_from(v.i32()).unwrap_or(0);
@@ -444,7 +448,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "offsets.commit.timeout.ms",
         "5000",
-        "Longest wait for the replicas when offsets are committed.",
+        "Maximum time that an offset commit waits for the replicas.",
     )
     .at_least(AT_LEAST_ONE)
     .without_effect(why::COMMITS),
@@ -458,7 +462,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "offsets.retention.check.interval.ms",
         "600000",
-        "Time between searches for offsets that have expired.",
+        "Time between checks for expired offsets.",
     )
     .at_least(AT_LEAST_ONE)
     .without_effect(why::EXPIRY),
@@ -479,14 +483,14 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "offsets.topic.num.partitions",
         "50",
-        "Partitions of the offsets topic.",
+        "Number of partitions of the offsets topic.",
     )
     .at_least(AT_LEAST_ONE)
     .sets(|c, v| c.offsets_topic.partitions = v.i32()),
     short(
         "offsets.topic.replication.factor",
         "3",
-        "Replicas of the offsets topic; at most as many as there are brokers.",
+        "Replication factor of the offsets topic, limited to the number of brokers.",
     )
     .at_least(AT_LEAST_ONE)
     .sets(|c, v| {
@@ -502,7 +506,8 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "share.coordinator.append.linger.ms",
         "-1",
-        "Wait of the share coordinator for more records before it appends; -1 adapts it.",
+        "Time that the share coordinator waits for more records before it appends; -1 adapts it \
+         to the load.",
     )
     .at_least(-1)
     .without_effect(why::SHARE),
@@ -524,7 +529,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "share.coordinator.snapshot.update.records.per.snapshot",
         "500",
-        "Updates of a share partition between two snapshots of it.",
+        "Number of updates to a share partition between two of its snapshots.",
     )
     .between(0, 500)
     .without_effect(why::SHARE),
@@ -538,21 +543,21 @@ pub(super) const KEYS: &[Key] = &[
     short(
         "share.coordinator.state.topic.min.isr",
         "2",
-        "In-sync replicas that the share state topic demands.",
+        "Minimum number of in-sync replicas for the share state topic.",
     )
     .at_least(AT_LEAST_ONE)
     .without_effect(why::SHARE),
     int(
         "share.coordinator.state.topic.num.partitions",
         "50",
-        "Partitions of the share state topic.",
+        "Number of partitions of the share state topic.",
     )
     .at_least(AT_LEAST_ONE)
     .without_effect(why::SHARE),
     short(
         "share.coordinator.state.topic.replication.factor",
         "3",
-        "Replicas of the share state topic; at most as many as there are brokers.",
+        "Replication factor of the share state topic, limited to the number of brokers.",
     )
     .at_least(AT_LEAST_ONE)
     .without_effect(why::SHARE),
@@ -573,14 +578,14 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "share.coordinator.write.timeout.ms",
         "5000",
-        "Longest wait for the replicas when the share coordinator writes.",
+        "Maximum time that a write of the share coordinator waits for the replicas.",
     )
     .at_least(AT_LEAST_ONE)
     .without_effect(why::SHARE),
     int(
         "share.fetch.purgatory.purge.interval.requests",
         "1000",
-        "Answered share fetches after which their traces are cleared.",
+        "Number of completed share fetch requests after which the purgatory is purged.",
     )
     .without_effect(why::PURGATORY),
 ];

@@ -8,7 +8,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "compression.gzip.level",
         "-1",
-        "Level of gzip for topics stored with it; -1 for its default.",
+        "Compression level for topics stored with gzip; -1 for gzip's default.",
     )
     .between(-1, 9)
     .cluster_wide()
@@ -16,7 +16,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "compression.lz4.level",
         "9",
-        "Level of LZ4 for topics stored with it.",
+        "Compression level for topics stored with LZ4.",
     )
     .between(1, 17)
     .cluster_wide()
@@ -24,7 +24,8 @@ pub(super) const KEYS: &[Key] = &[
     text(
         "compression.type",
         "producer",
-        "Codec that batches are stored with; producer keeps what the producer chose.",
+        "Compression codec of stored batches. The value producer keeps the codec that the \
+         producer used.",
     )
     .one_of(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])
     .cluster_wide()
@@ -32,7 +33,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "compression.zstd.level",
         "3",
-        "Level of zstd for topics stored with it.",
+        "Compression level for topics stored with zstd.",
     )
     .between(-131_072, 22)
     .cluster_wide()
@@ -47,7 +48,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "log.cleaner.backoff.ms",
         "15000",
-        "Pause of a cleaner that found nothing to compact.",
+        "Time that the log cleaner sleeps when there is nothing to compact.",
     )
     .at_least(0)
     .cluster_wide()
@@ -55,7 +56,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "log.cleaner.dedupe.buffer.size",
         "134217728",
-        "Memory of all cleaners for the keys they compare.",
+        "Total memory that the log cleaner uses to deduplicate keys.",
     )
     .cluster_wide()
     .sets(|c, v| {
@@ -72,20 +73,20 @@ pub(super) const KEYS: &[Key] = &[
     boolean(
         "log.cleaner.enable",
         "true",
-        "Whether compacted topics are compacted.",
+        "Whether the log cleaner runs. Without it, no topic is compacted.",
     )
     .sets(|c, v| c.log_cleaner.enable = v.boolean()),
     double(
         "log.cleaner.io.buffer.load.factor",
         "0.9",
-        "How full a cleaner's key buffer may get.",
+        "Maximum load factor of the log cleaner's deduplication buffer.",
     )
     .cluster_wide()
     .sets(|c, v| c.log_cleaner.io_buffer_load_factor = v.double()),
     int(
         "log.cleaner.io.buffer.size",
         "524288",
-        "Memory of all cleaners for reading and writing.",
+        "Total memory for the log cleaner's I/O buffers.",
     )
     .at_least(0)
     .cluster_wide()
@@ -93,7 +94,7 @@ pub(super) const KEYS: &[Key] = &[
     double(
         "log.cleaner.io.max.bytes.per.second",
         "1.7976931348623157E308",
-        "Most bytes per second that cleaners read and write.",
+        "Maximum bytes per second that the log cleaner reads and writes.",
     )
     .cluster_wide()
     .sets(|c, v| c.log_cleaner.io_max_bytes_per_second = v.double()),
@@ -108,7 +109,7 @@ pub(super) const KEYS: &[Key] = &[
     double(
         "log.cleaner.min.cleanable.ratio",
         "0.5",
-        "Share of uncompacted bytes from which a log is compacted.",
+        "Minimum ratio of uncompacted bytes to total bytes for a log to be compacted.",
     )
     .between_doubles(0.0, 1.0)
     .cluster_wide()
@@ -124,7 +125,8 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "log.cleaner.threads",
         "1",
-        "Threads that compact; here one does, whatever the number, and none with 0.",
+        "Number of log cleaner threads. Ottla runs one thread for any positive value, and none \
+         for 0.",
     )
     .at_least(0)
     .cluster_wide()
@@ -132,7 +134,8 @@ pub(super) const KEYS: &[Key] = &[
     list(
         "log.cleanup.policy",
         "delete",
-        "What happens to old records: delete, compact, both, or nothing when empty.",
+        "Cleanup policy for old records: delete, compact, or both. An empty list keeps all \
+         records.",
     )
     .each_of(&["compact", "delete"])
     .cluster_wide()
@@ -147,21 +150,24 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "log.dir.failure.timeout.ms",
         "30000",
-        "Time after which a broker stops that cannot report a failed directory.",
+        "Time after which a broker stops if it cannot report a failed log directory to the \
+         controller.",
     )
     .at_least(1)
     .without_effect(why::FAILED_DIRS),
     unset(
         "log.dirs",
         KeyType::List,
-        "Data directories, separated by commas; without it, log.dir. A new partition goes where the \
-         fewest are; the first one also holds the metadata log, unless metadata.log.dir is set.",
+        "Data directories, separated by commas. If not set, log.dir is used. A new partition is \
+         placed in the directory with the fewest partitions. The first directory also holds \
+         the metadata log, unless metadata.log.dir is set.",
     )
     .combined(),
     long(
         "log.flush.interval.messages",
         "9223372036854775807",
-        "Records after which a log is flushed, whatever its durability class.",
+        "Number of records after which a log is flushed to disk, regardless of its durability \
+         class.",
     )
     .at_least(1)
     .cluster_wide()
@@ -169,28 +175,27 @@ pub(super) const KEYS: &[Key] = &[
     unset(
         "log.flush.interval.ms",
         KeyType::Long,
-        "Age of unflushed records from which a log is flushed, whatever its durability class.",
+        "Maximum time that a record stays unflushed, regardless of the log's durability class.",
     )
     .cluster_wide()
     .topic_default(),
     int(
         "log.flush.offset.checkpoint.interval.ms",
         "60000",
-        "Time between writes of the file that says from where recovery must scan.",
+        "Time between checkpoints of the recovery points, from which recovery scans the logs.",
     )
     .at_least(0)
     .sets(|c, v| c.log_flush_offset_checkpoint_interval_ms = v.integer().unsigned_abs()),
     long(
         "log.flush.scheduler.interval.ms",
         "9223372036854775807",
-        "Age of unflushed records from which a log is flushed when log.flush.interval.ms is not \
-        set.",
+        "Maximum time that a record stays unflushed, used if log.flush.interval.ms is not set.",
     )
     .topic_default(),
     int(
         "log.flush.start.offset.checkpoint.interval.ms",
         "60000",
-        "Time between writes of the file that holds the logs' start offsets.",
+        "Time between checkpoints of the log start offsets.",
     )
     .at_least(0)
     .sets(|c, v| c.log_flush_start_offset_checkpoint_interval_ms = v.integer().unsigned_abs())
@@ -206,7 +211,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "log.index.size.max.bytes",
         "10485760",
-        "Largest offset index of a segment.",
+        "Maximum size of a segment's offset index, in bytes.",
     )
     .at_least(4)
     .cluster_wide()
@@ -214,7 +219,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "log.message.timestamp.after.max.ms",
         "3600000",
-        "How far a record's timestamp may lie in the future.",
+        "How far a record's timestamp may be ahead of the broker's time.",
     )
     .at_least(0)
     .cluster_wide()
@@ -222,7 +227,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "log.message.timestamp.before.max.ms",
         "9223372036854775807",
-        "How far a record's timestamp may lie in the past.",
+        "How far a record's timestamp may be behind the broker's time.",
     )
     .at_least(0)
     .cluster_wide()
@@ -230,7 +235,8 @@ pub(super) const KEYS: &[Key] = &[
     text(
         "log.message.timestamp.type",
         "CreateTime",
-        "Whose time a record carries: the producer's, or that of the append.",
+        "Whether a record's timestamp is set by the producer (CreateTime) or by the broker when \
+         it appends the record (LogAppendTime).",
     )
     .one_of(&["CreateTime", "LogAppendTime"])
     .cluster_wide()
@@ -245,7 +251,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "log.retention.bytes",
         "-1",
-        "Bytes of a partition that are kept; -1 for all.",
+        "Maximum size of a partition before old segments are deleted; -1 for no limit.",
     )
     .cluster_wide()
     .topic_default(),
@@ -259,40 +265,42 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "log.retention.hours",
         "168",
-        "Hours for which records are kept; -1 for ever.",
+        "Hours for which records are kept; -1 for no limit.",
     )
     .topic_default(),
     unset(
         "log.retention.minutes",
         KeyType::Int,
-        "Minutes for which records are kept; wins over log.retention.hours.",
+        "Minutes for which records are kept. Takes precedence over log.retention.hours.",
     )
     .topic_default(),
     unset(
         "log.retention.ms",
         KeyType::Long,
-        "Milliseconds for which records are kept; wins over minutes and hours.",
+        "Milliseconds for which records are kept. Takes precedence over log.retention.minutes and \
+         log.retention.hours.",
     )
     .cluster_wide()
     .topic_default(),
     int(
         "log.roll.hours",
         "168",
-        "Hours after which a new segment begins.",
+        "Hours after which a new segment is rolled.",
     )
     .at_least(1)
     .topic_default(),
     int(
         "log.roll.jitter.hours",
         "0",
-        "Most hours taken off log.roll.hours at random.",
+        "Maximum random jitter, in hours, subtracted from log.roll.hours.",
     )
     .at_least(0)
     .topic_default(),
     unset(
         "log.roll.jitter.ms",
         KeyType::Long,
-        "Most milliseconds taken off log.roll.ms at random; wins over hours.",
+        "Maximum random jitter subtracted from log.roll.ms. Takes precedence over \
+         log.roll.jitter.hours.",
     )
     .at_least(0)
     .cluster_wide()
@@ -300,19 +308,19 @@ pub(super) const KEYS: &[Key] = &[
     unset(
         "log.roll.ms",
         KeyType::Long,
-        "Milliseconds after which a new segment begins; wins over hours.",
+        "Milliseconds after which a new segment is rolled. Takes precedence over log.roll.hours.",
     )
     .at_least(1)
     .cluster_wide()
     .topic_default(),
-    int("log.segment.bytes", "1073741824", "Largest segment.")
+    int("log.segment.bytes", "1073741824", "Maximum size of a log segment, in bytes.")
         .at_least(1_048_576)
         .cluster_wide()
         .topic_default(),
     long(
         "log.segment.delete.delay.ms",
         "60000",
-        "Time between a segment's removal from the log and from the disk.",
+        "Delay between removing a segment from the log and deleting its files.",
     )
     .at_least(0)
     .cluster_wide()
@@ -320,7 +328,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "max.decompressed.message.bytes",
         "2147483639",
-        "Largest record of a compressed batch, once it is decompressed.",
+        "Maximum decompressed size of a record in a compressed batch.",
     )
     .between(1, 2_147_483_639)
     .cluster_wide()
@@ -328,7 +336,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "message.max.bytes",
         "1048588",
-        "Largest record batch, as compressed by the producer.",
+        "Maximum size of a record batch in bytes, after compression by the producer.",
     )
     .at_least(0)
     .cluster_wide()
@@ -344,7 +352,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "producer.id.expiration.ms",
         "86400000",
-        "Time without records after which an idempotent producer's state is forgotten.",
+        "Time without writes after which an idempotent producer's state expires.",
     )
     .at_least(1)
     .cluster_wide()

@@ -3,7 +3,7 @@
 use super::why;
 use crate::key::{Key, KeyType, int, list, long, text, unset};
 
-/// -1 leaves a socket buffer to the system.
+/// Converts a socket buffer size. -1 becomes `None`, which keeps the operating system's default.
 fn buffer_size(bytes: i64) -> Option<u32> {
     u32::try_from(bytes).ok()
 }
@@ -12,26 +12,27 @@ pub(super) const KEYS: &[Key] = &[
     unset(
         "advertised.listeners",
         KeyType::List,
-        "Addresses that clients are told to connect to, one per listener; default: the listeners.",
+        "Addresses that are advertised to clients, one per listener. If not set, the value of \
+         listeners is used.",
     )
     .combined(),
     int(
         "connection.failed.authentication.delay.ms",
         "100",
-        "Pause before a connection is closed whose authentication failed.",
+        "Delay before a connection is closed after failed authentication.",
     )
     .at_least(0)
     .sets(|config, value| config.sasl.failure_delay_ms = value.u32().into()),
     long(
         "connections.max.idle.ms",
         "600000",
-        "A connection without requests for this long is closed; negative: never.",
+        "Idle connections are closed after this time. A negative value keeps them open.",
     )
     .sets(|c, v| c.connections_max_idle_ms = u64::try_from(v.integer()).ok()),
     long(
         "connections.max.reauth.ms",
         "0",
-        "Longest time until a SASL connection must authenticate again; 0 for never.",
+        "Maximum time until a SASL connection must re-authenticate; 0 disables re-authentication.",
     )
     .combined(),
     unset(
@@ -43,14 +44,16 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "fetch.max.bytes",
         "57671680",
-        "Most bytes of records in the answer to one Fetch request.",
+        "Maximum bytes of records in one Fetch response.",
     )
     .at_least(1024)
     .sets(|c, v| c.fetch_max_bytes = v.u32()),
     unset(
         "inter.broker.listener.name",
         KeyType::String,
-        "Name of the listener on which brokers follow each other; default: the first.",
+        "Name of the listener used for replication between brokers. If not set, the first \
+         listener with the protocol security.inter.broker.protocol is used, or else the \
+         first listener.",
     )
     .combined(),
     text(
@@ -71,7 +74,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "max.connection.creation.rate",
         "2147483647",
-        "Most new connections per second.",
+        "Maximum number of new connections per second.",
     )
     .at_least(0)
     .cluster_wide()
@@ -79,7 +82,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "max.connections",
         "2147483647",
-        "Most connections at a time.",
+        "Maximum number of open connections.",
     )
     .at_least(0)
     .cluster_wide()
@@ -87,7 +90,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "max.connections.per.ip",
         "2147483647",
-        "Most connections at a time from one address.",
+        "Maximum number of open connections from one IP address.",
     )
     .at_least(0)
     .cluster_wide()
@@ -95,21 +98,21 @@ pub(super) const KEYS: &[Key] = &[
     text(
         "max.connections.per.ip.overrides",
         "",
-        "Limits of single addresses in place of max.connections.per.ip, as address:number pairs.",
+        "Per-address overrides of max.connections.per.ip, as address:number pairs.",
     )
     .cluster_wide()
     .combined(),
     int(
         "max.incremental.fetch.session.cache.slots",
         "1000",
-        "Most fetch sessions remembered at a time.",
+        "Maximum number of cached incremental fetch sessions.",
     )
     .at_least(0)
     .sets(|c, v| c.fetch_session_cache_slots = v.usize()),
     int(
         "max.request.partition.size.limit",
         "2000",
-        "Most partitions in one page of a DescribeTopicPartitions answer.",
+        "Maximum number of partitions in one DescribeTopicPartitions response.",
     )
     .at_least(1)
     .sets(|c, v| c.max_request_partition_size_limit = v.u32()),
@@ -128,59 +131,61 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "queued.max.request.bytes",
         "-1",
-        "Most bytes of requests that are still arriving, over all connections; -1 for 1 GiB.",
+        "Maximum total bytes of partly received requests, over all connections; -1 for 1 GiB.",
     )
     .sets(|c, v| c.queued_max_request_bytes = u64::try_from(v.integer()).ok().filter(|n| *n > 0)),
     int(
         "queued.max.requests",
         "500",
-        "Most requests that wait for a request thread.",
+        "Maximum number of requests that wait for a request thread.",
     )
     .at_least(1)
-    .without_effect("requests are handled where they are read and do not queue"),
+    .without_effect("requests are handled by the thread that reads them, without a queue"),
     int(
         "request.timeout.ms",
         "30000",
-        "Longest wait for the answer to a request between brokers.",
+        "Timeout for requests between brokers.",
     )
     .without_effect(why::PEERS),
     long(
         "socket.connection.setup.timeout.max.ms",
         "30000",
-        "Longest wait for a connection to another broker after repeated failures.",
+        "Maximum timeout for connecting to another broker after repeated failures.",
     )
     .without_effect(why::PEERS),
     long(
         "socket.connection.setup.timeout.ms",
         "10000",
-        "Longest wait for a connection to another broker.",
+        "Timeout for connecting to another broker.",
     )
     .without_effect(why::PEERS),
     int(
         "socket.listen.backlog.size",
         "50",
-        "Connections that may wait to be accepted; the system may lower it.",
+        "Maximum number of connections that wait to be accepted. The operating system may lower \
+         it.",
     )
     .at_least(1)
     .sets(|c, v| c.socket_listen_backlog_size = v.u32()),
     int(
         "socket.receive.buffer.bytes",
         "-1",
-        "Receive buffer of a client's socket; -1 lets the system fit it to the connection.",
+        "Receive buffer size of client sockets; -1 lets the operating system tune it.",
     )
     .at_least(-1)
     .sets(|c, v| c.socket_receive_buffer_bytes = buffer_size(v.integer())),
     int(
         "socket.request.max.bytes",
         "104857600",
-        "Largest request; a connection that announces a larger one is closed.",
+        "Maximum size of a request in bytes. A connection that announces a larger request is \
+         closed.",
     )
     .at_least(1)
     .sets(|c, v| c.socket_request_max_bytes = v.u32()),
     int(
         "socket.send.buffer.bytes",
         "-1",
-        "Send buffer of a client's socket; -1 lets the system fit it to the connection.",
+        "Send buffer size of client sockets; -1 lets the operating system tune it.",
     )
     .at_least(-1)
     .sets(|c, v| c.socket_send_buffer_bytes = buffer_size(v.integer())),

@@ -11,7 +11,7 @@ pub(super) const KEYS: &[Key] = &[
     list(
         "config.providers",
         "",
-        "Names of the providers that fill in ${...} placeholders at the start.",
+        "Names of the config providers that resolve ${...} placeholders at startup.",
     )
     .cluster_wide()
     .combined(),
@@ -38,7 +38,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "metrics.num.samples",
         "2",
-        "Windows over which a rate is computed.",
+        "Number of sample windows over which a rate is computed.",
     )
     .at_least(1)
     .without_effect(why::METRICS),
@@ -59,7 +59,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "telemetry.max.bytes",
         "1048576",
-        "Largest push of client metrics.",
+        "Maximum size of one push of client metrics, in bytes.",
     )
     .at_least(1)
     .sets(|c, v| c.monitoring.telemetry_max_bytes = v.i32()),

@@ -1,4 +1,4 @@
-//! Our own keys. They begin with `ottla.` and exist only where Kafka has no name for the thing.
+//! Ottla's own keys. They start with `ottla.` and exist only where Kafka has no equivalent key.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn log_levels(text: &str) -> Result<(), GrammarError> {
         .map_err(|_| GrammarError(expected))
 }
 
-/// The URL that spans are posted to; `None` for an empty text.
+/// Returns the URL to which spans are posted, or `None` for an empty value.
 fn traces_url(text: &str) -> Result<Option<String>, GrammarError> {
     let is_plain = text.chars().all(|c| c.is_ascii_graphic() && c != '@');
     match text
@@ -42,23 +42,23 @@ pub(super) const KEYS: &[Key] = &[
     text(
         "ottla.audit.topic",
         "",
-        "Topic that gets the lines of the audit log as records. It is created if it is missing.",
+        "Topic to which the audit log is written, one record per line. It is created if it does \
+         not exist.",
     )
     .grammar(crate::rights::check_audit_topic)
     .sets(|c, v| c.rights.audit_topic = (!v.text().is_empty()).then(|| v.text().into())),
     unset(
         "ottla.cluster.id",
         KeyType::String,
-        "Cluster id to form a new cluster with; the variable CLUSTER_ID sets it too. Without it \
-        an id \
-         is made up at the first start.",
+        "Id for a new cluster; the environment variable CLUSTER_ID also sets it. If not set, an \
+         id is generated at the first start.",
     )
     .not_empty()
     .sets(|c, v| c.cluster_id = v.text_or_none()),
     long(
         "ottla.decompression.max.bytes",
         "16777216",
-        "A batch whose records are opened may always expand to so many bytes, whatever its size.",
+        "Decompressed size, in bytes, that any batch may reach, regardless of its compressed size.",
     )
     .at_least(1)
     .cluster_wide()
@@ -66,8 +66,8 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "ottla.decompression.max.ratio",
         "64",
-        "A larger batch may expand to its size times this; what goes beyond is refused as an \
-         invalid record.",
+        "A batch may exceed ottla.decompression.max.bytes up to its compressed size times this \
+         ratio. A batch that expands further is rejected as an invalid record.",
     )
     .at_least(1)
     .cluster_wide()
@@ -75,9 +75,10 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "ottla.dirty.max.bytes",
         "-1",
-        "Most bytes per log directory that classes interval and memory may have waiting for the \
-         disk; beyond, a batch is answered when it is on the disk, so that producers go at its \
-         speed. With -1 the directories share a tenth of the memory, 256 MiB to 1 GiB each.",
+        "Maximum unflushed bytes per log directory for the durability classes interval and \
+         memory. Above this limit a batch is acknowledged only after it is on disk, which \
+         slows producers to the disk's speed. With -1 the directories share a tenth of the \
+         memory, 256 MiB to 1 GiB each.",
     )
     .at_least(-1)
     .cluster_wide()
@@ -85,9 +86,9 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "ottla.disk.reject.free.bytes",
         "-1",
-        "Free bytes of a log directory's disk below which records and new topics are refused, while \
-         reads, deletions and offset commits go on; 0 for never, -1 for 3 percent of the disk, but \
-         at most 1 GiB.",
+        "When a log directory's disk has fewer free bytes than this, records and new topics are \
+         rejected, while reads, deletions and offset commits continue. 0 disables the limit; \
+         -1 means 3 percent of the disk, but at most 1 GiB.",
     )
     .at_least(-1)
     .cluster_wide()
@@ -95,8 +96,9 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "ottla.disk.warning.free.bytes",
         "-1",
-        "Free bytes of a log directory's disk below which the broker warns and retention does not \
-         wait; 0 for never, -1 for 10 percent of the disk, but at most 10 GiB.",
+        "When a log directory's disk has fewer free bytes than this, the broker logs a warning \
+         and applies retention without delay. 0 disables the limit; -1 means 10 percent of \
+         the disk, but at most 10 GiB.",
     )
     .at_least(-1)
     .cluster_wide()
@@ -104,9 +106,10 @@ pub(super) const KEYS: &[Key] = &[
     text(
         "ottla.durability",
         "commit",
-        "When an acknowledged record is on disk: commit = before the acknowledgement, with shared \
-         flushes; interval = at most ottla.durability.interval.ms later; memory = when the system \
-         writes its cache back, as in Kafka. Topics may set it for themselves.",
+        "When an acknowledged record is on disk: commit = before the acknowledgement, with \
+         flushes shared between producers; interval = at most ottla.durability.interval.ms \
+         later; memory = when the operating system writes back its page cache, as in Kafka. \
+         Can be overridden per topic.",
     )
     .one_of(&["commit", "interval", "memory"])
     .cluster_wide()
@@ -114,8 +117,8 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "ottla.durability.interval.ms",
         "1000",
-        "Longest time that an acknowledged record of durability class interval may be in memory \
-        only.",
+        "Maximum time that an acknowledged record stays unflushed with the durability class \
+         interval.",
     )
     .at_least(1)
     .cluster_wide()
@@ -123,36 +126,40 @@ pub(super) const KEYS: &[Key] = &[
     boolean(
         "ottla.http.anonymous",
         "false",
-        "Serve HTTP requests without a login as User:ANONYMOUS, although a listener asks for one.",
+        "Serve unauthenticated HTTP requests as User:ANONYMOUS, even if a Kafka listener requires \
+         authentication.",
     )
     .sets(|c, v| c.http_anonymous = v.boolean()),
     list(
         "ottla.http.hosts",
         "",
-        "Names by which HTTP may be reached, beside addresses, local names and the hosts of the \
-         listeners: that of a proxy in front, for example; * for any.",
+        "Host names accepted in HTTP requests, in addition to IP addresses, local names and the \
+         hosts of the listeners: for example, the name of a reverse proxy. * accepts any \
+         name.",
     )
     .sets(|c, v| c.http_hosts = v.list().to_vec()),
     list(
         "ottla.http.listeners",
         "http://127.0.0.1:8080",
-        "Addresses of HTTP: console, records, administration, health and metrics; empty for none.",
+        "Addresses of the HTTP server, which serves the console, records, administration, health \
+         checks and metrics. Empty disables it.",
     )
     .combined(),
     int(
         "ottla.io.threads",
         "4",
-        "Threads that may wait for the disk: so many flush, and as many read what is not in memory. \
-         Several log directories share them, each with two at least.",
+        "Number of threads for blocking disk I/O: this many flush, and as many again read data \
+         that is not in memory. Several log directories divide the threads among them, with \
+         at least two each.",
     )
     .between(1, 1024)
     .sets(|c, v| c.io_threads = v.usize()),
     long(
         "ottla.journal.bytes",
         "134217728",
-        "Size up to which the write-ahead journal of each log directory grows, at most 1/32 of the \
-         disk; it shrinks only at a restart. It lets one sync serve all partitions. With 0 each \
-         partition is synced by itself.",
+        "Maximum size of each log directory's write-ahead journal, limited to 1/32 of the disk. \
+         The journal lets one sync cover all partitions, and shrinks only at a restart. With \
+         0, each partition is synced separately.",
     )
     .at_least(0)
     .cluster_wide()
@@ -160,8 +167,8 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "ottla.journal.interval.ms",
         "0",
-        "Least time between two syncs of a journal, for disks whose operations are limited or \
-         billed. An answer may wait that much longer.",
+        "Minimum time between two syncs of a journal, for disks whose operations are limited or \
+         billed. An acknowledgement may be delayed by up to this time.",
     )
     .between(0, 1_000)
     .cluster_wide()
@@ -176,52 +183,53 @@ pub(super) const KEYS: &[Key] = &[
     text(
         "ottla.log.level",
         "info",
-        "Level of the log lines (error, warn, info, debug, trace), also per module as in \
-         info,ottla_broker::net=debug. Levels can be changed live.",
+        "Log level (error, warn, info, debug, trace), optionally per module as in \
+         info,ottla_broker::net=debug. Levels can be changed at run time.",
     )
     .grammar(log_levels)
     .sets(|c, v| v.text().clone_into(&mut c.log_level)),
     int(
         "ottla.max.open.files",
         "0",
-        "Most segment files kept open; 0 derives it from the process's limit on descriptors.",
+        "Maximum number of open segment files; 0 derives it from the process's file descriptor \
+         limit.",
     )
     .at_least(0)
     .sets(|c, v| c.max_open_files = v.usize()),
     int(
         "ottla.metrics.group.limit",
         "1000",
-        "Most groups that /metrics shows one by one; ottla_metrics_left_out tells how many are not.",
+        "Maximum number of groups that /metrics reports individually. ottla_metrics_left_out \
+         counts the omitted groups.",
     )
     .at_least(0)
     .sets(|c, v| c.monitoring.metrics_group_limit = v.usize()),
     int(
         "ottla.metrics.partition.limit",
         "1000",
-        "With more partitions than this, /metrics answers per topic; /metrics?detail=partition \
-        always \
-         answers per partition.",
+        "With more partitions than this, /metrics reports per topic instead of per partition. \
+         /metrics?detail=partition always reports per partition.",
     )
     .at_least(0)
     .sets(|c, v| c.monitoring.metrics_partition_limit = v.usize()),
     unset(
         "ottla.sasl.jaas.file",
         KeyType::String,
-        "JAAS file whose KafkaServer section stands in for a missing sasl.jaas.config.",
+        "JAAS file whose KafkaServer section is used if sasl.jaas.config is not set.",
     )
     .combined(),
     list(
         "ottla.schema.registry.listeners",
         "",
-        "Addresses that serve only the schema registry, such as http://127.0.0.1:8081. It is also \
-         below /schema-registry of ottla.http.listeners.",
+        "Addresses that serve only the schema registry, such as http://127.0.0.1:8081. The \
+         registry is also available under /schema-registry on ottla.http.listeners.",
     )
     .combined(),
     long(
         "ottla.scrub.interval.ms",
         "604800000",
-        "In how much time all sealed segments are read again and their checksums checked, in the \
-         background; -1 for never.",
+        "Period within which a background task rereads all sealed segments and verifies their \
+         checksums; -1 disables it.",
     )
     .at_least(-1)
     .cluster_wide()
@@ -232,8 +240,8 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "ottla.scrub.max.bytes.per.second",
         "10485760",
-        "The fastest that sealed segments are read to be checked; the pace is usually slower, so \
-         that a pass takes most of ottla.scrub.interval.ms.",
+        "Maximum read rate for verifying sealed segments. The actual rate is usually lower, so \
+         that one pass takes most of ottla.scrub.interval.ms.",
     )
     .at_least(1)
     .cluster_wide()
@@ -241,38 +249,37 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "ottla.slow.reader.timeout.ms",
         "120000",
-        "A connection is closed whose client takes no byte of its answers for this long.",
+        "A connection is closed if its client reads none of its pending responses for this long.",
     )
     .at_least(1)
     .sets(|c, v| c.slow_reader_timeout_ms = v.integer().unsigned_abs()),
     long(
         "ottla.slow.sender.timeout.ms",
         "30000",
-        "A connection is closed whose request, once begun, takes longer than this to arrive; large \
-         requests get a second more for each 16 KiB.",
+        "A connection is closed if a request takes longer than this to arrive after its first \
+         byte. Large requests get one extra second per 16 KiB.",
     )
     .at_least(1)
     .sets(|c, v| c.slow_sender_timeout_ms = v.integer().unsigned_abs()),
     boolean(
         "ottla.strict.topic.keys",
         "false",
-        "Refuse topic keys that Kafka 4 dropped, as Kafka 4 does, instead of accepting them with a \
-         warning.",
+        "Reject topic keys that were removed in Kafka 4, as Kafka 4 does, instead of accepting \
+         them with a warning.",
     )
     .sets(|c, v| c.strict_topic_keys = v.boolean()),
     long(
         "ottla.tail.memory.bytes",
         "67108864",
-        "Most memory for the newest batches of all partitions, from which consumers at the end \
-        of a \
-         log are served.",
+        "Maximum memory for caching the newest batches of all partitions. Consumers at the end of \
+         a log are served from this cache.",
     )
     .at_least(0)
     .sets(|c, v| c.tail_memory_bytes = v.integer().unsigned_abs()),
     unset(
         "ottla.topics.file",
         KeyType::String,
-        "A YAML file of topics and their settings, which is made true at each start as by `ottla \
+        "A YAML file of topics and their settings, which is applied at each start as by `ottla \
          apply`.",
     )
     .not_empty()
@@ -280,39 +287,38 @@ pub(super) const KEYS: &[Key] = &[
     text(
         "ottla.traces.endpoint",
         "",
-        "Collector that takes traces as OTLP over HTTP, as http://collector:4318; /v1/traces is \
-         added unless it has a path. Empty for no traces.",
+        "Collector that receives traces as OTLP over HTTP, such as http://collector:4318. \
+         /v1/traces is appended if the URL has no path. Empty disables tracing.",
     )
     .grammar(|text| traces_url(text).map(drop))
     .sets(|c, v| c.monitoring.traces_endpoint = traces_url(v.text()).unwrap_or_default()),
     double(
         "ottla.traces.sample.ratio",
         "0.01",
-        "Share of the Produce and Fetch requests that are traced.",
+        "Fraction of Produce and Fetch requests that are traced.",
     )
     .between_doubles(0.0, 1.0)
     .sets(|c, v| c.monitoring.traces_sample_ratio = v.double()),
     text(
         "ottla.unauthenticated.listeners",
         "warn",
-        "What to do with a configured listener that other machines reach without authentication: \
-        warn, \
-         or refuse to start.",
+        "Whether the broker warns or refuses to start if a configured listener is reachable from \
+         other machines without authentication.",
     )
     .one_of(&["warn", "refuse"])
     .combined(),
     boolean(
         "ottla.state.index",
         "false",
-        "Keep the last offset of each key in an image, so that the latest record of a key and \
-         the latest digest are there at once. Topics may set it for themselves.",
+        "Keep an index of each key's last offset in a state store, so that the latest record of a \
+         key and the latest digest are available immediately. Can be overridden per topic.",
     ).cluster_wide().topic_default(),
     long(
         "ottla.state.memory.bytes",
         "268435456",
-        "Memory for the keys of a partition whose state is rebuilt, 80 bytes each; with more keys \
-         its log is read several times. A partition for each core is rebuilt at a time, \
-         and four at most; one core is left to producers while they write.",
+        "Memory for the keys of a partition whose state is being rebuilt, at 80 bytes per key. \
+         With more keys, the log is read several times. One partition per core is rebuilt at \
+         a time, and at most four; one core is left free while producers are writing.",
     )
     .at_least(1024)
     .cluster_wide()
@@ -320,32 +326,32 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "ottla.state.snapshot.count",
         "2",
-        "How many snapshots of its state a partition keeps. Topics may set it for themselves.",
+        "Number of state snapshots that a partition keeps. Can be overridden per topic.",
     ).at_least(1).cluster_wide().topic_default(),
     long(
         "ottla.state.snapshot.interval.ms",
         "0",
-        "How often a partition that has new records takes a snapshot of its state; 0 for never. \
-         Topics may set it for themselves.",
+        "How often a partition with new records takes a snapshot of its state; 0 for never. Can \
+         be overridden per topic.",
     ).at_least(0).cluster_wide().topic_default(),
     long(
         "ottla.state.snapshot.retention.ms",
         "604800000",
-        "How long a snapshot of a state is kept. Topics may set it for themselves.",
+        "How long a state snapshot is kept. Can be overridden per topic.",
     ).at_least(1).cluster_wide().topic_default(),
     long(
         "ottla.state.window.ms",
         "0",
-        "How long compaction leaves superseded records and tombstones alone, and retention \
-         keeps expired ones for states, so that every state of that time can be rebuilt. \
-         Topics may set it for themselves.",
+        "Length of the window in which every past state can be rebuilt. For this long, compaction \
+         keeps superseded records and tombstones, and retention keeps expired records for \
+         state queries. Can be overridden per topic.",
     ).at_least(0).cluster_wide().topic_default(),
     text(
         "ottla.validation",
         "header",
-        "Whose records are looked at when they are produced: header = all but those in compressed \
-         batches of clients that are known to write them right, strict = all, as Kafka does. \
-         Topics may set it for themselves.",
+        "Which produced records are validated: header = all except those in compressed batches \
+         from clients that are known to encode them correctly; strict = all, as in Kafka. \
+         Can be overridden per topic.",
     )
     .one_of(&["header", "strict"])
     .cluster_wide()
@@ -353,7 +359,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "ottla.worker.threads",
         "0",
-        "Threads of the data path; 0 for as many as there are cores.",
+        "Number of threads of the data path; 0 for one per core.",
     )
     .between(0, 1024)
     .sets(|c, v| c.worker_threads = v.usize()),

@@ -1,4 +1,4 @@
-//! Keys of quotas: the windows they are measured in, and the throttles of replication.
+//! Keys of quotas: their measurement windows, and the replication throttles.
 
 use super::why;
 use crate::key::{Key, KeyType, int, long, unset};
@@ -7,17 +7,17 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "alter.log.dirs.replication.quota.window.num",
         "11",
-        "Windows over which moves between log directories are measured.",
+        "Number of sample windows for the quota on replica moves between log directories.",
     )
     .at_least(1)
-    .without_effect("moves keep to their rate without windows"),
+    .without_effect("replica moves are rate-limited without sample windows"),
     int(
         "alter.log.dirs.replication.quota.window.size.seconds",
         "1",
-        "Length of a window over which moves between log directories are measured.",
+        "Length of a sample window for the quota on replica moves between log directories.",
     )
     .at_least(1)
-    .without_effect("moves keep to their rate without windows"),
+    .without_effect("replica moves are rate-limited without sample windows"),
     unset(
         "client.quota.callback.class",
         KeyType::Class,
@@ -27,21 +27,21 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "controller.quota.window.num",
         "11",
-        "Windows over which changes of topics and partitions are measured.",
+        "Number of sample windows for controller mutation quotas.",
     )
     .at_least(1)
     .sets(|c, v| c.quotas.mutations.count = v.u32()),
     int(
         "controller.quota.window.size.seconds",
         "1",
-        "Length of a window over which changes of topics and partitions are measured.",
+        "Length of a sample window for controller mutation quotas.",
     )
     .at_least(1)
     .sets(|c, v| c.quotas.mutations.size_seconds = v.u32()),
     long(
         "follower.replication.throttled.rate",
         "9223372036854775807",
-        "Bytes per second that throttled replicas of this broker may follow with.",
+        "Maximum bytes per second that this broker fetches for throttled follower replicas.",
     )
     .at_least(0)
     .per_broker()
@@ -50,7 +50,8 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "leader.replication.throttled.rate",
         "9223372036854775807",
-        "Bytes per second that throttled replicas of this broker may be followed with.",
+        "Maximum bytes per second that this broker sends to followers from throttled leader \
+         replicas.",
     )
     .at_least(0)
     .per_broker()
@@ -59,21 +60,21 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "quota.window.num",
         "11",
-        "Windows over which clients are measured.",
+        "Number of sample windows for client quotas.",
     )
     .at_least(1)
     .sets(|c, v| c.quotas.clients.count = v.u32()),
     int(
         "quota.window.size.seconds",
         "1",
-        "Length of a window over which clients are measured.",
+        "Length of a sample window for client quotas.",
     )
     .at_least(1)
     .sets(|c, v| c.quotas.clients.size_seconds = v.u32()),
     long(
         "replica.alter.log.dirs.io.max.bytes.per.second",
         "9223372036854775807",
-        "Bytes per second for moves between the log directories of this broker.",
+        "Maximum bytes per second for moving replicas between the log directories of this broker.",
     )
     .at_least(0)
     .per_broker()
@@ -82,14 +83,14 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "replication.quota.window.num",
         "11",
-        "Windows over which throttled replicas are measured.",
+        "Number of sample windows for replication quotas.",
     )
     .at_least(1)
     .without_effect(why::THROTTLES),
     int(
         "replication.quota.window.size.seconds",
         "1",
-        "Length of a window over which throttled replicas are measured.",
+        "Length of a sample window for replication quotas.",
     )
     .at_least(1)
     .without_effect(why::THROTTLES),

@@ -1,7 +1,8 @@
-//! Keys that Kafka 4 dropped and that files still carry. They are accepted with a notice and never
-//! described: an answer with `inter.broker.protocol.version` makes tools take us for an old broker.
+//! Keys that were removed in Kafka 4 but still appear in configuration files. They are accepted
+//! with a notice. DescribeConfigs never lists them, because tools that see
+//! `inter.broker.protocol.version` assume an old broker.
 
-/// A dropped broker key and what to do about it.
+/// A removed key, with advice for the operator.
 #[derive(Clone, Copy, Debug)]
 pub struct Removed {
     pub name: &'static str,
@@ -57,8 +58,8 @@ pub const REMOVED_KEYS: &[Removed] = &[
     removed("zookeeper.metadata.migration.enable", ZOOKEEPER),
 ];
 
-/// Topic keys that Kafka 4 refuses; accepted with a warning unless `ottla.strict.topic.keys` is
-/// set.
+/// Topic keys that Kafka 4 rejects. Ottla accepts them with a warning unless
+/// `ottla.strict.topic.keys` is set.
 pub const REMOVED_TOPIC_KEYS: &[Removed] = &[
     removed(
         "message.downconversion.enable",

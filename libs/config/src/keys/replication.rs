@@ -1,4 +1,4 @@
-//! Keys of replication between brokers and of the purgatories that wait for it.
+//! Keys of replication between brokers, and of the purgatories for delayed requests.
 
 use super::why;
 use crate::key::{Key, KeyType, int, long, unset};
@@ -7,13 +7,13 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "delete.records.purgatory.purge.interval.requests",
         "1",
-        "Answered DeleteRecords requests after which their traces are cleared.",
+        "Number of completed DeleteRecords requests after which the purgatory is purged.",
     )
     .without_effect(why::PURGATORY),
     int(
         "fetch.purgatory.purge.interval.requests",
         "1000",
-        "Answered Fetch requests after which their traces are cleared.",
+        "Number of completed Fetch requests after which the purgatory is purged.",
     )
     .without_effect(why::PURGATORY),
     unset(
@@ -25,7 +25,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "num.replica.fetchers",
         "1",
-        "Connections to each leader that this broker follows.",
+        "Number of replica fetcher connections to each leader.",
     )
     .at_least(0)
     .cluster_wide()
@@ -33,75 +33,76 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "producer.purgatory.purge.interval.requests",
         "1000",
-        "Answered Produce requests after which their traces are cleared.",
+        "Number of completed Produce requests after which the purgatory is purged.",
     )
     .without_effect(why::PURGATORY),
     int(
         "replica.fetch.backoff.ms",
         "1000",
-        "Pause of a follower after a failed fetch.",
+        "Backoff of a follower after a failed fetch.",
     )
     .at_least(0)
     .without_effect(why::PEERS),
     int(
         "replica.fetch.max.bytes",
         "1048576",
-        "Most bytes that a follower asks of one partition; a larger batch comes whole.",
+        "Maximum bytes that a follower fetches per partition. A larger batch is still returned \
+         whole.",
     )
     .at_least(0)
     .sets(|c, v| c.replication.fetch_max_bytes = v.integer().unsigned_abs()),
     int(
         "replica.fetch.min.bytes",
         "1",
-        "Least bytes for which a leader answers a follower early.",
+        "Minimum bytes for a leader to answer a follower's fetch before its wait time ends.",
     )
     .without_effect(why::PEERS),
     int(
         "replica.fetch.response.max.bytes",
         "10485760",
-        "Most bytes of the answer to a follower's fetch.",
+        "Maximum bytes in the response to a follower's fetch.",
     )
     .at_least(0)
     .sets(|c, v| c.replication.fetch_response_max_bytes = v.integer().unsigned_abs()),
     int(
         "replica.fetch.wait.max.ms",
         "500",
-        "Longest wait of a follower's fetch for new records.",
+        "Maximum time that a follower's fetch waits for new records.",
     )
     .at_least(1)
     .sets(|c, v| c.replication.fetch_wait_max_ms = v.integer().unsigned_abs()),
     long(
         "replica.high.watermark.checkpoint.interval.ms",
         "5000",
-        "Time between writes of the file that holds the high watermarks.",
+        "Time between checkpoints of the high watermarks.",
     )
     .at_least(0)
     .sets(|c, v| c.high_watermark_checkpoint_interval_ms = v.integer().unsigned_abs()),
     long(
         "replica.lag.time.max.ms",
         "30000",
-        "Time behind the leader after which a follower is no longer in sync.",
+        "A follower that has not caught up with the leader for this long is removed from the ISR.",
     )
     .at_least(1)
     .sets(|c, v| c.replication.lag_time_max_ms = v.integer().unsigned_abs()),
     unset(
         "replica.selector.class",
         KeyType::String,
-        "Class that chooses the replica a consumer reads from; Kafka's rack-aware one is \
-        understood.",
+        "Class that selects the replica from which a consumer reads. Kafka's rack-aware selector \
+         is recognized.",
     )
     .without_effect(why::LEADERS),
     int(
         "replica.socket.receive.buffer.bytes",
         "65536",
-        "Receive buffer of a connection to a leader.",
+        "Receive buffer size of a follower's connection to a leader.",
     )
     .at_least(-1)
     .without_effect(why::PEERS),
     int(
         "replica.socket.timeout.ms",
         "30000",
-        "Longest wait for a leader's answer.",
+        "Timeout for a leader's response to a follower.",
     )
     .without_effect(why::PEERS),
 ];

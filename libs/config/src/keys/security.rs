@@ -10,24 +10,24 @@ pub(super) const KEYS: &[Key] = &[
     boolean(
         "allow.everyone.if.no.acl.found",
         "false",
-        "Whether a resource without any access rule is open to everybody.",
+        "Whether all users may access a resource that has no ACL.",
     )
     .listed_when_set()
     .sets(|c, v| c.rights.policy.allows_without_acl = v.boolean()),
     text(
         "authorizer.class.name",
         "",
-        "With org.apache.kafka.metadata.authorizer.StandardAuthorizer, ACLs are enforced.",
+        "Set to org.apache.kafka.metadata.authorizer.StandardAuthorizer to enforce ACLs.",
     )
     .grammar(rights::check_class)
     .sets(|c, v| c.rights.has_authorizer = !v.text().is_empty()),
     long(
         "delegation.token.expiry.check.interval.ms",
         "3600000",
-        "Time between searches for expired delegation tokens.",
+        "Time between checks for expired delegation tokens.",
     )
     .at_least(1)
-    .without_effect("a token is refused once it has expired, and removed when the next is made"),
+    .without_effect("an expired token is rejected immediately, and removed when the next token is created"),
     long(
         "delegation.token.expiry.time.ms",
         "86400000",
@@ -53,7 +53,7 @@ pub(super) const KEYS: &[Key] = &[
     class(
         "principal.builder.class",
         "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
-        "Java class that names the user behind a connection.",
+        "Java class that builds the principal of a connection.",
     )
     .per_broker()
     .without_effect(why::JAVA),
@@ -73,8 +73,8 @@ pub(super) const KEYS: &[Key] = &[
     text(
         "super.users",
         "",
-        "Users that may do everything, separated by semicolons. Without an authorizer, those \
-         whose backups get the stored SCRAM keys.",
+        "Users that are allowed all operations, separated by semicolons. Without an authorizer, \
+         it lists the users whose backups include the stored SCRAM keys.",
     )
     .listed_when_set()
     .sets(|c, v| c.rights.policy.super_users = rights::super_users(v.text()).collect()),
@@ -131,21 +131,21 @@ pub(super) const SASL_KEYS: &[Key] = &[
     double(
         "sasl.kerberos.ticket.renew.jitter",
         "0.05",
-        "Random share added to the time at which a Kerberos ticket is renewed.",
+        "Random jitter added to a Kerberos ticket's renewal time, as a fraction.",
     )
     .per_broker()
     .without_effect(why::KERBEROS),
     double(
         "sasl.kerberos.ticket.renew.window.factor",
         "0.8",
-        "Share of a Kerberos ticket's life after which it is renewed.",
+        "Fraction of a Kerberos ticket's lifetime after which it is renewed.",
     )
     .per_broker()
     .without_effect(why::KERBEROS),
     unset(
         "sasl.login.callback.handler.class",
         KeyType::Class,
-        "Java class that answers questions of the login.",
+        "Java class that handles the login callbacks.",
     )
     .without_effect(why::LOGIN_CLASSES),
     unset(
@@ -157,19 +157,19 @@ pub(super) const SASL_KEYS: &[Key] = &[
     unset(
         "sasl.login.connect.timeout.ms",
         KeyType::Int,
-        "Longest wait for a connection to the token server.",
+        "Timeout for connecting to the identity provider.",
     )
     .without_effect(why::PROVIDER),
     unset(
         "sasl.login.read.timeout.ms",
         KeyType::Int,
-        "Longest wait for an answer of the token server.",
+        "Timeout for a response from the identity provider.",
     )
     .without_effect(why::PROVIDER),
     short(
         "sasl.login.refresh.buffer.seconds",
         "300",
-        "Time before its expiry at which a token is renewed at the latest.",
+        "Minimum time before its expiry at which a token is refreshed.",
     )
     .between(0, 3600)
     .per_broker()
@@ -185,27 +185,27 @@ pub(super) const SASL_KEYS: &[Key] = &[
     double(
         "sasl.login.refresh.window.factor",
         "0.8",
-        "Share of a token's life after which it is renewed.",
+        "Fraction of a token's lifetime after which it is refreshed.",
     )
     .per_broker()
     .without_effect(why::PROVIDER),
     double(
         "sasl.login.refresh.window.jitter",
         "0.05",
-        "Random share added to the time at which a token is renewed.",
+        "Maximum random jitter added to a token's refresh time, as a fraction of its lifetime.",
     )
     .per_broker()
     .without_effect(why::PROVIDER),
     long(
         "sasl.login.retry.backoff.max.ms",
         "10000",
-        "Longest pause between attempts to reach the token server.",
+        "Maximum backoff between attempts to reach the identity provider.",
     )
     .without_effect(why::PROVIDER),
     long(
         "sasl.login.retry.backoff.ms",
         "100",
-        "First pause between attempts to reach the token server.",
+        "Initial backoff between attempts to reach the identity provider.",
     )
     .without_effect(why::PROVIDER),
     text(
@@ -224,19 +224,21 @@ pub(super) const SASL_KEYS: &[Key] = &[
     boolean(
         "sasl.oauthbearer.allow.unverified.audience",
         "false",
-        "Whether a token may be meant for anybody.",
+        "Whether tokens with any audience are accepted if sasl.oauthbearer.expected.audience is \
+         not set.",
     )
     .combined(),
     boolean(
         "sasl.oauthbearer.allow.unverified.issuer",
         "false",
-        "Whether a token may come from anybody.",
+        "Whether tokens from any issuer are accepted if sasl.oauthbearer.expected.issuer is not \
+         set.",
     )
     .combined(),
     text(
         "sasl.oauthbearer.assertion.algorithm",
         "RS256",
-        "Algorithm that signs the assertions sent to the token server.",
+        "Algorithm that signs the assertions sent to the identity provider.",
     )
     .without_effect(why::ASSERTIONS),
     unset(
@@ -260,13 +262,13 @@ pub(super) const SASL_KEYS: &[Key] = &[
     boolean(
         "sasl.oauthbearer.assertion.claim.jti.include",
         "false",
-        "Whether an assertion carries an id of its own.",
+        "Whether an assertion includes a unique id (the jti claim).",
     )
     .without_effect(why::ASSERTIONS),
     int(
         "sasl.oauthbearer.assertion.claim.nbf.seconds",
         "60",
-        "Time before its creation from which an assertion is valid.",
+        "Seconds before its creation from which an assertion is valid (the nbf claim).",
     )
     .without_effect(why::ASSERTIONS),
     unset(
@@ -301,24 +303,24 @@ pub(super) const SASL_KEYS: &[Key] = &[
     unset(
         "sasl.oauthbearer.client.credentials.client.id",
         KeyType::String,
-        "Client id of this broker at the token server.",
+        "Client id of this broker at the identity provider.",
     )
     .combined(),
     password(
         "sasl.oauthbearer.client.credentials.client.secret",
-        "Client secret of this broker at the token server.",
+        "Client secret of this broker at the identity provider.",
     )
     .combined(),
     int(
         "sasl.oauthbearer.clock.skew.seconds",
         "30",
-        "Difference that the clocks of issuer and broker may have.",
+        "Allowed clock skew between the token's issuer and the broker.",
     )
     .combined(),
     list(
         "sasl.oauthbearer.expected.audience",
         "",
-        "Audiences of which a token must name one.",
+        "Accepted audiences. A token must name at least one of them.",
     )
     .combined(),
     unset(
@@ -330,25 +332,25 @@ pub(super) const SASL_KEYS: &[Key] = &[
     long(
         "sasl.oauthbearer.jwks.endpoint.refresh.ms",
         "3600000",
-        "Time after which the token server's keys are fetched again.",
+        "Time between refreshes of the identity provider's signing keys (JWKS).",
     )
     .combined(),
     long(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
         "10000",
-        "Longest pause between attempts to fetch the token server's keys.",
+        "Maximum backoff between attempts to fetch the identity provider's signing keys.",
     )
     .without_effect(why::PROVIDER),
     long(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
         "100",
-        "First pause between attempts to fetch the token server's keys.",
+        "Initial backoff between attempts to fetch the identity provider's signing keys.",
     )
     .without_effect(why::PROVIDER),
     unset(
         "sasl.oauthbearer.jwks.endpoint.url",
         KeyType::String,
-        "Where the token server publishes its keys.",
+        "URL of the identity provider's signing keys (JWKS).",
     )
     .combined(),
     class(
@@ -366,7 +368,7 @@ pub(super) const SASL_KEYS: &[Key] = &[
     unset(
         "sasl.oauthbearer.scope",
         KeyType::String,
-        "Scope asked for at the token server.",
+        "Scope that this broker requests from the identity provider.",
     )
     .combined(),
     text(
@@ -384,7 +386,7 @@ pub(super) const SASL_KEYS: &[Key] = &[
     unset(
         "sasl.oauthbearer.token.endpoint.url",
         KeyType::String,
-        "Where this broker's own token is fetched.",
+        "URL from which this broker obtains its own token.",
     )
     .combined(),
     unset(
@@ -396,7 +398,7 @@ pub(super) const SASL_KEYS: &[Key] = &[
     int(
         "sasl.server.max.receive.size",
         "524288",
-        "Largest message of a client before it is authenticated.",
+        "Maximum size of a client's message before the client is authenticated, in bytes.",
     )
     .sets(|config, value| config.sasl.receive_bytes_max = value.i32().unsigned_abs()),
 ];
@@ -405,26 +407,27 @@ pub(super) const SSL_KEYS: &[Key] = &[
     boolean(
         "ssl.allow.dn.changes",
         "false",
-        "Whether a new certificate may have another name than the one it replaces.",
+        "Whether a new certificate may have a different distinguished name from the one it \
+         replaces.",
     )
     .without_effect(why::NEW_NAMES),
     boolean(
         "ssl.allow.san.changes",
         "false",
-        "Whether a new certificate may miss alternative names of the one it replaces.",
+        "Whether a new certificate may lack subject alternative names of the one it replaces.",
     )
     .without_effect(why::NEW_NAMES),
     list(
         "ssl.cipher.suites",
         "",
-        "Cipher suites that are offered; empty for the library's choice.",
+        "Enabled cipher suites; empty for the TLS library's defaults.",
     )
     .per_broker()
     .combined(),
     text(
         "ssl.client.auth",
         "none",
-        "Whether clients must, may or need not show a certificate.",
+        "Whether a client certificate is required, optional (requested) or not asked for (none).",
     )
     .one_of(&["required", "requested", "none"])
     .per_broker()
@@ -439,7 +442,8 @@ pub(super) const SSL_KEYS: &[Key] = &[
     text(
         "ssl.endpoint.identification.algorithm",
         "https",
-        "How a server's name is checked against its certificate; empty for not at all.",
+        "Algorithm that verifies a server's host name against its certificate; empty disables the \
+         check.",
     )
     .per_broker()
     .combined(),
@@ -488,7 +492,7 @@ pub(super) const SSL_KEYS: &[Key] = &[
     text(
         "ssl.principal.mapping.rules",
         "DEFAULT",
-        "Rules that turn a certificate's name into a user name.",
+        "Rules that map a certificate's distinguished name to a user name.",
     )
     .combined(),
     text("ssl.protocol", "TLSv1.3", "TLS version that is preferred.")

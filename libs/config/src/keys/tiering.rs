@@ -30,7 +30,8 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "log.remote.copy.lag.bytes",
         "-1",
-        "Newer bytes after which a segment is copied out; -1 for log.local.retention.bytes.",
+        "Bytes of newer data after which a segment is copied to remote storage; -1 for \
+         log.local.retention.bytes.",
     )
     .at_least(-1)
     .cluster_wide()
@@ -38,7 +39,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "log.remote.copy.lag.ms",
         "0",
-        "Age at which a segment is copied out; -1 for log.local.retention.ms.",
+        "Age at which a segment is copied to remote storage; -1 for log.local.retention.ms.",
     )
     .at_least(-1)
     .cluster_wide()
@@ -46,7 +47,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "remote.fetch.max.wait.ms",
         "500",
-        "Longest wait of a fetch that must be answered from remote storage.",
+        "Maximum wait time of a fetch that reads from remote storage.",
     )
     .at_least(1)
     .cluster_wide()
@@ -54,7 +55,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "remote.list.offsets.request.timeout.ms",
         "30000",
-        "Longest wait of an offset lookup that needs remote storage.",
+        "Timeout of an offset lookup that needs remote storage.",
     )
     .at_least(1)
     .cluster_wide()
@@ -70,7 +71,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "remote.log.manager.copier.thread.pool.size",
         "10",
-        "Threads that copy segments out.",
+        "Threads that copy segments to remote storage.",
     )
     .at_least(1)
     .cluster_wide()
@@ -78,7 +79,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "remote.log.manager.copy.max.bytes.per.second",
         "9223372036854775807",
-        "Most bytes per second copied to remote storage.",
+        "Maximum bytes per second copied to remote storage.",
     )
     .at_least(1)
     .cluster_wide()
@@ -86,7 +87,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "remote.log.manager.copy.quota.window.num",
         "11",
-        "Windows over which copying to remote storage is measured.",
+        "Number of sample windows for the quota on copying to remote storage.",
     )
     .at_least(1)
     .without_effect(why::TIERING),
@@ -108,7 +109,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "remote.log.manager.fetch.max.bytes.per.second",
         "9223372036854775807",
-        "Most bytes per second read from remote storage.",
+        "Maximum bytes per second read from remote storage.",
     )
     .at_least(1)
     .cluster_wide()
@@ -116,7 +117,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "remote.log.manager.fetch.quota.window.num",
         "11",
-        "Windows over which reading from remote storage is measured.",
+        "Number of sample windows for the quota on reading from remote storage.",
     )
     .at_least(1)
     .without_effect(why::TIERING),
@@ -152,41 +153,41 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "remote.log.metadata.custom.metadata.max.bytes",
         "128",
-        "Most bytes that a storage plug-in may keep with a segment.",
+        "Maximum bytes of custom metadata that a storage plug-in may keep with a segment.",
     )
     .at_least(0)
     .without_effect(why::TIERING),
     text(
         "remote.log.metadata.manager.class.name",
         "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager",
-        "Java class that remembers which segments are remote.",
+        "Java class that manages the metadata of remote segments.",
     )
     .not_empty()
     .without_effect(why::JAVA),
     unset(
         "remote.log.metadata.manager.class.path",
         KeyType::String,
-        "Where that class is loaded from.",
+        "Class path of the remote log metadata manager.",
     )
     .without_effect(why::JAVA),
     text(
         "remote.log.metadata.manager.impl.prefix",
         "rlmm.config.",
-        "Prefix of the settings that are handed to that class.",
+        "Prefix of the settings that are passed to the remote log metadata manager.",
     )
     .not_empty()
     .without_effect(why::JAVA),
     unset(
         "remote.log.metadata.manager.listener.name",
         KeyType::String,
-        "Listener through which that class reaches the cluster.",
+        "Listener through which the remote log metadata manager connects to the cluster.",
     )
     .not_empty()
     .without_effect(why::JAVA),
     int(
         "remote.log.reader.max.pending.tasks",
         "100",
-        "Most reads that may wait for remote storage.",
+        "Maximum number of pending reads from remote storage.",
     )
     .at_least(1)
     .without_effect(why::TIERING),
@@ -207,20 +208,20 @@ pub(super) const KEYS: &[Key] = &[
     unset(
         "remote.log.storage.manager.class.path",
         KeyType::String,
-        "Where the storage class is loaded from.",
+        "Class path of the remote storage manager.",
     )
     .without_effect(why::JAVA),
     text(
         "remote.log.storage.manager.impl.prefix",
         "rsm.config.",
-        "Prefix of the settings that are handed to the storage class.",
+        "Prefix of the settings that are passed to the remote storage manager.",
     )
     .not_empty()
     .without_effect(why::JAVA),
     boolean(
         "remote.log.storage.system.enable",
         "false",
-        "Whether topics can be tiered at all.",
+        "Whether tiered storage is enabled.",
     )
     .without_effect(why::TIERING),
 ];

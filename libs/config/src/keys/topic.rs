@@ -1,5 +1,5 @@
-//! Keys of topics, groups and client metrics subscriptions: what DescribeConfigs answers for those
-//! resources. A topic key without an override takes the broker-wide value of its synonyms.
+//! The keys of topics, groups and client metrics subscriptions, as DescribeConfigs reports them. A
+//! topic key without an override takes the broker-wide value of its synonyms.
 
 use super::why;
 use crate::key::{GrammarError, Key, Value, boolean, double, int, list, long, split_list, text};
@@ -35,7 +35,7 @@ fn mirror_source(text: &str) -> Result<(), GrammarError> {
     }
 }
 
-/// Kafka's "never" is the largest long.
+/// Converts an interval. Kafka uses the largest long for "never", which becomes `None`.
 fn unless_never(value: &Value) -> Option<u64> {
     match value.integer() {
         i64::MAX => None,
@@ -43,7 +43,7 @@ fn unless_never(value: &Value) -> Option<u64> {
     }
 }
 
-/// `*`, or `partition:broker` pairs.
+/// Validates a list of throttled replicas: `*`, or `partition:broker` pairs.
 fn throttled_replicas(text: &str) -> Result<(), GrammarError> {
     let number = |part: &str| part.trim().parse::<i32>().is_ok_and(|number| number >= 0);
     let pair = |item: &String| {
@@ -73,7 +73,8 @@ pub const TOPIC_KEYS: &[Key] = &[
     list(
         "cleanup.policy",
         "delete",
-        "What happens to old records: delete, compact, both, or nothing when empty.",
+        "Cleanup policy for old records: delete, compact, or both. An empty list keeps all \
+         records.",
     )
     .each_of(&["compact", "delete"])
     .synonyms(&[("log.cleanup.policy", 1)])
@@ -87,7 +88,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     int(
         "compression.gzip.level",
         "-1",
-        "Level of gzip when compression.type is gzip; -1 for its default.",
+        "Compression level if compression.type is gzip; -1 for gzip's default.",
     )
     .between(-1, 9)
     .synonyms(&[("compression.gzip.level", 1)])
@@ -95,7 +96,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     int(
         "compression.lz4.level",
         "9",
-        "Level of LZ4 when compression.type is lz4.",
+        "Compression level if compression.type is lz4.",
     )
     .between(1, 17)
     .synonyms(&[("compression.lz4.level", 1)])
@@ -103,7 +104,8 @@ pub const TOPIC_KEYS: &[Key] = &[
     text(
         "compression.type",
         "producer",
-        "Codec that batches are stored with; producer keeps what the producer chose.",
+        "Compression codec of stored batches. The value producer keeps the codec that the \
+         producer used.",
     )
     .one_of(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])
     .synonyms(&[("compression.type", 1)])
@@ -120,7 +122,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     int(
         "compression.zstd.level",
         "3",
-        "Level of zstd when compression.type is zstd.",
+        "Compression level if compression.type is zstd.",
     )
     .between(-131_072, 22)
     .synonyms(&[("compression.zstd.level", 1)])
@@ -128,26 +130,28 @@ pub const TOPIC_KEYS: &[Key] = &[
     boolean(
         "confluent.key.schema.validation",
         "false",
-        "Refuse records whose key does not name a schema of its subject, by default TOPIC-key.",
+        "Reject records whose key does not carry the id of a schema registered under the key's \
+         subject, by default TOPIC-key.",
     )
     .sets_topic(|t, v| t.key_schema_validation = v.boolean()),
     text(
         "confluent.key.subject.name.strategy",
         STRATEGIES[0],
-        "How the subject is named that confluent.key.schema.validation asks for.",
+        "Strategy that determines the subject for confluent.key.schema.validation.",
     )
     .one_of(STRATEGIES)
     .sets_topic(|t, v| t.key_subject_strategy = strategy(v)),
     boolean(
         "confluent.value.schema.validation",
         "false",
-        "Refuse records whose value does not name a schema of its subject, by default TOPIC-value.",
+        "Reject records whose value does not carry the id of a schema registered under the \
+         value's subject, by default TOPIC-value.",
     )
     .sets_topic(|t, v| t.value_schema_validation = v.boolean()),
     text(
         "confluent.value.subject.name.strategy",
         STRATEGIES[0],
-        "How the subject is named that confluent.value.schema.validation asks for.",
+        "Strategy that determines the subject for confluent.value.schema.validation.",
     )
     .one_of(STRATEGIES)
     .sets_topic(|t, v| t.value_subject_strategy = strategy(v)),
@@ -162,13 +166,13 @@ pub const TOPIC_KEYS: &[Key] = &[
     boolean(
         "errors.deadletterqueue.group.enable",
         "false",
-        "Whether share groups may write the records that they give up to this topic.",
+        "Whether share groups may use this topic as a dead-letter topic.",
     )
     .without_effect(why::SHARE),
     long(
         "file.delete.delay.ms",
         "60000",
-        "Time between a segment's removal from the log and from the disk.",
+        "Delay between removing a segment from the log and deleting its files.",
     )
     .at_least(0)
     .synonyms(&[("log.segment.delete.delay.ms", 1)])
@@ -176,7 +180,8 @@ pub const TOPIC_KEYS: &[Key] = &[
     long(
         "flush.messages",
         "9223372036854775807",
-        "Records after which the log is flushed, whatever its durability class.",
+        "Number of records after which the log is flushed to disk, regardless of its durability \
+         class.",
     )
     .at_least(1)
     .synonyms(&[("log.flush.interval.messages", 1)])
@@ -184,7 +189,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     long(
         "flush.ms",
         "9223372036854775807",
-        "Age of unflushed records from which the log is flushed, whatever its durability class.",
+        "Maximum time that a record stays unflushed, regardless of the log's durability class.",
     )
     .at_least(0)
     .synonyms(&[
@@ -195,7 +200,8 @@ pub const TOPIC_KEYS: &[Key] = &[
     list(
         "follower.replication.throttled.replicas",
         "",
-        "Replicas whose following is throttled, as partition:broker pairs, or * for all.",
+        "Replicas whose replication is throttled on the follower side, as partition:broker pairs, \
+         or * for all.",
     )
     .grammar(throttled_replicas)
     .without_effect(why::THROTTLES),
@@ -210,8 +216,8 @@ pub const TOPIC_KEYS: &[Key] = &[
     list(
         "leader.replication.throttled.replicas",
         "",
-        "Replicas whose serving of followers is throttled, as partition:broker pairs, or * for \
-        all.",
+        "Replicas whose replication is throttled on the leader side, as partition:broker pairs, \
+         or * for all.",
     )
     .grammar(throttled_replicas)
     .without_effect(why::THROTTLES),
@@ -242,7 +248,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     int(
         "max.decompressed.message.bytes",
         "2147483639",
-        "Largest record of a compressed batch, once it is decompressed.",
+        "Maximum decompressed size of a record in a compressed batch.",
     )
     .between(1, 2_147_483_639)
     .synonyms(&[("max.decompressed.message.bytes", 1)])
@@ -250,7 +256,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     int(
         "max.message.bytes",
         "1048588",
-        "Largest record batch, as compressed by the producer.",
+        "Maximum size of a record batch in bytes, after compression by the producer.",
     )
     .at_least(0)
     .synonyms(&[("message.max.bytes", 1)])
@@ -258,7 +264,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     long(
         "message.timestamp.after.max.ms",
         "3600000",
-        "How far a record's timestamp may lie in the future.",
+        "How far a record's timestamp may be ahead of the broker's time.",
     )
     .at_least(0)
     .synonyms(&[("log.message.timestamp.after.max.ms", 1)])
@@ -266,7 +272,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     long(
         "message.timestamp.before.max.ms",
         "9223372036854775807",
-        "How far a record's timestamp may lie in the past.",
+        "How far a record's timestamp may be behind the broker's time.",
     )
     .at_least(0)
     .synonyms(&[("log.message.timestamp.before.max.ms", 1)])
@@ -274,7 +280,8 @@ pub const TOPIC_KEYS: &[Key] = &[
     text(
         "message.timestamp.type",
         "CreateTime",
-        "Whose time a record carries: the producer's, or that of the append.",
+        "Whether a record's timestamp is set by the producer (CreateTime) or by the broker when \
+         it appends the record (LogAppendTime).",
     )
     .one_of(&["CreateTime", "LogAppendTime"])
     .synonyms(&[("log.message.timestamp.type", 1)])
@@ -287,7 +294,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     double(
         "min.cleanable.dirty.ratio",
         "0.5",
-        "Share of uncompacted bytes from which the log is compacted.",
+        "Minimum ratio of uncompacted bytes to total bytes for the log to be compacted.",
     )
     .between_doubles(0.0, 1.0)
     .synonyms(&[("log.cleaner.min.cleanable.ratio", 1)])
@@ -303,7 +310,8 @@ pub const TOPIC_KEYS: &[Key] = &[
     int(
         "min.insync.replicas",
         "1",
-        "Replicas that must have a record before acks=all is answered.",
+        "Minimum number of in-sync replicas that must have a record before a write with acks=all \
+         is acknowledged.",
     )
     .at_least(1)
     .synonyms(&[("min.insync.replicas", 1)])
@@ -311,9 +319,9 @@ pub const TOPIC_KEYS: &[Key] = &[
     text(
         "ottla.durability",
         "commit",
-        "When an acknowledged record is on disk: commit = before the acknowledgement, interval = \
-        at \
-         most ottla.durability.interval.ms later, memory = when the system writes its cache back.",
+        "When an acknowledged record is on disk: commit = before the acknowledgement; interval = \
+         at most ottla.durability.interval.ms later; memory = when the operating system \
+         writes back its page cache.",
     )
     .one_of(&["commit", "interval", "memory"])
     .synonyms(&[("ottla.durability", 1)])
@@ -327,23 +335,24 @@ pub const TOPIC_KEYS: &[Key] = &[
     text(
         ottla_protocol::mirror::MIRROR_OF,
         "",
-        "The link or restore that fills this topic; producers are refused meanwhile. Deleting the \
-         key makes it an ordinary topic, and aborts the transactions that were copied in part.",
+        "The link or restore that writes this topic. While it is set, producers are rejected. \
+         Deleting the key makes the topic an ordinary topic, and aborts partly copied \
+         transactions.",
     )
     .grammar(mirror_source)
     .sets_topic(|t, v| t.is_being_restored = v.text().starts_with("restore:")),
     boolean(
         "ottla.state.index",
         "false",
-        "Keep the last offset of each key in an image, so that the latest record of a key and \
-         the latest digest are there at once.",
+        "Keep an index of each key's last offset in a state store, so that the latest record of a \
+         key and the latest digest are available immediately.",
     )
     .synonyms(&[("ottla.state.index", 1)])
     .sets_topic(|t, v| t.state_index = v.boolean()),
     int(
         "ottla.state.snapshot.count",
         "2",
-        "How many snapshots of its state a partition keeps.",
+        "Number of state snapshots that a partition keeps.",
     )
     .at_least(1)
     .synonyms(&[("ottla.state.snapshot.count", 1)])
@@ -359,7 +368,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     long(
         "ottla.state.snapshot.retention.ms",
         "604800000",
-        "How long a snapshot of a state is kept.",
+        "How long a state snapshot is kept.",
     )
     .at_least(1)
     .synonyms(&[("ottla.state.snapshot.retention.ms", 1)])
@@ -367,8 +376,9 @@ pub const TOPIC_KEYS: &[Key] = &[
     long(
         "ottla.state.window.ms",
         "0",
-        "How long compaction leaves superseded records and tombstones alone, and retention \
-         keeps expired ones for states, so that every state of that time can be rebuilt.",
+        "Length of the window in which every past state can be rebuilt. For this long, compaction \
+         keeps superseded records and tombstones, and retention keeps expired records for \
+         state queries.",
     )
     .at_least(0)
     .synonyms(&[("ottla.state.window.ms", 1)])
@@ -376,9 +386,10 @@ pub const TOPIC_KEYS: &[Key] = &[
     text(
         "ottla.validation",
         "header",
-        "Whose records are looked at when they are produced: header = all but those in compressed \
-         batches of clients that are known to write them right, strict = all, as Kafka does. On \
-         compacted topics, and where message.timestamp.before.max.ms is set, always all.",
+        "Which produced records are validated: header = all except those in compressed batches \
+         from clients that are known to encode them correctly; strict = all, as in Kafka. \
+         All records are always validated on compacted topics and if \
+         message.timestamp.before.max.ms is set.",
     )
     .one_of(&["header", "strict"])
     .synonyms(&[("ottla.validation", 1)])
@@ -398,7 +409,8 @@ pub const TOPIC_KEYS: &[Key] = &[
     long(
         "remote.copy.lag.bytes",
         "-1",
-        "Newer bytes after which a segment is copied out; -1 for local.retention.bytes.",
+        "Bytes of newer data after which a segment is copied to remote storage; -1 for \
+         local.retention.bytes.",
     )
     .at_least(-1)
     .synonyms(&[("log.remote.copy.lag.bytes", 1)])
@@ -406,7 +418,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     long(
         "remote.copy.lag.ms",
         "0",
-        "Age at which a segment is copied out; -1 for local.retention.ms.",
+        "Age at which a segment is copied to remote storage; -1 for local.retention.ms.",
     )
     .at_least(-1)
     .synonyms(&[("log.remote.copy.lag.ms", 1)])
@@ -432,14 +444,14 @@ pub const TOPIC_KEYS: &[Key] = &[
     long(
         "retention.bytes",
         "-1",
-        "Bytes of a partition that are kept; -1 for all.",
+        "Maximum size of a partition before old segments are deleted; -1 for no limit.",
     )
     .synonyms(&[("log.retention.bytes", 1)])
     .sets_topic(|t, v| t.retention_bytes = limit(v)),
     long(
         "retention.ms",
         "604800000",
-        "Time for which records are kept; -1 for ever.",
+        "Time for which records are kept; -1 for no limit.",
     )
     .at_least(-1)
     .synonyms(&[
@@ -448,14 +460,14 @@ pub const TOPIC_KEYS: &[Key] = &[
         ("log.retention.hours", HOUR_MS),
     ])
     .sets_topic(|t, v| t.retention_ms = limit(v)),
-    int("segment.bytes", "1073741824", "Largest segment.")
+    int("segment.bytes", "1073741824", "Maximum size of a log segment, in bytes.")
         .at_least(1_048_576)
         .synonyms(&[("log.segment.bytes", 1)])
         .sets_topic(|t, v| t.segment_bytes = v.u32()),
     int(
         "segment.index.bytes",
         "10485760",
-        "Largest offset index of a segment.",
+        "Maximum size of a segment's offset index, in bytes.",
     )
     .at_least(4)
     .synonyms(&[("log.index.size.max.bytes", 1)])
@@ -463,7 +475,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     long(
         "segment.jitter.ms",
         "0",
-        "Most time taken off segment.ms at random, so that not all logs roll at once.",
+        "Maximum random jitter subtracted from segment.ms, so that not all logs roll at once.",
     )
     .at_least(0)
     .synonyms(&[
@@ -475,7 +487,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     long(
         "segment.ms",
         "604800000",
-        "Time after which a new segment begins.",
+        "Time after which a new segment is rolled.",
     )
     .at_least(1)
     .synonyms(&[("log.roll.ms", 1), ("log.roll.hours", HOUR_MS)])
@@ -483,14 +495,15 @@ pub const TOPIC_KEYS: &[Key] = &[
     boolean(
         "unclean.leader.election.enable",
         "false",
-        "Whether a replica that is not in sync may become leader when nothing else is left.",
+        "Whether an out-of-sync replica may be elected leader as a last resort.",
     )
     .synonyms(&[("unclean.leader.election.enable", 1)])
     .sets_topic(|t, v| t.unclean_leader_election = v.boolean())
     .idle(why::IN_SYNC),
 ];
 
-/// A group key takes the broker-wide value of its one synonym.
+/// The group keys. A key that a group does not set takes the broker-wide value of its single
+/// synonym.
 pub const GROUP_KEYS: &[Key] = &[
     int(
         "consumer.assignment.interval.ms",
@@ -519,13 +532,14 @@ pub const GROUP_KEYS: &[Key] = &[
     boolean(
         "errors.deadletterqueue.copy.record.enable",
         "false",
-        "Whether records that are given up are written with their contents, not only named.",
+        "Whether dead-letter records include the original record's contents, not only a reference \
+         to it.",
     )
     .without_effect(why::SHARE),
     text(
         "errors.deadletterqueue.topic.name",
         "",
-        "Topic for the records that a share group gives up; none when empty.",
+        "Dead-letter topic of the share group; empty for none.",
     )
     .without_effect(why::SHARE),
     int(
@@ -539,14 +553,15 @@ pub const GROUP_KEYS: &[Key] = &[
     text(
         "share.auto.offset.reset",
         "latest",
-        "Where a share group without a position begins: earliest, latest or by_duration:P1D.",
+        "Where a share group without a start offset begins to read: earliest, latest or \
+         by_duration:P1D.",
     )
     .grammar(offset_reset)
     .without_effect(why::SHARE),
     int(
         "share.delivery.count.limit",
         "5",
-        "Deliveries of a record after which it is given up.",
+        "Maximum number of times that a record is delivered.",
     )
     .between(2, 25)
     .synonyms(&[("group.share.delivery.count.limit", 1)])
@@ -569,7 +584,7 @@ pub const GROUP_KEYS: &[Key] = &[
     int(
         "share.partition.max.record.locks",
         "2000",
-        "Most records of a partition that may be in delivery.",
+        "Maximum number of in-flight records per partition.",
     )
     .between(100, 10_000)
     .synonyms(&[("group.share.partition.max.record.locks", 1)])
@@ -577,7 +592,8 @@ pub const GROUP_KEYS: &[Key] = &[
     int(
         "share.record.lock.duration.ms",
         "30000",
-        "Time that a member has for a record before another gets it.",
+        "How long a member holds the lock on a record before the record is delivered to another \
+         member.",
     )
     .between(1000, 3_600_000)
     .synonyms(&[("group.share.record.lock.duration.ms", 1)])
@@ -585,7 +601,7 @@ pub const GROUP_KEYS: &[Key] = &[
     boolean(
         "share.renew.acknowledge.enable",
         "true",
-        "Whether a member may ask for more time with a record.",
+        "Whether a member may renew its lock on a record.",
     )
     .without_effect(why::SHARE),
     int(
@@ -622,7 +638,7 @@ pub const GROUP_KEYS: &[Key] = &[
     int(
         "streams.initial.rebalance.delay.ms",
         "3000",
-        "Wait of an empty group for more members before its first assignment.",
+        "Time that an empty group waits for more members before its first assignment.",
     )
     .at_least(0)
     .synonyms(&[("group.streams.initial.rebalance.delay.ms", 1)])
@@ -630,7 +646,7 @@ pub const GROUP_KEYS: &[Key] = &[
     int(
         "streams.num.standby.replicas",
         "0",
-        "Standby copies of each task's state.",
+        "Number of standby replicas of each task.",
     )
     .at_least(0)
     .synonyms(&[("group.streams.num.standby.replicas", 1)])
@@ -638,7 +654,7 @@ pub const GROUP_KEYS: &[Key] = &[
     list(
         "streams.rack.aware.assignment.tags",
         "",
-        "Client tags over whose values the group spreads its standby tasks.",
+        "Client tags that the group uses for rack-aware placement of standby tasks.",
     )
     .synonyms(&[("group.streams.rack.aware.assignment.tags", 1)])
     .without_effect(why::STREAMS),
@@ -656,14 +672,14 @@ pub const CLIENT_METRICS_KEYS: &[Key] = &[
     int(
         "interval.ms",
         "300000",
-        "Time between the pushes of a matching client.",
+        "Interval at which a matching client pushes its metrics.",
     )
     .between(100, 3_600_000)
     .combined(),
     list(
         "match",
         "",
-        "Clients that push, as selector=pattern pairs; empty for all.",
+        "Selects the clients that push metrics, as selector=pattern pairs; empty for all clients.",
     )
     .grammar(|text| crate::client_metrics::patterns(text).map(drop))
     .combined(),

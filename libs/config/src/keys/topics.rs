@@ -19,7 +19,7 @@ pub(super) const KEYS: &[Key] = &[
     boolean(
         "auto.leader.rebalance.enable",
         "true",
-        "Give leadership back to preferred replicas in the background.",
+        "Periodically move leadership back to the preferred replicas.",
     )
     .sets(|c, v| c.replication.leader_rebalance = v.boolean()),
     unset(
@@ -31,7 +31,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "default.replication.factor",
         "1",
-        "Replicas of a topic that is created without saying how many.",
+        "Replication factor of a topic that is created without one.",
     )
     .at_least(1)
     .sets(|c, v| c.default_replication_factor = v.i32()),
@@ -51,7 +51,8 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "min.insync.replicas",
         "1",
-        "Replicas that must have a record before acks=all is answered, for topics that do not say.",
+        "Minimum number of in-sync replicas that must have a record before a write with acks=all \
+         is acknowledged. Can be overridden per topic.",
     )
     .at_least(1)
     .cluster_wide()
@@ -59,14 +60,14 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "num.partitions",
         "1",
-        "Partitions of a topic that is created without saying how many.",
+        "Number of partitions of a topic that is created without a partition count.",
     )
     .at_least(1)
     .sets(|c, v| c.num_partitions = v.i32()),
     boolean(
         "unclean.leader.election.enable",
         "false",
-        "Whether a replica that is not in sync may become leader when nothing else is left.",
+        "Whether an out-of-sync replica may be elected leader as a last resort.",
     )
     .cluster_wide()
     .topic_default(),

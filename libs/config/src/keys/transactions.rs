@@ -1,4 +1,4 @@
-//! Keys of transactions and of idempotent producers' bookkeeping in the transaction coordinator.
+//! Keys of transactions and of the transaction coordinator.
 
 use super::why;
 use crate::key::{Key, boolean, int, short};
@@ -7,28 +7,28 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "add.partitions.to.txn.retry.backoff.max.ms",
         "100",
-        "Longest pause between attempts to add a partition to a transaction.",
+        "Maximum backoff between attempts to add a partition to a transaction.",
     )
     .at_least(0)
     .without_effect(why::TRANSACTION_WAITS),
     int(
         "add.partitions.to.txn.retry.backoff.ms",
         "20",
-        "First pause between attempts to add a partition to a transaction.",
+        "Initial backoff between attempts to add a partition to a transaction.",
     )
     .at_least(1)
     .without_effect(why::TRANSACTION_WAITS),
     int(
         "transaction.abort.timed.out.transaction.cleanup.interval.ms",
         "10000",
-        "Time between searches for transactions that exceeded their timeout.",
+        "Time between checks for transactions that have timed out.",
     )
     .at_least(1)
     .without_effect(why::TRANSACTION_TIMERS),
     int(
         "transaction.max.timeout.ms",
         "900000",
-        "Longest timeout that a producer may ask for its transactions.",
+        "Maximum transaction timeout that a producer may request.",
     )
     .at_least(1)
     .sets(|c, v| c.transactions.max_timeout_ms = v.i32()),
@@ -43,7 +43,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "transaction.remove.expired.transaction.cleanup.interval.ms",
         "3600000",
-        "Time between searches for transactional ids that expired.",
+        "Time between checks for expired transactional ids.",
     )
     .at_least(1)
     .without_effect(why::TRANSACTION_EXPIRY),
@@ -57,21 +57,21 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "transaction.state.log.min.isr",
         "2",
-        "In-sync replicas that the transaction topic demands.",
+        "Minimum number of in-sync replicas for the transaction state topic.",
     )
     .at_least(1)
     .sets(|c, v| c.transactions.topic.min_insync_replicas = Some(v.i32())),
     int(
         "transaction.state.log.num.partitions",
         "50",
-        "Partitions of the transaction topic.",
+        "Number of partitions of the transaction state topic.",
     )
     .at_least(1)
     .sets(|c, v| c.transactions.topic.partitions = v.i32()),
     short(
         "transaction.state.log.replication.factor",
         "3",
-        "Replicas of the transaction topic; at most as many as there are brokers.",
+        "Replication factor of the transaction state topic, limited to the number of brokers.",
     )
     .at_least(1)
     .sets(|c, v| {
@@ -80,20 +80,20 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "transaction.state.log.segment.bytes",
         "104857600",
-        "Segment size of the transaction topic.",
+        "Segment size of the transaction state topic.",
     )
     .at_least(1)
     .sets(|c, v| c.transactions.topic.segment_bytes = v.i32()),
     boolean(
         "transaction.two.phase.commit.enable",
         "false",
-        "Whether an outside coordinator may keep transactions prepared without a timeout.",
+        "Whether an external coordinator may keep transactions prepared without a timeout.",
     )
     .without_effect(why::TWO_PHASE_COMMIT),
     int(
         "transactional.id.expiration.ms",
         "604800000",
-        "Time without use after which a transactional id is forgotten.",
+        "Time without use after which a transactional id expires.",
     )
     .at_least(1)
     .sets(|c, v| c.transactions.id_expiration_ms = v.integer()),

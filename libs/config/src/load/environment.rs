@@ -1,10 +1,10 @@
-//! Environment variables as configuration, by the rule of Kafka's official image: strip `KAFKA_`,
-//! lower case, then `_` is a dot, `__` an underscore and `___` a dash. `CLUSTER_ID` is the one
-//! other name.
+//! Maps environment variables to configuration keys by the rule of Kafka's official Docker image:
+//! strip `KAFKA_`, convert to lower case, and read `_` as a dot, `__` as an underscore and `___` as
+//! a dash. `CLUSTER_ID` is the only variable without the prefix.
 
 const PREFIX: &str = "KAFKA_";
 
-/// Variables of the image that configure its Java machine, not the broker.
+/// Variables of Kafka's Docker image that configure the JVM, not the broker.
 const NOT_CONFIGURATION: &[&str] = &[
     "KAFKA_CLASSPATH",
     "KAFKA_CLUSTER_ID",
@@ -19,7 +19,7 @@ const NOT_CONFIGURATION: &[&str] = &[
 ];
 const NOT_CONFIGURATION_PREFIXES: &[&str] = &["KAFKA_JMX_", "KAFKA_LOG4J_"];
 
-/// Whether a variable would configure the broker.
+/// Returns true if the variable configures the broker.
 pub fn is_configuration(variable: &str) -> bool {
     variable == "CLUSTER_ID"
         || (variable.starts_with(PREFIX)
@@ -45,7 +45,8 @@ pub fn key_of_variable(variable: &str) -> Option<String> {
     Some(dotted.replace("...", "-").replace("..", "_"))
 }
 
-/// As [`key_of_variable`], without what Kubernetes sets for a service that is called `kafka`.
+/// Like [`key_of_variable`], but ignores the variables that Kubernetes sets for a service named
+/// `kafka`.
 pub(super) fn key_of_setting(variable: &str, value: &str) -> Option<String> {
     let of_kubernetes = variable.starts_with("KAFKA_SERVICE_")
         || variable.starts_with("KAFKA_PORT_")

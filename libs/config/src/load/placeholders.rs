@@ -10,7 +10,8 @@ use crate::source::{StaticValue, StaticValues};
 
 const FOLDER_KEYS: [&str; 3] = ["log.dirs", "log.dir", "metadata.log.dir"];
 
-/// A placeholder in a key that has no effect is no reason to refuse a start.
+/// Fills the placeholders in `values` and returns the errors. An unresolvable placeholder in a key
+/// that has no effect is not an error.
 pub(super) fn fill(
     values: &mut StaticValues,
     environment: &[(String, String)],
@@ -26,7 +27,8 @@ pub(super) fn fill(
         let known = keys::broker_key(key).or_else(|| keys::listener_specific(key));
         let has_effect = known.is_some_and(|known| known.why_without_effect().is_none());
         let folder_key = FOLDER_KEYS.into_iter().find(|one| *one == key);
-        // Release 46b5426 took a placeholder for the name of a folder.
+        // Release 46b5426 used a placeholder literally as a directory name, so such a directory may
+        // hold data.
         let literal = Vec::from_iter(text.split(',').filter(|one| one.contains("${"))).join(",");
         let why = match (filled, folder_key.filter(|_| has_data(&literal, ""))) {
             (Ok(filled), Some(_)) if has_data(&filled, text) => format!(
@@ -57,7 +59,7 @@ pub(super) fn fill(
     errors
 }
 
-/// Whether one of the folders that are not among `others` has a broker's data.
+/// Returns true if one of `folders` that is not in `others` contains a broker's data.
 fn has_data(folders: &str, others: &str) -> bool {
     let is_other = |folder: &str| others.split(',').any(|other| other.trim() == folder);
     let mut folders = folders.split(',').map(str::trim);

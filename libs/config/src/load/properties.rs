@@ -1,10 +1,11 @@
-//! The grammar of Java properties files: comments, continuation lines, `=`, `:` or a blank between
-//! key and value, escapes. Every entry knows the line it begins on.
+//! Parses Java properties files: comments, continuation lines, escapes, and `=`, `:` or whitespace
+//! between key and value. Each entry records the line on which it starts.
 //!
-//! Java reads these files as Latin-1, while editors write UTF-8 or UTF-16: here a byte-order mark
-//! counts, and an entry is UTF-8, or Latin-1 if it cannot be that. Otherwise this differs from Java
-//! only where Java would silently misread: blanks that nobody sees do not belong to a key, and a
-//! broken `\u` escape, an entry without a key and one that is no text are errors with their line.
+//! Java reads these files as Latin-1, but editors write UTF-8 or UTF-16. This parser honors a
+//! byte-order mark, and reads an entry as UTF-8, or as Latin-1 if it is not valid UTF-8. Otherwise
+//! it differs from Java only where Java would silently misread the file: invisible whitespace is
+//! not part of a key, and a malformed `\u` escape, an entry without a key and binary data are
+//! errors with a line number.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -18,7 +19,7 @@ pub struct Entry {
     pub value: String,
     /// The first line of the entry, counted from 1.
     pub line: u32,
-    /// It has letters that were read as Latin-1.
+    /// The entry has characters that were decoded as Latin-1.
     pub latin1: bool,
 }
 
@@ -51,7 +52,7 @@ impl PropertiesError {
     }
 }
 
-/// All entries in the order of the file, repeated keys included.
+/// Returns all entries in file order, including repeated keys.
 pub(crate) fn parse(text: &[u8]) -> Result<Vec<Entry>, PropertiesError> {
     let text = as_utf8(text.to_owned())?;
     let mut entries = Vec::new();
@@ -72,7 +73,7 @@ pub(crate) fn parse(text: &[u8]) -> Result<Vec<Entry>, PropertiesError> {
     Ok(entries)
 }
 
-/// Lines as Java sees them: ended by `\n`, `\r` or `\r\n`.
+/// Splits the text into lines as Java does: at `\n`, `\r` or `\r\n`.
 fn natural_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(|byte| *byte == b'\n').flat_map(|line| {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
@@ -81,7 +82,7 @@ fn natural_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 fn without_indent(line: &[u8]) -> &[u8] {
-    // Where a file was appended to another.
+    // A byte-order mark appears at the start of a line if two files were concatenated.
     let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
     let blanks = line.iter().take_while(|byte| is_blank(char::from(**byte)));
     &line[blanks.count()..]
@@ -91,13 +92,13 @@ fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\u{c}')
 }
 
-/// An odd number of backslashes at the end escapes the line's end.
+/// Returns true if the line ends in an odd number of backslashes, which escapes the line break.
 fn continues(line: &[u8]) -> bool {
     line.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1
 }
 
-/// The text of an entry, and whether it had to be read as Latin-1. A single letter of Latin-1 does
-/// not make Latin-1 of the UTF-8 beside it: a path would then name another folder.
+/// Decodes an entry, and returns whether it had to be read as Latin-1. A mix of Latin-1 and UTF-8
+/// is an error: decoding the UTF-8 part as Latin-1 would make a path name a different directory.
 fn decode(bytes: Vec<u8>, line: u32) -> Result<(String, bool), PropertiesError> {
     if bytes.contains(&0) {
         return Err(PropertiesError::NoText { line });
@@ -139,7 +140,7 @@ fn skip_blanks(chars: &mut Peekable<Chars<'_>>) {
     while chars.next_if(|c| is_blank(*c)).is_some() {}
 }
 
-/// Unescapes until an unescaped character that `ends` the text.
+/// Reads and unescapes text up to the first unescaped character for which `ends` returns true.
 fn take_text(
     chars: &mut Peekable<Chars<'_>>,
     line: u32,
@@ -164,7 +165,7 @@ fn take_text(
     Ok(text)
 }
 
-/// Four digits, or twice four for a character beyond the first 65,536.
+/// Parses a `\u` escape: four hex digits, or a surrogate pair of two escapes.
 fn unicode_escape(chars: &mut Peekable<Chars<'_>>, line: u32) -> Result<char, PropertiesError> {
     let broken = PropertiesError::UnicodeEscape { line };
     let unit = four_digits(chars).ok_or_else(|| broken.clone())?;
@@ -285,7 +286,7 @@ mod tests {
         assert_eq!(parse(b" \t \\\n"), Ok(vec![]));
     }
 
-    /// The key would be unknown, and the broker start with its default.
+    /// Otherwise the key would be unknown, and the broker would start with the default value.
     #[test]
     fn marks_and_blanks_that_nobody_sees_are_in_no_key() {
         let text = "\u{feff}a=1\n\u{feff}# appended\n\u{feff}b\u{a0}= 2\n\u{a0}c=3";
@@ -298,7 +299,7 @@ mod tests {
         let read = |text: &[u8]| parse(text).map(|mut all| (all[0].value.clone(), all.remove(0)));
         let utf8 = read("a=für".as_bytes()).unwrap();
         assert_eq!((&*utf8.0, utf8.1.latin1), ("für", false));
-        // What one line is says nothing of another, and comments do not matter.
+        // Each line's encoding is detected independently, and comments are ignored.
         let latin1 = read(b"a=f\xfcr\n# \xfc\xc3\xbc \0\nb=f\xc3\xbcr").unwrap();
         assert_eq!((&*latin1.0, latin1.1.latin1), ("für", true));
         let both = read(b"x=1\na=/f\xc3\xbcr/\\\nM\xfcller");

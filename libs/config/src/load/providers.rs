@@ -1,7 +1,7 @@
 //! Kafka's config providers: `${env:NAME}`, `${file:PATH:KEY}` and `${dir:PATH:FILE}` in values.
 //!
-//! Kafka leaves a placeholder that it cannot fill as it is. Here that is an error, since the text
-//! would become a password or the name of a folder.
+//! Kafka leaves an unresolvable placeholder unchanged. Here it is an error, because the literal
+//! text would become a password or a directory name.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -26,15 +26,15 @@ static PLACEHOLDER: LazyLock<Regex> = LazyLock::new(|| {
 
 /// The providers that one configuration declares.
 pub struct Providers<'a> {
-    /// Its keys that begin with `config.providers`.
+    /// The configuration's entries whose keys start with `config.providers`.
     settings: BTreeMap<String, String>,
-    /// These go before the variables of the process.
+    /// Variables that take precedence over the process's environment.
     environment: &'a [(String, String)],
-    /// Relative paths begin here.
+    /// The base directory for relative paths.
     folder: &'a Path,
 }
 
-/// The class that people mean by a usual name.
+/// Returns the provider class that a conventional provider name stands for.
 fn usual_class(name: &str) -> Option<&'static str> {
     match name {
         "env" => Some(ENV),
@@ -44,7 +44,8 @@ fn usual_class(name: &str) -> Option<&'static str> {
     }
 }
 
-/// A password may have `${a:b}` in it by chance.
+/// Returns true if the match is probably an intended placeholder. A password may contain `${a:b}`
+/// by accident.
 fn is_meant(found: &Captures<'_>, text: &str) -> bool {
     usual_class(&found["name"]).is_some() || found[0] == *text.trim()
 }
@@ -69,7 +70,8 @@ impl<'a> Providers<'a> {
         }
     }
 
-    /// `None` if the text has no placeholder. What a provider gives is not searched again.
+    /// Fills the placeholders in `text`, or returns `None` if it has none. Substituted values are
+    /// not expanded again.
     pub fn fill(&self, text: &str) -> Result<Option<String>, String> {
         if !text.contains("${") {
             return Ok(None);
@@ -126,7 +128,8 @@ impl<'a> Providers<'a> {
                 let bytes = read_file(&file).map_err(|error| error.to_string())?;
                 let text = crate::text::as_utf8(bytes).ok();
                 let text = text.and_then(|bytes| String::from_utf8(bytes).ok());
-                // Editors end a file with a line end, which would become part of a password.
+                // Strip the trailing newline that editors add, which would otherwise become part of
+                // a password.
                 let text = text.map(|text| text.trim_end_matches(['\r', '\n']).to_owned());
                 text.ok_or_else(|| format!("{} is not text", file.display()))
             }
@@ -164,7 +167,7 @@ impl<'a> Providers<'a> {
     }
 }
 
-/// Without `..`, as far as the text of the path tells.
+/// Resolves `..` components lexically, without accessing the file system.
 fn normalized(path: impl AsRef<Path>) -> PathBuf {
     let mut plain = PathBuf::new();
     for part in path.as_ref().components() {

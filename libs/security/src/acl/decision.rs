@@ -1,4 +1,4 @@
-//! Whether somebody may do something, by the rules of Kafka's StandardAuthorizer.
+//! Authorization decisions, by the rules of Kafka's StandardAuthorizer.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::{Acl, Acls, Operation, PatternType, Permission, ResourceType, WILDCARD};
 use crate::{Identity, Principal};
 
-/// What a broker's configuration adds to the ACLs.
+/// The authorization settings from the broker's configuration that apply in addition to the ACLs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     pub super_users: BTreeSet<Principal>,
@@ -14,13 +14,13 @@ pub struct Policy {
     pub allows_without_acl: bool,
 }
 
-/// An answer with its reason.
+/// An authorization decision with its reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision<'a> {
     SuperUser,
-    /// It allows or denies.
+    /// This ACL allows or denies the operation.
     By(&'a Acl),
-    /// The resource has none, for anybody.
+    /// The resource has no ACL for any principal.
     NoAcl {
         is_allowed: bool,
     },
@@ -63,7 +63,7 @@ impl Policy {
         allowing.map_or(otherwise, Decision::By)
     }
 
-    /// Whether there is any name for which it is allowed.
+    /// Returns true if the operation is allowed on at least one resource of this type.
     pub fn allows_some(
         &self,
         acls: &Acls,
@@ -78,7 +78,7 @@ impl Policy {
         let mut own = acls
             .iter()
             .filter(|acl| acl.resource_type == resource_type && acl.concerns(who, operation));
-        // NUL stands for an ending that no ACL names.
+        // NUL stands for a name, or a suffix, that no ACL mentions.
         allows("\0")
             || own.any(|acl| match acl.pattern_type {
                 PatternType::Literal => allows(&acl.name),
@@ -103,7 +103,8 @@ impl Acl {
     }
 }
 
-/// `hosts`: an address, or a network as `10.0.0.0/8`. Parsed, since IPv6 has many spellings.
+/// Returns true if `hosts`, an address or a network such as `10.0.0.0/8`, contains `host`. It is
+/// parsed rather than compared as text, because an IPv6 address has many spellings.
 fn includes(hosts: &str, host: IpAddr) -> bool {
     let Some((network, bits)) = hosts.split_once('/') else {
         return hosts

@@ -1,16 +1,16 @@
-//! What clients have used of their quotas. A bucket fills with use and drains at the quota's rate;
-//! an empty one is the same as none, so it can be forgotten.
+//! Tracks quota usage with leaky buckets. A bucket fills with usage and drains at the quota's rate.
+//! An empty bucket is equivalent to no bucket, so it can be dropped.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::{Entity, Kind, Limit, Part};
 
-/// Beyond so many, new client ids of one user share a bucket, and so do new addresses. Users keep
-/// their own: nobody can invent them.
+/// Above this many buckets, a user's new client ids share one bucket, and so do new addresses.
+/// Users always keep their own buckets, because clients cannot make up user names.
 pub const BUCKETS_MAX: usize = 20_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// The most that `throttle_time_ms` can say.
+/// The largest value that fits in `throttle_time_ms`.
 const PAUSE_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 
 struct Bucket {
@@ -33,7 +33,7 @@ pub struct Buckets {
 }
 
 impl Buckets {
-    /// Adds `amount`, and answers how long the bucket now takes to drain.
+    /// Adds `amount` to the bucket, and returns how long the bucket now takes to drain.
     pub fn spend(&mut self, limit: &Limit, amount: f64, now: Instant) -> Duration {
         let key = self.key(limit, now);
         let per_second = limit.rate.per_second();
@@ -43,7 +43,7 @@ impl Buckets {
             at: now,
         };
         let bucket = self.all.entry(key).or_insert(empty);
-        // Threads come with times that are slightly out of order.
+        // Different threads may pass times that are slightly out of order.
         let (level, at) = ((bucket.level(now) + amount).max(0.0), bucket.at.max(now));
         *bucket = Bucket {
             level,

@@ -1,4 +1,4 @@
-//! The client's side of one login.
+//! The client side of one SASL authentication.
 
 use super::{Login, Mechanism, scram};
 use crate::Secret;
@@ -24,7 +24,8 @@ struct First {
 }
 
 impl Attempt {
-    /// With the first message. For OAUTHBEARER the secret of `login` is the token.
+    /// Starts an authentication and returns the first message. For OAUTHBEARER, the secret of
+    /// `login` is the token.
     pub fn begin(login: &Login) -> Result<(Attempt, Vec<u8>), Unproven> {
         let (user, secret) = (login.user.as_bytes(), login.secret.expose());
         let (awaits, message) = match login.mechanism {
@@ -57,7 +58,8 @@ impl Attempt {
         Ok((Attempt(awaits), message))
     }
 
-    /// What to send next; nothing when the login is complete.
+    /// Processes the server's message. Returns the next message to send, or `None` if
+    /// authentication is complete.
     pub fn step(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, Unproven> {
         match &self.0 {
             Awaits::Silence if answer.is_empty() => Ok(None),
@@ -75,14 +77,15 @@ impl Attempt {
 }
 
 impl First {
-    /// The last message, and what the server must answer to it.
+    /// Returns the client's final message, and the server signature that is expected in response.
     fn prove(&self, challenge: &[u8]) -> Option<(String, Secret)> {
         let challenge = std::str::from_utf8(challenge).ok()?;
         let mut fields = challenge.split(',');
         let nonce = fields.next()?.strip_prefix("r=")?;
         let salt = scram::decode(fields.next()?.strip_prefix("s=")?)?;
         let iterations: u32 = fields.next()?.strip_prefix("i=")?.parse().ok()?;
-        // Fewer make the proof cheap to crack, more let a server keep its client busy.
+        // Too few iterations make the proof cheap to crack, and too many let a server waste the
+        // client's CPU.
         if !ITERATIONS.contains(&iterations) || !nonce.starts_with(&self.nonce) {
             return None;
         }

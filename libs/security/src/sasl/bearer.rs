@@ -1,4 +1,5 @@
-//! Bearer tokens: JWTs that an identity provider has signed with one of its published keys.
+//! Validates bearer tokens: JWTs that an identity provider has signed with one of its published
+//! keys.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,7 +8,7 @@ use serde_json::Value;
 
 use super::{KeySet, SettingError, User, Why};
 
-/// Where keys or tokens come from.
+/// The file or URL from which signing keys or tokens are read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
     File(PathBuf),
@@ -31,7 +32,7 @@ impl Place {
 }
 
 impl fmt::Display for Place {
-    /// Without the parts of a URL that may hold a password.
+    /// Omits the parts of a URL that may contain a password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Place::File(path) => write!(f, "{}", path.display()),
@@ -43,12 +44,12 @@ impl fmt::Display for Place {
     }
 }
 
-/// What a listener asks of a token.
+/// A listener's requirements for bearer tokens.
 #[derive(Clone, Debug)]
 pub struct BearerRules {
     pub keys: Place,
     pub refresh_ms: u64,
-    /// None: any.
+    /// The accepted audiences. If empty, any audience is accepted.
     pub audiences: Vec<String>,
     pub issuer: Option<String>,
     pub subject_claim: String,
@@ -58,7 +59,7 @@ pub struct BearerRules {
 impl BearerRules {
     pub(super) fn check(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<User, Why> {
         let claims = keys.claims_of(token)?;
-        #[allow(clippy::cast_possible_truncation)] // it saturates
+        #[allow(clippy::cast_possible_truncation)] // the cast saturates
         let time_ms = |name: &str| claims[name].as_f64().map(|seconds| (seconds * 1e3) as i64);
         let require = |holds: bool, or| holds.then_some(()).ok_or(Why::Token(or));
         let expiry_ms = time_ms("exp").ok_or(Why::Token("has no time of expiry"))?;
@@ -79,7 +80,7 @@ impl BearerRules {
         let is_meant = self.audiences.is_empty() || self.audiences.iter().any(is_named);
         require(is_meant, "is not for sasl.oauthbearer.expected.audience")?;
         let name = claims[&self.subject_claim].as_str().unwrap_or_default();
-        // As Java's `trim`: Kafka's access control lists have the name so.
+        // Trim as Java's `trim` does, because ACLs from Kafka contain the name in that form.
         let name = name.trim_matches(|letter| letter <= ' ');
         require(
             !name.trim().is_empty(),

@@ -1,22 +1,23 @@
-//! The server's side of one login. An unknown user goes through the same steps as a known one, and
-//! is refused where a wrong password would be.
+//! The server side of one SASL authentication. An unknown user goes through the same steps as a
+//! known one, and is rejected at the same point as a wrong password.
 
 use super::{Known, Mechanism, scram};
 use crate::credential::ScramMechanism;
 use crate::{Principal, Secret};
 
-/// Of PLAIN and SCRAM. SCRAM's first message is kept until its second comes.
+/// The maximum size of a PLAIN or SCRAM message. SCRAM's first message is kept in memory until the
+/// second arrives.
 const MESSAGE_BYTES_MAX: usize = 8192;
-/// So much of a name that nobody has proven gets into logs.
+/// How many characters of an unauthenticated user name are logged.
 const CLAIM_CHARS_MAX: usize = 128;
 
-/// Who has logged in.
+/// An authenticated user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     pub principal: Principal,
-    /// With a delegation token.
+    /// The user authenticated with a delegation token.
     pub by_token: bool,
-    /// When the token ends, by the wall clock.
+    /// When the token expires, by the wall clock.
     pub until_ms: Option<i64>,
 }
 
@@ -32,11 +33,11 @@ impl User {
 
 pub struct Step {
     pub answer: Vec<u8>,
-    /// `None`: another message must come.
+    /// The authenticated user, or `None` if another message is required.
     pub user: Option<User>,
 }
 
-/// The client may read these.
+/// Why authentication failed. These messages may be sent to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Why {
     #[error("Invalid username or password")]
@@ -56,7 +57,7 @@ pub enum Why {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct Refusal {
-    /// Anonymous when no name was given.
+    /// The principal that the client claimed, or anonymous if it gave no name.
     pub claimed: Principal,
     pub why: Why,
 }
@@ -146,7 +147,8 @@ fn check_acting(acts_as: &str, name: &str) -> Result<(), Refusal> {
     }
 }
 
-/// The authorization id in `n,a=ID,`, and what follows. A wish for channel binding is refused.
+/// Parses the GS2 header `n,a=ID,`. Returns the authorization id and the rest of the message. A
+/// request for channel binding is rejected.
 fn after_header(message: &str) -> Option<(String, &str)> {
     let rest = message.strip_prefix(['n', 'y'])?.strip_prefix(',')?;
     match rest.split_once(',')? {
@@ -155,7 +157,7 @@ fn after_header(message: &str) -> Option<(String, &str)> {
     }
 }
 
-/// SCRAM between its two messages.
+/// The state of a SCRAM exchange between the client's two messages.
 struct Challenged {
     name: String,
     by_token: bool,
@@ -207,11 +209,11 @@ impl Challenged {
             .next()?
             .strip_prefix("r=")?
             .strip_suffix(&self.nonce)?;
-        // Older versions of librdkafka write their own part of the nonce twice.
+        // Older versions of librdkafka repeat the client's part of the nonce.
         if header != self.header || !(before.is_empty() || before == self.client_nonce) {
             return None;
         }
-        // Looked up again: the user may have been deleted since the challenge.
+        // Look the user up again, because it may have been deleted since the challenge.
         let (credential, user) = known.scram(mechanism, &self.name, self.by_token);
         let said = format!("{},{},{last}", self.bare, self.challenge);
         let signature = scram::sign(mechanism, &credential.stored_key, &said);

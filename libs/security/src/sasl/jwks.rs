@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::Why;
 use crate::ecdsa::Curve::{self, P256, P384, P521};
 
-/// So many signatures are checked for a token that names no key.
+/// The maximum number of keys that are tried for a token without a key id.
 const KEYS_TRIED_MAX: usize = 4;
 const RSA_ALGORITHMS: [(&str, &ring_signature::RsaParameters); 6] = [
     ("RS256", &ring_signature::RSA_PKCS1_2048_8192_SHA256),
@@ -25,13 +25,13 @@ const FOR_ENCRYPTION: &str = "is meant for encryption";
 
 enum Public {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
-    /// The one algorithm of its curve, and the point.
+    /// The only algorithm for the key's curve, and the public point.
     Point(&'static str, Vec<u8>),
 }
 
 struct Key {
     id: Option<String>,
-    /// The only one that the provider signs with, if it says so.
+    /// The only algorithm that the key is used with, if the provider specifies one.
     algorithm: Option<String>,
     public: Public,
 }
@@ -42,7 +42,7 @@ pub struct KeySet {
     pub unusable: Vec<Unusable>,
 }
 
-/// A key of the document that verifies no token.
+/// A key in the document that cannot be used to verify tokens.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the key {name} {why}")]
 pub struct Unusable {
@@ -51,7 +51,7 @@ pub struct Unusable {
 }
 
 impl Unusable {
-    /// Many providers publish a key for encryption beside those that sign.
+    /// Returns true for an encryption key, which many providers publish next to their signing keys.
     pub fn is_ordinary(&self) -> bool {
         self.why == FOR_ENCRYPTION
     }
@@ -82,7 +82,7 @@ impl KeySet {
         self.keys.is_empty()
     }
 
-    /// The claims of a token that one of the keys has signed.
+    /// Verifies a token's signature against the keys, and returns its claims.
     pub(super) fn claims_of(&self, token: &str) -> Result<Value, Why> {
         const MALFORMED: Why = Why::Token("is no JWT signed by a served algorithm");
         let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|_| MALFORMED);
@@ -128,7 +128,8 @@ impl Key {
         }
         let key = Key {
             id: json["kid"].as_str().map(str::to_owned),
-            // Some providers write Java's names here, which Kafka does not look at.
+            // An unknown algorithm is ignored, as in Kafka. Some providers write Java's algorithm
+            // names here.
             algorithm: is_served(algorithm).then(|| algorithm.to_owned()),
             public: Public::of(json)?,
         };
@@ -151,7 +152,7 @@ impl Public {
     fn of(json: &Value) -> Result<Public, &'static str> {
         const DAMAGED: &str = "has a missing or damaged number";
         let bytes = |name: &str| json[name].as_str().and_then(any_base64).ok_or(DAMAGED);
-        // Java writes a sign byte in front, and leaves out the leading zeros of a coordinate.
+        // Java may prepend a sign byte, and omits the leading zeros of a coordinate.
         let unsigned = |all: Vec<u8>| Vec::from_iter(all.into_iter().skip_while(|byte| *byte == 0));
         let number = |name| bytes(name).map(unsigned);
         let point = |algorithm, curve: Curve| {
@@ -200,7 +201,7 @@ impl Public {
     }
 }
 
-/// In either alphabet, with or without padding and line breaks.
+/// Decodes Base64 in either alphabet, with or without padding and line breaks.
 fn any_base64(text: &str) -> Option<Vec<u8>> {
     const LENIENT: GeneralPurpose =
         GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));

@@ -1,4 +1,4 @@
-//! What a client logs in with, read from Java's properties or librdkafka's.
+//! A client's SASL credentials, read from Java or librdkafka properties.
 
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -9,7 +9,7 @@ use crate::jaas::{self, Module};
 
 const JAAS: &str = "sasl.jaas.config";
 
-/// Kafka's own classes, whose work is built in, by the key that may name them.
+/// Kafka's standard classes whose functionality is built in, by the key that may name them.
 const CLASSES: &[(&str, &[&str])] = &[
     ("principal.builder.class", &["DefaultKafkaPrincipalBuilder"]),
     (
@@ -53,7 +53,7 @@ const CLASSES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The value of a key.
+/// Looks up the value of a configuration key.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -72,7 +72,8 @@ impl SettingError {
     }
 }
 
-/// To ignore a class that checks credentials would let in whom it keeps out.
+/// Rejects custom Java classes. Ignoring a class that checks credentials would admit the users that
+/// it is meant to reject.
 pub fn check_classes(get: Lookup<'_>) -> Result<(), SettingError> {
     for (key, built_in) in CLASSES {
         let class = get(key).unwrap_or_default();
@@ -94,17 +95,18 @@ pub fn check_classes(get: Lookup<'_>) -> Result<(), SettingError> {
 pub struct TokenSource {
     pub place: Place,
     pub scope: Option<String>,
-    /// The last one and until when it is used, for all connections.
+    /// The cached token and the time until which it is used, shared by all connections.
     pub kept: Mutex<Option<(Secret, Instant)>>,
 }
 
 #[derive(Clone, Debug)]
 pub struct Login {
     pub mechanism: Mechanism,
-    /// With a source of tokens, the client's id and secret there.
+    /// The user name. With a token source, `user` and `secret` are the client id and secret at the
+    /// identity provider.
     pub user: String,
     pub secret: Secret,
-    /// User and secret are id and HMAC of a delegation token.
+    /// `user` and `secret` are the id and HMAC of a delegation token.
     pub by_token: bool,
     pub source: Option<Arc<TokenSource>>,
 }
@@ -130,7 +132,7 @@ impl Login {
         Login::of(mechanism, &module.unwrap_or_default(), get)
     }
 
-    /// Keys win over the options of the module.
+    /// Builds the credentials. Configuration keys take precedence over the login module's options.
     pub fn of(
         mechanism: Mechanism,
         module: &Module,

@@ -1,4 +1,4 @@
-//! The arithmetic and the spelling of SCRAM (RFC 5802) that both sides share.
+//! The SCRAM computations and encodings (RFC 5802) that the client and the server share.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -14,7 +14,8 @@ pub(super) fn xor(one: &[u8], other: &Secret) -> Vec<u8> {
     one.iter().zip(other.expose()).map(|(a, b)| a ^ b).collect()
 }
 
-/// From the system, never from a seed: who can guess it can replay a login.
+/// Generates a nonce from the system's random source, never from a seed: an attacker who can
+/// predict it can replay a login.
 pub(super) fn nonce() -> Option<String> {
     let random = ring::rand::generate::<[u8; 16]>(&ring::rand::SystemRandom::new()).ok()?;
     Some(format!("{:032x}", u128::from_le_bytes(random.expose())))

@@ -1,5 +1,5 @@
-//! The signatures that are accepted in certificates and handshakes: ring's, and the other pairs
-//! of a NIST curve and a SHA-2 digest.
+//! The signature algorithms that are accepted in certificates and handshakes: ring's, plus the
+//! remaining combinations of a NIST curve and a SHA-2 digest.
 
 use std::sync::LazyLock;
 
@@ -18,7 +18,8 @@ type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
 static P521_SHA256: Ecdsa = Ecdsa((P521, ECDSA_P521), (&SHA256, ECDSA_SHA256));
 static P521_SHA384: Ecdsa = Ecdsa((P521, ECDSA_P521), (&SHA384, ECDSA_SHA384));
-/// TLS 1.3 ties a scheme to one curve, and rustls takes the first for it.
+/// P-521 must come first: TLS 1.3 ties each signature scheme to one curve, and rustls uses the
+/// first entry for it.
 static WITH_SHA512: [Ecdsa; 3] = [
     Ecdsa((P521, ECDSA_P521), (&SHA512, ECDSA_SHA512)),
     Ecdsa((P384, ECDSA_P384), (&SHA512, ECDSA_SHA512)),

@@ -1,4 +1,4 @@
-//! DER values with one-byte tags, split and joined without being interpreted.
+//! Splits and joins DER values with one-byte tags, without interpreting them.
 
 use x509_parser::asn1_rs::{Any, FromDer as _};
 
@@ -11,11 +11,11 @@ pub(super) const SEQUENCE: u8 = 0x30;
 pub(super) struct Value<'a> {
     pub tag: u8,
     pub content: &'a [u8],
-    /// With tag and length.
+    /// The whole encoding, including tag and length.
     pub whole: &'a [u8],
 }
 
-/// The values that follow each other in `bytes`, up to its very end.
+/// Splits all of `bytes` into consecutive values.
 pub(super) fn values(mut bytes: &[u8]) -> Option<Vec<Value<'_>>> {
     let mut values = Vec::new();
     while let Some(&tag) = bytes.first() {
@@ -31,7 +31,7 @@ pub(super) fn values(mut bytes: &[u8]) -> Option<Vec<Value<'_>>> {
     Some(values)
 }
 
-/// The elements of `bytes`, if that is exactly one sequence.
+/// Returns the elements of `bytes` if it is exactly one sequence.
 pub(super) fn sequence(bytes: &[u8]) -> Option<Vec<Value<'_>>> {
     match values(bytes)?[..] {
         [one] if one.tag == SEQUENCE => values(one.content),

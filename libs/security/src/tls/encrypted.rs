@@ -13,7 +13,7 @@ use sha1::{Digest as _, Sha1};
 
 use super::der;
 
-/// Java's limit.
+/// The same limit as in Java.
 const ITERATIONS_MAX: i32 = 5_000_000;
 
 pub(super) enum Failure {
@@ -22,7 +22,7 @@ pub(super) enum Failure {
     Password,
 }
 
-/// From an EncryptedPrivateKeyInfo to a PrivateKeyInfo.
+/// Decrypts an EncryptedPrivateKeyInfo to a PrivateKeyInfo.
 pub(super) fn decrypt_pkcs8(info: &[u8], password: &str) -> Result<Vec<u8>, Failure> {
     let (scheme, parameters, data) = split(info).ok_or(Failure::Scheme)?;
     let salted = || salt_and_iterations(parameters).ok_or(Failure::Scheme);
@@ -81,13 +81,14 @@ pub(super) fn decrypt_traditional(
     checked(cipher(&key[..key_bytes], iv, data))
 }
 
-/// A wrong password yields valid padding now and then, but no DER.
+/// Checks that the plaintext is DER. A wrong password occasionally gives valid padding, but not
+/// valid DER.
 fn checked(plain: Option<Vec<u8>>) -> Result<Vec<u8>, Failure> {
     let plain = plain.filter(|plain| der::sequence(plain).is_some());
     plain.ok_or(Failure::Password)
 }
 
-/// The scheme's OID, its parameters, and the encrypted bytes.
+/// Returns the scheme's OID, its parameters, and the encrypted bytes.
 fn split(info: &[u8]) -> Option<(String, &[u8], &[u8])> {
     let [algorithm, data] = der::sequence(info)?[..] else {
         return None;
@@ -107,7 +108,7 @@ fn salt_and_iterations(parameters: &[u8]) -> Option<(&[u8], i32)> {
     is_sound.then_some((salt.content, count))
 }
 
-/// Key, IV and data.
+/// A decryption function that takes the key, the IV and the data.
 type Cipher = fn(&[u8], &[u8], &[u8]) -> Option<Vec<u8>>;
 
 fn cbc<C: BlockCipherDecrypt + KeyInit>(key: &[u8], iv: &[u8], data: &[u8]) -> Option<Vec<u8>> {
@@ -115,7 +116,8 @@ fn cbc<C: BlockCipherDecrypt + KeyInit>(key: &[u8], iv: &[u8], data: &[u8]) -> O
     mode.decrypt_padded_vec::<Pkcs7>(data).ok()
 }
 
-/// A salt, the key XORed with a chain of SHA-1 digests, and a digest of the key.
+/// Decrypts a JKS key. `data` is a salt, the key XORed with a chain of SHA-1 digests, and a digest
+/// of the key.
 fn of_jks(data: &[u8], password: &[u8]) -> Option<Vec<u8>> {
     let (salt, data) = data.split_first_chunk::<20>()?;
     let (data, check) = data.split_last_chunk::<20>()?;
@@ -125,7 +127,8 @@ fn of_jks(data: &[u8], password: &[u8]) -> Option<Vec<u8>> {
     (hash(&plain) == *check).then_some(plain)
 }
 
-/// Java's PBEWithMD5AndTripleDES: each half of the salt yields half of key and IV.
+/// Decrypts Java's PBEWithMD5AndTripleDES. Each half of the salt yields half of the key and IV
+/// material.
 fn of_jceks(data: &[u8], password: &str, (salt, iterations): (&[u8], i32)) -> Option<Vec<u8>> {
     let step = |last: Vec<u8>, _| Md5::digest([&last, password.as_bytes()].concat()).to_vec();
     let (left, right) = salt.split_at_checked(4)?;

@@ -1,4 +1,5 @@
-//! Why a handshake failed and what to change, in sentences. rustls prints the names of its enums.
+//! Readable explanations of failed TLS handshakes, with advice. rustls itself prints only the names
+//! of its enum variants.
 
 use std::error::Error;
 use std::io;
@@ -8,10 +9,10 @@ use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription as Alert, CertificateError as Bad};
 use x509_parser::time::ASN1Time;
 
-/// So many of a certificate's names are shown.
+/// The maximum number of a certificate's names that a message lists.
 const NAMES_MAX: usize = 8;
 
-/// The failure of TLS behind an error, if it is one.
+/// Returns the TLS error in an error's chain of sources, if there is one.
 pub fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     // The `source` of an I/O error skips the error that it wraps.
     let inner = |error: &&'a (dyn Error + 'static)| match error.downcast_ref::<io::Error>() {
@@ -21,7 +22,7 @@ pub fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> 
     std::iter::successors(Some(error), inner).find_map(|error| error.downcast_ref())
 }
 
-/// What to change after a handshake has failed so, on either side.
+/// Returns advice for fixing a failed handshake, on the client or the server.
 pub fn advice(error: &rustls::Error) -> &'static str {
     match error {
         InvalidCertificate(Bad::NotValidForName | Bad::NotValidForNameContext { .. }) => {
@@ -56,7 +57,7 @@ pub fn advice(error: &rustls::Error) -> &'static str {
     }
 }
 
-/// For a line of the log.
+/// Formats an error for a log line, with advice if it is a TLS error.
 pub fn explain(error: &io::Error) -> String {
     match cause(error) {
         Some(cause) => format!("{}; {}", describe(cause), advice(cause)),
@@ -64,7 +65,7 @@ pub fn explain(error: &io::Error) -> String {
     }
 }
 
-/// What went wrong, on either side.
+/// Describes a TLS error, on the client or the server.
 pub fn describe(error: &rustls::Error) -> String {
     let text = match error {
         InvalidCertificate(bad) => return format!("the other side's certificate {}", flaw(bad)),
@@ -132,7 +133,7 @@ fn flaw(bad: &Bad) -> String {
     text.to_owned()
 }
 
-/// rustls gives them as `DnsName("a")` and `IpAddress(::1)`.
+/// Formats a certificate's names, which rustls reports as `DnsName("a")` and `IpAddress(::1)`.
 fn names(presented: &[String]) -> String {
     let bare = |name: &String| {
         let name = name.split_once('(')?.1.trim_matches(['"', ')']);

@@ -22,7 +22,7 @@ pub(super) fn translate(pattern: &str) -> String {
             return literal(code);
         }
         if let Some((flags, end)) = part("flags").zip(part("end")).filter(|_| depth == 0) {
-            // Unicode and Unix line ends are always on.
+            // Drop these flags: Unicode support and Unix line endings are always enabled.
             return match (
                 flags.replace(['u', 'U', 'd'], "").trim_end_matches('-'),
                 end,
@@ -31,7 +31,7 @@ pub(super) fn translate(pattern: &str) -> String {
                 (flags, _) => format!("(?{flags}{end}"),
             };
         }
-        // After a class such as `\w`, a dash begins no range.
+        // After a class such as `\w`, a dash is a literal and does not start a range.
         let (text, dash) = match part("dash") {
             Some(_) => (&token[0][..token[0].len() - 1], r"\-"),
             None => (&token[0], ""),
@@ -55,7 +55,8 @@ fn literal(code: u32) -> String {
     format!(r"\x{{{code:x}}}")
 }
 
-/// What goes between brackets, for the properties that Unicode lacks or defines otherwise.
+/// Returns the contents of a bracket class for a Java property that Unicode lacks or defines
+/// differently.
 fn class_of(property: &str) -> Option<&'static str> {
     Some(match property {
         "Alnum" => "0-9A-Za-z",

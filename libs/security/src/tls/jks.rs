@@ -6,7 +6,7 @@ use super::encrypted::utf16;
 
 pub(super) const MAGIC: [[u8; 4]; 2] = [[0xfe, 0xed, 0xfe, 0xed], [0xce; 4]];
 const DIGEST_BYTES: usize = 20;
-/// The format hashes these words between the password and the entries.
+/// The format hashes this fixed string between the password and the entries.
 const DIGEST_SALT: &[u8] = b"Mighty Aphrodite";
 
 const PRIVATE_KEY: usize = 1;
@@ -18,13 +18,14 @@ pub(super) struct Entry<'a> {
     pub chain: Vec<&'a [u8]>,
 }
 
-/// Whether the digest at the end of the store was made with this password.
+/// Returns true if the digest at the end of the store matches this password.
 pub(super) fn opens_with(store: &[u8], password: &str) -> bool {
     let (entries, digest) = store.split_at(store.len().saturating_sub(DIGEST_BYTES));
     Sha1::digest([&utf16(password), DIGEST_SALT, entries].concat())[..] == *digest
 }
 
-/// `None`: the store is damaged, or has a secret key, which is a serialized Java object.
+/// Parses the entries. Returns `None` if the store is damaged or contains a secret key, which is a
+/// serialized Java object.
 pub(super) fn entries(store: &[u8]) -> Option<Vec<Entry<'_>>> {
     let mut reader = Reader(store.get(MAGIC[0].len()..)?);
     let has_types = reader.number(4)? == 2;
@@ -60,7 +61,7 @@ impl<'a> Reader<'a> {
         Some(bytes.fold(0, |number, byte| number << 8 | usize::from(*byte)))
     }
 
-    /// Bytes that follow their count.
+    /// Reads length-prefixed bytes.
     fn sized(&mut self, width: usize) -> Option<&'a [u8]> {
         let count = self.number(width)?;
         self.take(count)

@@ -1,5 +1,5 @@
-//! From a certificate to a user: its subject letter for letter as Java prints it, since access
-//! control lists have it so, and then `ssl.principal.mapping.rules`.
+//! Maps a certificate to a user. The subject is formatted exactly as Java prints it, because
+//! existing ACLs contain it in that form, and then `ssl.principal.mapping.rules` is applied.
 
 use fancy_regex::{Captures, Regex, RegexBuilder};
 use x509_parser::asn1_rs::{Any, Tag, ToDer as _};
@@ -9,7 +9,7 @@ use x509_parser::x509::{AttributeTypeAndValue, RelativeDistinguishedName};
 use super::java_regex;
 use crate::Principal;
 
-/// Bounds the time that look-around and back references take for one subject.
+/// Limits the time that lookaround and backreferences can take for one subject.
 const BACKTRACKS_MAX: usize = 100_000;
 
 /// The attributes that have a name in RFC 2253.
@@ -25,7 +25,7 @@ const KEYWORDS: &[(&str, &str)] = &[
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
-/// As in `CN=orders,O=Example`.
+/// Returns a certificate's subject, such as `CN=orders,O=Example`.
 pub fn subject(certificate: &[u8]) -> Option<String> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
     let part = |part: &RelativeDistinguishedName<'_>| {
@@ -69,7 +69,7 @@ fn escaped(text: &str) -> String {
     text.char_indices().map(escape).collect()
 }
 
-/// The first rule that fits a subject gives the user's name.
+/// The principal mapping rules. The first rule that matches a subject gives the user name.
 #[derive(Debug)]
 pub struct MappingRules(Vec<Rule>);
 
@@ -85,7 +85,7 @@ enum Rule {
 }
 
 impl MappingRules {
-    /// `DEFAULT` and `RULE:pattern/replacement/[LU]`, separated by commas.
+    /// Parses a comma-separated list of `DEFAULT` and `RULE:pattern/replacement/[LU]`.
     pub fn parse(text: &str) -> Result<MappingRules, String> {
         let (mut rules, mut left) = (Vec::new(), text.trim());
         while !left.is_empty() {
@@ -116,7 +116,8 @@ impl MappingRules {
     }
 
     pub fn user(&self, subject: &str) -> Option<Principal> {
-        // A rule that cannot be decided refuses: a later one might name another user.
+        // If a rule cannot be evaluated, reject the subject: a later rule might map it to a
+        // different user.
         let name = self
             .0
             .iter()
@@ -170,7 +171,7 @@ impl Rule {
     }
 }
 
-/// Splits at the first slash that no backslash escapes.
+/// Splits at the first unescaped slash.
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     text.split_once(|letter| {
@@ -180,7 +181,8 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     })
 }
 
-/// In Java `$1x` is the first group and a letter; the crate `regex` would look for a group `1x`.
+/// Expands the group references in `replacement` as Java does. In Java `$1x` is group 1 followed by
+/// a letter, whereas the `regex` crate would look for a group named `1x`.
 fn filled(replacement: &str, groups: &Captures<'_>) -> String {
     let (mut name, mut letters) = (String::new(), replacement.chars());
     while let Some(letter) = letters.next() {
@@ -196,7 +198,8 @@ fn filled(replacement: &str, groups: &Captures<'_>) -> String {
     name
 }
 
-/// The group that `text` begins by naming, and what follows.
+/// Parses the group reference at the start of `text`. Returns the group's text and the remaining
+/// input.
 fn group_at<'a>(text: &'a str, groups: &Captures<'a>) -> Option<(&'a str, &'a str)> {
     let numbered = |digits| {
         let (number, rest) = text.split_at_checked(digits)?;

@@ -1,15 +1,15 @@
-//! rustls holds certificates to the rules of the public web; Java, and so Kafka, to fewer. Each
-//! certificate is therefore rewritten into the form that rustls wants, and rustls validates the
-//! path: dates, authorities, path lengths, name constraints and critical extensions. Signatures
-//! are checked over the original bytes.
+//! rustls enforces the certificate rules of the public web, while Java, and therefore Kafka,
+//! enforces fewer. Each certificate is rewritten into the form that rustls requires, and rustls
+//! then validates the path: validity dates, CAs, path lengths, name constraints and critical
+//! extensions. Signatures are verified over the original bytes.
 //!
 //! | in the original | rewritten |
 //! |---|---|
 //! | version 1 or 2 | version 3 |
-//! | a leaf that is marked as an authority | not marked |
+//! | a leaf that is marked as a CA | not marked |
 //! | extendedKeyUsage, which may allow any purpose | removed, and checked here |
 //! | certificate policies, which neither side enforces | removed |
-//! | a host name in the CN alone | in subjectAltName too |
+//! | a host name only in the CN | also in subjectAltName |
 
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{
@@ -28,7 +28,7 @@ const VERSION_3: &[u8] = &[VERSION, 3, der::INTEGER, 1, 2];
 const EXTENSIONS: u8 = 0xa3;
 const DNS_NAME: u8 = 0x82;
 
-// Object identifiers, encoded.
+// DER-encoded object identifiers.
 const SUBJECT_ALT_NAME: &[u8] = &[0x55, 29, 17];
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 29, 19];
 const POLICIES: &[u8] = &[0x55, 29, 32];
@@ -49,9 +49,9 @@ pub(super) enum Role {
 
 pub(super) struct Normalized<'a> {
     pub der: CertificateDer<'static>,
-    /// The signed part of `der`, and of the original.
+    /// The signed part of `der`, and the signed part of the original certificate.
     body: (Vec<u8>, &'a [u8]),
-    /// What each extendedKeyUsage lists.
+    /// The purposes listed in each extendedKeyUsage extension.
     purposes: Vec<Vec<der::Value<'a>>>,
 }
 
@@ -66,7 +66,7 @@ impl<'a> Normalized<'a> {
         };
         let fields = der::sequence(signed.whole)?;
         let is_old = fields.first()?.whole != VERSION_3;
-        // From the serial number to the public key.
+        // Keep the fields from the serial number to the public key.
         let (kept, optional) =
             fields[usize::from(fields[0].tag == VERSION)..].split_at_checked(6)?;
         let listed = match optional.last().filter(|last| last.tag == EXTENSIONS) {
@@ -74,7 +74,7 @@ impl<'a> Normalized<'a> {
             Some(list) => der::sequence(list.content)?,
             None => Vec::new(),
         };
-        // Name constraints apply to subjectAltName, which an old certificate cannot have.
+        // Name constraints apply to subjectAltName, which a version 1 or 2 certificate cannot have.
         let wants_host = role == Role::Host || is_old;
         let mut host = wants_host.then(|| host_in_common_name(original)).flatten();
         let (mut extensions, mut purposes) = (Vec::new(), Vec::new());
@@ -131,7 +131,8 @@ impl<'a> Normalized<'a> {
             Vec::from_iter(ALGORITHMS.all.iter().map(|one| OverOriginal(*one, &chain)));
         let algorithms = Vec::from_iter(algorithms.iter().map(|one| one as _));
         let issuers: Vec<_> = issuers.iter().map(|one| one.der.clone()).collect();
-        // Without extendedKeyUsage, nothing in this function is particular to servers.
+        // With extendedKeyUsage removed, this rustls function is not specific to server
+        // certificates.
         let leaf = ParsedCertificate::try_from(&self.der)?;
         match verify_server_cert_signed_by_trust_anchor(&leaf, roots, &issuers, now, &algorithms) {
             Err(Error::InvalidCertificate(CertificateError::UnknownIssuer))
@@ -144,7 +145,7 @@ impl<'a> Normalized<'a> {
     }
 }
 
-/// rustls does not read keyUsage.
+/// Checks keyUsage, which rustls ignores.
 fn may_sign_certificates(certificate: &[u8]) -> bool {
     parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| {
         let usage = parsed.key_usage();
@@ -159,7 +160,8 @@ fn host_in_common_name(certificate: &[u8]) -> Option<String> {
     matches!(host, Ok(ServerName::DnsName(_))).then(|| name.to_owned())
 }
 
-/// The extension subjectAltName. As in Java, `host` counts only if `names` has no host name.
+/// Encodes the subjectAltName extension. As in Java, `host` is used only if `names` has no DNS
+/// name.
 fn alt_names(names: &[der::Value<'_>], host: &str) -> Vec<u8> {
     let host = encode(DNS_NAME, &[host.as_bytes()]);
     let mut all: Vec<_> = names.iter().map(|name| name.whole).collect();
@@ -170,7 +172,8 @@ fn alt_names(names: &[der::Value<'_>], host: &str) -> Vec<u8> {
     encode(SEQUENCE, &[&encode(OID, &[SUBJECT_ALT_NAME]), &value])
 }
 
-/// An algorithm that is handed a rewritten certificate and verifies the original in its place.
+/// Wraps a signature algorithm so that, given a rewritten certificate, it verifies the original
+/// bytes instead.
 struct OverOriginal<'a>(
     &'a dyn SignatureVerificationAlgorithm,
     &'a [&'a Normalized<'a>],

@@ -1,4 +1,5 @@
-//! The values of the keys `ssl.*` for one listener or client, and what they mean without a file.
+//! The `ssl.*` settings of one listener or client, and the parts of their interpretation that need
+//! no files.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +13,7 @@ use rustls::{
 
 use super::{MappingRules, Material, TlsError};
 
-/// All that are read: Java's, and from `ssl.ca.location` on librdkafka's.
+/// All keys that are read: Java's, followed by librdkafka's from `ssl.ca.location` on.
 pub const KEYS: &[&str] = &[
     "ssl.cipher.suites",
     "ssl.client.auth",
@@ -50,7 +51,7 @@ impl Settings {
         Settings(KEYS.iter().filter_map(set).collect())
     }
 
-    /// As far as that is possible without the files.
+    /// Validates the settings as far as possible without reading the files.
     pub fn check(&self) -> Result<(), TlsError> {
         self.offer(ServerConfig::builder_with_provider)?;
         self.client_auth()?;
@@ -75,13 +76,15 @@ impl Settings {
         self.client_auth() == Ok(Some(true))
     }
 
-    /// Templates write an empty value for none; `probe` is librdkafka's word for the system's.
+    /// Returns a key's value. An empty value, which templates write, counts as unset. So does
+    /// `probe`, librdkafka's value for the system's CAs.
     pub(super) fn get(&self, key: &str) -> Option<&str> {
         let value = self.0.get(key)?.as_str();
         (!value.is_empty() && (key, value) != ("ssl.ca.location", "probe")).then_some(value)
     }
 
-    /// Whether a certificate is required, if clients are asked for one.
+    /// Returns `None` if clients are not asked for a certificate, and otherwise whether one is
+    /// required.
     pub(super) fn client_auth(&self) -> Result<Option<bool>, TlsError> {
         let key = "ssl.client.auth";
         match self.get(key).map(str::to_ascii_lowercase).as_deref() {
@@ -103,7 +106,8 @@ impl Settings {
         rules.map_err(|why| TlsError::new(key, why))
     }
 
-    /// Versions and cipher suites. Lists from other brokers name old ones, which are passed over.
+    /// Configures the TLS versions and cipher suites. Obsolete entries, as found in lists copied
+    /// from other brokers, are ignored.
     pub(super) fn offer<Side: ConfigSide>(
         &self,
         begin: fn(Arc<CryptoProvider>) -> ConfigBuilder<Side, WantsVersions>,
@@ -133,7 +137,7 @@ impl Settings {
     }
 }
 
-/// As IANA and Java have it.
+/// Returns the suite's IANA name, which Java also uses.
 fn name_of(suite: &SupportedCipherSuite) -> String {
     let name = suite.suite().as_str().unwrap_or_default();
     name.replace("TLS13_", "TLS_")

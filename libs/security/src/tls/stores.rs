@@ -1,5 +1,5 @@
-//! Keys and certificates out of PEM, PKCS#12 and JKS, which are told apart by their content:
-//! `ssl.keystore.type` says JKS by default, also of what `keytool` has made as PKCS#12.
+//! Loads keys and certificates from PEM, PKCS#12 and JKS. The format is detected from the content,
+//! because `ssl.keystore.type` defaults to JKS even for stores that `keytool` created as PKCS#12.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -31,7 +31,7 @@ const TRUSTED: &[&str] = &[
 ];
 const KEY_PASSWORD: &str = "ssl.key.password";
 
-/// The key that holds a password, and its value.
+/// The name of the configuration key that holds a password, and its value.
 #[derive(Clone, Copy)]
 struct Password<'a>(&'static str, Option<&'a str>);
 
@@ -42,7 +42,7 @@ struct Store {
 }
 
 impl Material {
-    /// This side's key with its chain, if any is configured.
+    /// Returns this side's private key with its certificate chain, if one is configured.
     pub(super) fn own(&self) -> Result<Option<CertifiedKey>, TlsError> {
         let Some((key, store)) = self.store(OWN, "ssl.keystore.password")? else {
             return Ok(None);
@@ -60,7 +60,8 @@ impl Material {
         }
     }
 
-    /// All that `keys` hold, and the first of them that is set.
+    /// Loads the contents of all of `keys` into one store. Also returns the first of the keys that
+    /// is set.
     fn store(
         &self,
         keys: &[&'static str],
@@ -102,8 +103,8 @@ impl Store {
         Ok(())
     }
 
-    /// Without `of_key` it is a trust store. As in Java, that needs no password, and of a key's
-    /// chain only the first certificate is trusted.
+    /// Adds a JKS or JCEKS store. Without `of_key` it is loaded as a trust store. As in Java, a
+    /// trust store needs no password, and only the first certificate of a key's chain is trusted.
     fn add_jks(
         &mut self,
         content: &[u8],
@@ -131,7 +132,8 @@ impl Store {
             })?;
             self.keys.push(PrivateKeyDer::Pkcs8(key.into()));
         }
-        // The key's own chain comes first: another entry may be an older certificate for it.
+        // Add the key's own chain first, because another entry may be an older certificate for the
+        // same key.
         let entries = own.map(|(_, entry)| entry).into_iter().chain(&entries);
         let mut certificates = entries.flat_map(|entry| &entry.chain);
         certificates.try_for_each(|one| self.add(one.to_vec()))
@@ -150,7 +152,8 @@ impl Store {
         certificates.try_for_each(|bag| self.add(bag.cert.as_der().to_vec()))
     }
 
-    /// Readers of PEM want lines, but a value in a properties file has lost its line breaks.
+    /// Adds PEM sections. A standard PEM parser needs line breaks, which a value in a properties
+    /// file has lost.
     fn add_pem(&mut self, text: &[u8], password: Password<'_>) -> Result<(), String> {
         const BEGIN: &str = "-----BEGIN ";
         let text = String::from_utf8_lossy(text).replace("\\n", " ");
@@ -187,7 +190,8 @@ impl Store {
         Ok(())
     }
 
-    /// The first key, its certificate, and then each one's issuer: stores have any order.
+    /// Returns the first private key with its chain: its certificate, followed by each issuer in
+    /// turn. Stores may list certificates in any order.
     fn certified(self) -> Result<CertifiedKey, &'static str> {
         let key = self.keys.first().ok_or("has no private key")?;
         let completed = |one: &CertificateDer<'_>| any_supported_type(&with_point(key, one)?).ok();
@@ -219,7 +223,8 @@ impl Store {
     }
 }
 
-/// Java stores the key of a curve without its public point. ring wants it, and checks that it fits.
+/// Adds the certificate's public point to an EC private key. Java stores the key without it, but
+/// ring requires it and checks that it matches.
 fn with_point(key: &PrivateKeyDer<'_>, certificate: &[u8]) -> Option<PrivateKeyDer<'static>> {
     let key = pkcs8::PrivateKeyInfoRef::try_from(key.secret_der()).ok()?;
     let (_, fields) = Any::from_der(key.private_key.as_bytes()).ok()?;

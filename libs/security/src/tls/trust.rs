@@ -1,6 +1,6 @@
-//! Whose certificates are accepted. Chains and signatures are checked by rustls, after
-//! [`Normalized`] has removed what only Java allows. Added are a certificate that is itself in
-//! the trust store, and no check of names at all.
+//! Certificate verifiers. rustls checks chains and signatures, after [`Normalized`] has removed the
+//! features that only Java allows. In addition, a certificate that is itself in the trust store is
+//! accepted, and host name verification can be disabled.
 
 use std::ops::RangeInclusive;
 
@@ -17,7 +17,7 @@ use x509_parser::x509::X509Version;
 use super::algorithms::ALGORITHMS;
 use super::normalize::{CLIENT_AUTH, Normalized, Role, SERVER_AUTH};
 
-/// In seconds since 1970.
+/// Returns a certificate's validity period, in seconds since the Unix epoch.
 pub(super) fn validity(certificate: &[u8]) -> Option<RangeInclusive<i64>> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
     Some(parsed.validity().not_before.timestamp()..=parsed.validity().not_after.timestamp())
@@ -27,7 +27,8 @@ fn is_valid(certificate: &[u8], now: UnixTime) -> bool {
     validity(certificate).is_some_and(|valid| valid.contains(&now.as_secs().cast_signed()))
 }
 
-/// A client whose own certificate is trusted must not sign itself another name with it.
+/// Returns true for a CA certificate. Only these become trust roots, so that a client whose own
+/// certificate is trusted cannot use it to sign a certificate with another name.
 fn is_authority(certificate: &[u8]) -> bool {
     parse_x509_certificate(certificate).is_ok_and(|(_, one)| {
         one.is_ca() || (one.version() == X509Version::V1 && one.subject() == one.issuer())
@@ -57,7 +58,8 @@ impl Trusted {
     }
 }
 
-/// Whoever shows a certificate proves that he has its key; the same in both traits.
+/// Implements the handshake signature checks, which prove that the peer has its certificate's
+/// private key. They are identical for both verifier traits.
 macro_rules! signatures {
     () => {
         signatures!(verify_tls12_signature);
@@ -134,7 +136,7 @@ impl ServerCertVerifier for Servers {
 #[derive(Debug)]
 pub(super) struct Clients {
     trusted: Trusted,
-    /// Java shows a certificate only if its issuer is among these.
+    /// The CA names sent to clients. Java presents a certificate only if its issuer is among them.
     names: Vec<DistinguishedName>,
     required: bool,
 }

@@ -1,4 +1,5 @@
-//! Rewritten batches hold the same records, and both ways of reading accept the same batches.
+//! Tests that rewritten batches hold the same records, and that both readers accept the same
+//! batches.
 
 use proptest::prelude::*;
 
@@ -75,7 +76,7 @@ fn a_plain_copy_of_a_batch_of_ours_is_byte_for_byte_the_same() {
 fn the_first_record_becomes_the_base_and_unknown_attributes_go() {
     let batch = batch(Compression::None, &[1_000, 1_001]);
     let mut bytes = batch.into_bytes_mut();
-    // A base timestamp of its own, an attribute bit that nobody has defined.
+    // Set a different base timestamp, and an undefined attribute bit.
     bytes[27..35].copy_from_slice(&900i64.to_be_bytes());
     bytes[21] |= 0x40;
     let batch = RecordBatch::from_bytes(bytes).unwrap();
@@ -177,7 +178,7 @@ fn heads_tell_what_is_known_before_the_key() {
 fn each_record_is_shown_once_wherever_the_pieces_of_a_stream_end() {
     for codec in Compression::ALL {
         let mut builder = BatchBuilder::new().compression(codec);
-        // Some longer than a piece, many that lie across the end of one.
+        // Some records are longer than a chunk, and many span the end of one.
         for index in 0..900 {
             let len = if index % 200 == 7 { 40_000 } else { index };
             builder.append(index as i64, None, Some(&vec![b'v'; len]), &[]);
@@ -196,7 +197,7 @@ fn each_record_is_shown_once_wherever_the_pieces_of_a_stream_end() {
     }
 }
 
-/// A codec may tell it once, and go on as if nothing had been.
+/// A codec may report an error only once and then continue.
 #[test]
 fn damage_behind_the_last_record_is_seen_however_long_that_is() {
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Zstd] {
@@ -208,7 +209,7 @@ fn damage_behind_the_last_record_is_seen_however_long_that_is() {
                 let mut bytes = whole.clone();
                 bytes.truncate(whole.len() - missing);
                 if missing == 0 {
-                    // Of gzip that is the checksum.
+                    // In gzip these bytes are the checksum.
                     let at = whole.len() - 8;
                     bytes[at] ^= 1;
                 }

@@ -1,5 +1,5 @@
-//! Two replicas of a partition in one process: what the leader reads for its follower is appended
-//! there, and what only one of them has is cut off.
+//! Tests with two replicas of a partition in one process: the follower appends what it fetches from
+//! the leader, and truncates records that the leader lacks.
 
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ fn divergence((epoch, end_offset): (LeaderEpoch, Offset)) -> Divergence {
     }
 }
 
-/// One fetch of `follower` from `leader`; false when there was nothing to do.
+/// Runs one fetch of `follower` from `leader`. Returns false if there was nothing to do.
 fn follow(leader: &Partition, follower: &Partition) -> bool {
     let from = follower.follow_from().unwrap();
     let now = Instant::now();
@@ -151,7 +151,7 @@ fn what_only_the_old_leader_has_is_cut_off_by_epochs_and_not_by_the_high_waterma
     append(&one, b"a");
     append(&one, b"b");
     follow(&one, &two);
-    // The follower does not know yet that both are committed, and becomes the leader.
+    // The follower becomes leader before it learns that both records are committed.
     append(&one, b"lost");
     for (partition, me) in [(&one, 1), (&two, 2)] {
         partition.assign(role(me, 2, 2), Instant::now());
@@ -193,7 +193,8 @@ fn a_leadership_that_was_never_used_is_forgotten_by_the_one_who_had_it() {
     append(&one, b"a");
     follow(&one, &two);
     append(&one, b"b");
-    // The second leads for a moment and writes nothing; then the first again, which has more.
+    // Replica 2 leads briefly and writes nothing. Then replica 1, which has more records, leads
+    // again.
     for epoch in [2, 3] {
         let leader = if epoch == 2 { 2 } else { 1 };
         one.assign(role(1, leader, epoch), Instant::now());
@@ -204,7 +205,7 @@ fn a_leadership_that_was_never_used_is_forgotten_by_the_one_who_had_it() {
     assert_eq!(marks(&two).1, 3);
 }
 
-/// Class `memory`: the leader's disk is not waited for either.
+/// With the durability class `memory`, the leader's flush is not awaited either.
 #[test]
 fn acks_1_waits_for_the_leader_and_acks_all_for_those_in_sync() {
     let (leader, follower) = (replica(1), replica(2));
@@ -256,7 +257,7 @@ fn record(offset: i64, timestamp: i64) -> RecordBatch {
     batch
 }
 
-/// As a leader of an earlier release sends them.
+/// Replicates batches without append-time metadata, as a leader of an earlier release sends them.
 fn without_heritage(follower: &Partition, batches: Vec<RecordBatch>) {
     let marks = LeaderMarks {
         high_watermark: Offset(9),
@@ -297,7 +298,7 @@ fn a_new_replica_gets_old_times_and_no_thread_of_the_network_reads_them() {
         .unwrap();
     assert!(matches!(again, Reading::Found(read) if read.heritage == wanted));
     while follow(&leader, &follower) {}
-    // Its own clock is behind.
+    // The new leader's clock is behind.
     follower.assign(role(2, 2, 2), now);
     append(&follower, b"next");
     let times = follower.append_times(&[0, 1_500, 2_999, 3_000].map(Offset));

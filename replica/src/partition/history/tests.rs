@@ -1,4 +1,5 @@
-//! Times and the window among the replica manager's chores: housekeeper, cleaner and mover.
+//! Tests of append times and the window during log maintenance, compaction and moves between
+//! directories.
 
 use ottla_protocol::batch::BatchBuilder;
 use ottla_storage::disk::Disk;
@@ -11,7 +12,8 @@ use crate::testing::TestReplicas;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// One key, written one, two and three hours from now and sealed each time; and those times.
+/// Writes one key at one, two and three hours from now, rolling the segment each time. Also returns
+/// those times.
 fn written() -> (TestReplicas, Arc<Partition>, [i64; 3]) {
     let test = TestReplicas::with_disks(2, &[]);
     test.create_topic("t", 1);

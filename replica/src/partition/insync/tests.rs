@@ -1,4 +1,4 @@
-//! Three replicas, seen from their leader: how far readers may see, and who counts as in sync.
+//! Tests of the high watermark and of ISR shrinking and expansion, on the leader of three replicas.
 
 use super::super::Follower;
 use super::*;
@@ -48,7 +48,7 @@ impl World {
         }
     }
 
-    /// A record of ten bytes.
+    /// Appends a record of ten bytes.
     fn append(&mut self) {
         self.end += 1;
         let end = self.own();
@@ -123,7 +123,7 @@ fn with_fewer_in_sync_than_demanded_nothing_becomes_readable() {
     world.insync.assign(assignment(1, &[1, 2]), world.now);
     world.fetch(2, 1);
     assert_eq!(world.high_watermark(), (1, 10));
-    // More than there are replicas cannot be demanded.
+    // `min.insync.replicas` is capped at the number of replicas.
     world.insync.set_min_isr(5);
     assert!(!world.insync.is_enough());
     world.insync.assign(assignment(2, &[1, 2, 3]), world.now);

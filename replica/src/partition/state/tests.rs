@@ -1,4 +1,4 @@
-//! The rules of the high watermark and of the flush phases, step by step.
+//! Step-by-step tests of the high watermark and the flush phases.
 
 use super::*;
 use proptest::prelude::*;
@@ -92,7 +92,8 @@ fn flush_messages_counts_records() {
         ..policy(Durability::Memory)
     });
     assert_eq!(state.appended(Offset(12), 1, now), (1, FlushDue::No));
-    // As in Kafka, whose append flushes by itself then: it is seen after that.
+    // As in Kafka, where the append itself flushes, the records become visible only after the
+    // flush.
     assert_eq!(state.appended(Offset(13), 1, now), (0, FlushDue::Now));
     assert_eq!(
         state.appended(Offset(14), 1, now),
@@ -131,7 +132,7 @@ fn a_weaker_class_does_not_acknowledge_what_still_waits_for_its_flush() {
         (0, FlushDue::No)
     );
     assert_eq!(state.high_watermark(), Offset(10));
-    // What comes now is behind what waits: readers see records in order.
+    // New records stay invisible behind those that wait, because readers see records in order.
     assert_eq!(state.appended(Offset(15), 5, now), (0, FlushDue::No));
     assert_eq!(state.flushed(first, now), (20, FlushDue::Now));
     assert_eq!(state.high_watermark(), Offset(12));
@@ -204,8 +205,8 @@ fn leader_epochs_never_decrease() {
 }
 
 proptest! {
-    /// Whatever order appends, flushes and class changes come in: the high watermark never passes
-    /// the log end nor goes back, bytes are told exactly once, and a queued partition is flushed.
+    /// For any order of appends, flushes and class changes: the high watermark never passes the log
+    /// end or decreases, each byte is reported exactly once, and a queued partition is flushed.
     #[test]
     fn readable_bytes_are_told_exactly_once(steps in prop::collection::vec(0u8..4, 1..60)) {
         let now = Instant::now();

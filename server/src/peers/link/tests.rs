@@ -1,4 +1,4 @@
-//! What a connection does with the frames and the refusals of a later release.
+//! Tests of how a connection handles the frames and rejections of a newer release.
 #![allow(clippy::unwrap_used)]
 
 use bytes::BufMut as _;
@@ -55,7 +55,8 @@ fn unknown_messages_leave_the_connection_open_and_no_command_unanswered() {
     assert!(matches!(outcome.try_recv(), Ok(Passed::Lost)));
 }
 
-/// A start gives up when a refusal lasts, and a refused node connects again and again.
+/// Startup fails only if a rejection persists, so it must persist while the rejected node keeps
+/// reconnecting.
 #[test]
 fn a_refusal_lasts_until_a_peer_keeps_the_connection() {
     let network = network();

@@ -1,4 +1,5 @@
-//! Which part of a log a snapshot or an index stands for, and when it may be built upon.
+//! The range of a log that a snapshot or an index covers, and the conditions under which it is
+//! still usable.
 
 use std::ops::Range;
 
@@ -8,19 +9,20 @@ use serde::{Deserialize, Serialize};
 
 use super::Replica;
 
-/// The records of `start..end` that were committed in the end.
+/// Covers the records in `start..end` that were eventually committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Footing {
     pub(super) start: i64,
     pub(super) end: i64,
-    /// Their markers lie below here.
+    /// The transaction markers of the covered records are below this offset.
     pub(super) settled: i64,
-    /// Of the record before `settled`: logs that agree in it agree in all before.
+    /// The leader epoch of the record before `settled`. Logs that have the same epoch there are
+    /// identical up to it.
     epoch: i32,
 }
 
 impl Footing {
-    /// All that is stable now.
+    /// Returns the range of all records that are stable now.
     pub(super) fn now(replica: &dyn Replica) -> Result<Footing, Refusal> {
         let bounds = replica.bounds()?;
         Ok(Footing {
@@ -35,8 +37,9 @@ impl Footing {
         Footing { start, end, ..self }
     }
 
-    /// False for good: the log was truncated, or has lost what follows. Once compaction has passed
-    /// the end, a tombstone may be gone whose key is still in the snapshot.
+    /// Returns true if the range still matches the log. It stops matching permanently if the log
+    /// was truncated or has lost the records that follow the range. The same holds once compaction
+    /// has passed the end, because a tombstone may then be gone whose key is still in the snapshot.
     pub(super) fn fits(&self, replica: &dyn Replica, bounds: &Bounds) -> Result<bool, Refusal> {
         Ok((self.start..self.end).contains(&bounds.log_start)
             && bounds.compacted_to <= self.end

@@ -1,8 +1,10 @@
-//! The index of keys: an image with the last offset and the digest of each key, and their sum.
+//! The key index: a state store with the last offset and the digest of each key, and the sum of
+//! those digests.
 //!
-//! It is pulled from the log, as the images of groups are, and a question replays the little that
-//! it lacks. Every write leaves the sum equal to the entries. An entry may be ahead of the end that
-//! the head names: replaying its record again changes nothing.
+//! Like the state stores of groups, it is updated from the log in the background, and a query
+//! replays the short tail that the index lacks. Every write keeps the sum consistent with the
+//! entries. An entry may be ahead of the end offset in the head, which is safe because replaying
+//! its record again changes nothing.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,15 +26,16 @@ use super::source::{Missing, records_at};
 use super::table::{HashKey, KeyHash};
 use super::{Desk, Replica};
 
-/// No hash is empty.
+/// The key of the head entry. It cannot collide, because no hash is empty.
 const HEAD: &[u8] = b"";
-/// Of one write; questions wait that long.
+/// The maximum number of keys in one write. Queries are blocked during a write.
 const WRITE_KEYS: usize = if cfg!(test) { 3 } else { 256 };
-/// Keys are written in the order of their hashes, so many at a time: a sorted store likes that.
+/// Keys are sorted by hash in groups of this size before they are written, which is faster for a
+/// sorted store.
 const SORT_KEYS: usize = if cfg!(test) { 8 } else { 1 << 20 };
-/// After so long the log is asked instead.
+/// How long a query waits for the index's lock before it falls back to the log.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// An index that is further behind is of no use for a digest.
+/// An index that is more than this many offsets behind the cut is not used for a digest.
 const BEHIND_MAX: i64 = 1 << 20;
 
 pub struct Index {
@@ -42,10 +45,10 @@ pub struct Index {
 
 struct Inner {
     image: Box<dyn Image>,
-    /// `None`: nothing is in it.
+    /// `None` if the index is empty.
     head: Option<Head>,
-    /// What was stable at the last turn. The index stays that turn behind: a digest needs it below
-    /// a cut that was chosen a moment ago.
+    /// The stable range at the previous update. The index stays one update behind, because a digest
+    /// needs the index to end below a cut that was chosen a moment ago.
     next: Option<Footing>,
 }
 
@@ -56,11 +59,12 @@ struct Head {
     digest: Digest,
     placements: Placements,
     has_transactions: bool,
-    /// How far the log was compacted when tombstones were last looked at.
+    /// The offset up to which the log was compacted at the last sweep for tombstones.
     swept_to: i64,
 }
 
-/// A key's last offset; unless that is a tombstone, its sum; and that without headers, if another.
+/// A key's index entry: its last offset, its sum unless the record is a tombstone, and its sum
+/// without headers if that differs.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Last(i64, Option<Sum>, Option<Sum>);
 
@@ -104,11 +108,12 @@ impl Index {
         })
     }
 
-    /// One turn. [`Refusal::NoShortcut`]: the image does not fit the log, and must begin anew.
+    /// Updates the index from the log once. [`Refusal::NoShortcut`] means that the state store does
+    /// not match the log and must be rebuilt.
     pub fn follow(&self, desk: &Desk<'_>, partition_count: i32) -> Result<(), Refusal> {
         let replica = desk.replica;
         if self.has_failed.load(Ordering::Relaxed) {
-            return Err(bad("a question could not read it"));
+            return Err(bad("a query could not read the index"));
         }
         let now = Footing::now(replica)?;
         let mut inner = self.inner.lock();
@@ -161,13 +166,14 @@ impl Index {
         sorted_lasts(desk.replica, &survey.lasts(), head.hash_key, |lasts| {
             self.write(&mut head, lasts, known.is_some())
         })?;
-        // Compaction must not have taken a tombstone from under the replay.
+        // Check that compaction has not removed a tombstone during the replay.
         known.map_or(Ok(()), |known| check_fits(desk.replica, &known))?;
         head.footing.end = to.end;
         self.write(&mut head, &[], false)
     }
 
-    /// Forgets what retention has taken, and the tombstones that compaction has.
+    /// Removes the entries of records that retention has deleted, and of tombstones that compaction
+    /// has dropped.
     fn sweep(
         &self,
         replica: &dyn Replica,
@@ -209,7 +215,7 @@ impl Index {
         self.write(&mut head, &[], false)
     }
 
-    /// Hashes and offsets among those whose hash begins so.
+    /// Returns the hashes and offsets of the wanted entries whose hash starts with `prefix`.
     fn scan(
         &self,
         prefix: u8,
@@ -232,7 +238,8 @@ impl Index {
         Ok(found)
     }
 
-    /// `may_be_known`: the keys may have entries already.
+    /// Writes entries together with the updated head. `may_be_known` must be true if the keys may
+    /// already have entries.
     fn write(&self, head: &mut Head, lasts: &[Update], may_be_known: bool) -> Result<(), Refusal> {
         let mut inner = self.inner.lock();
         let mut changes = Vec::with_capacity(lasts.len() + 1);
@@ -267,7 +274,7 @@ impl Index {
             .get(&inner, &KeyHash::of(head.hash_key, key).bytes())?
             .map(|last| last.0);
         drop(inner);
-        // A key that was not written since has the same record at an earlier cut.
+        // A key that has not been written since an earlier cut has the same record at that cut.
         let is_older =
             |offset| offset < basis.plain_end.unwrap_or(basis.end) && !head.has_transactions;
         if !head.footing.is_before(basis) && !known.is_none_or(is_older) {
@@ -334,10 +341,11 @@ impl Inner {
     }
 }
 
-/// A key's hash and its new entry.
+/// A key's hash and its new entry, or `None` to delete the entry.
 type Update = ([u8; 16], Option<Last>);
 
-/// The entries for the records at `offsets`, a write at a time.
+/// Builds the entries for the records at `offsets`, and passes them to `visit` in sorted chunks of
+/// one write each.
 fn sorted_lasts(
     replica: &dyn Replica,
     offsets: &Offsets,

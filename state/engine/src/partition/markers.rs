@@ -1,5 +1,5 @@
-//! The commit markers around a time: where they put a partition's cut, and when the transactions
-//! of its records ended.
+//! Reads the transaction markers around a time, to determine a partition's cut and when the
+//! transactions of its records ended.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -12,12 +12,12 @@ use ottla_storage::log::ended_transaction;
 use super::{Replica, source};
 
 const ENDINGS_MAX: usize = 500_000;
-/// Where a record's timestamp lies far ahead, a search goes on for so many batches without
-/// transactions.
+/// A search without append times stops after this many consecutive non-transactional batches. This
+/// bounds it when a record's timestamp is far in the future.
 const PLAIN_BATCHES_MAX: usize = 1_000;
 
-/// Visits the batches that were appended in that time. Where append times are not known, it goes
-/// on until a marker is later or transactions have ceased.
+/// Visits the batches that were appended within `times_ms`. If append times are unknown, it
+/// continues until it finds a later marker or the transactional batches stop.
 fn visit_within(
     replica: &dyn Replica,
     first: i64,
@@ -53,8 +53,9 @@ fn visit_within(
     })
 }
 
-/// Turns the end of what was appended by then into the cut that has exactly the transactions with
-/// stamps up to then. All their markers must be in the log.
+/// Adjusts `basis`, which ends with the records appended up to `time_ms`, so that it includes
+/// exactly the transactions whose decision timestamp (stamp) is not later. All their markers must
+/// already be in the log.
 pub fn cut_by_stamps(
     replica: &dyn Replica,
     basis: &mut Basis,
@@ -85,8 +86,8 @@ pub fn cut_by_stamps(
     Ok(())
 }
 
-/// The transactions around that time that Apache Kafka has written: those without append times, in
-/// a topic that this cluster has linked, restored or adopted.
+/// Returns the transactions within `times_ms` that Apache Kafka wrote: those without append times,
+/// in a topic that this cluster has linked, restored or adopted.
 pub(super) fn foreign_endings(
     replica: &dyn Replica,
     times_ms: &RangeInclusive<i64>,
@@ -136,8 +137,8 @@ pub(super) fn foreign_endings(
     Ok(untimed.map(|((ending, _), _)| ending).collect())
 }
 
-/// From which time on each of these records is in states: its append time, or the stamp of its
-/// transaction. Where append times are not known it is the timestamp of its batch.
+/// Returns the time from which each of these records is part of the state: its append time, or its
+/// transaction's decision timestamp. If append times are unknown, the batch's timestamp is used.
 pub(super) fn times_in_states(
     replica: &dyn Replica,
     basis: &Basis,

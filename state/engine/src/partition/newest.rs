@@ -1,5 +1,5 @@
-//! A digest in one pass, from the newest record to the oldest. The first record that is met of a
-//! key is its last, and is hashed while its batch is still in the cache.
+//! Computes a digest in one backward pass, from the newest record to the oldest. The first record
+//! found for a key is its latest, and is hashed while its batch is still in the CPU cache.
 
 use std::ops::Range;
 
@@ -13,7 +13,8 @@ use super::source::{Source, records};
 use super::survey::{GROUP_KEYS, Surveyor};
 use super::table::{KeyHash, Slot, Table};
 
-/// A compressed batch may have millions of records. It is then read once for each so many.
+/// The maximum number of records handled at a time. A compressed batch may have millions of
+/// records, and is then read once per this many.
 const SLOTS_MAX: usize = if cfg!(test) { 3 } else { 1 << 19 };
 
 pub(super) fn digest(
@@ -52,17 +53,19 @@ pub(super) fn digest(
 struct Pass<'a> {
     source: &'a dyn Source,
     surveyor: Surveyor<'a>,
-    /// Only its keys matter here.
+    /// The keys seen so far. The table's offsets are not used.
     met: Table,
-    /// Of the records at hand, the newest first.
+    /// The key hashes and offsets of the current records, newest first.
     slots: Vec<Slot>,
-    /// By [`Table::depth_of`]: keys that a full table leaves to a later pass must not count twice.
+    /// Partial digests by [`Table::depth_of`], so that keys which a full table defers to a later
+    /// pass are not counted twice.
     by_depth: [Digest; 65],
     placements: Placements,
 }
 
 impl Pass<'_> {
-    /// Fills `slots` with the newest records in `range`, and answers where those begin.
+    /// Fills `slots` with the newest records in `range`, and returns the offset at which they
+    /// start.
     fn gather(&mut self, run: &[RecordBatchView<'_>], range: Range<i64>) -> Result<i64, Refusal> {
         let mut start = range.start;
         self.slots.clear();
@@ -86,7 +89,7 @@ impl Pass<'_> {
         Ok(start)
     }
 
-    /// Hashes those records of `slots` whose keys were not met before.
+    /// Hashes the records in `slots` whose keys have not been seen before.
     fn add_lasts(&mut self, run: &[RecordBatchView<'_>]) -> Result<(), Refusal> {
         let mut lasts = Vec::new();
         for group in self.slots.chunks(GROUP_KEYS) {

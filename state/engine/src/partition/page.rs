@@ -1,17 +1,17 @@
-//! Packs records into plain batches, with their own offsets and timestamps.
+//! Packs records into uncompressed batches, keeping their offsets and timestamps.
 
 use ottla_protocol::batch::{BATCH_HEADER_BYTES, BatchBuilder};
 use ottla_protocol::record::RecordRef;
 use ottla_protocol::types::Offset;
 use ottla_state::Refusal;
 
-/// One record of a snapshot costs the reading of its batch.
+/// Batches are small, because reading one record of a snapshot reads its whole batch.
 const BATCH_BYTES: usize = 16 << 10;
 
 #[derive(Default)]
 pub(super) struct Packer {
     bytes: Vec<u8>,
-    /// With its base offset.
+    /// The batch being built, with its base offset.
     open: Option<(i64, BatchBuilder)>,
     pub(super) next_offset: i64,
 }
@@ -25,9 +25,10 @@ impl Packer {
                 .map_or(0, |(_, batch)| batch.size_bytes())
     }
 
-    /// Whether it stays within `max_bytes` with that record; the first one always has room.
+    /// Returns true if adding `record` keeps the size within `max_bytes`. The first record always
+    /// fits.
     pub(super) fn has_room(&self, record: &RecordRef<'_>, max_bytes: u32) -> bool {
-        // Its length and both its deltas may grow.
+        // Allow for the record's length field and both its deltas to grow.
         let most = BATCH_HEADER_BYTES + record.size_bytes() + 20;
         self.size_bytes() == 0 || self.size_bytes() + most <= max_bytes as usize
     }
@@ -44,7 +45,7 @@ impl Packer {
         Ok(())
     }
 
-    /// What is packed so far.
+    /// Returns the batches packed so far.
     pub(super) fn take(&mut self) -> Result<Vec<u8>, Refusal> {
         self.seal()?;
         Ok(std::mem::take(&mut self.bytes))

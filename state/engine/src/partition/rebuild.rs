@@ -1,4 +1,5 @@
-//! A partition's state at a cut: from the nearest snapshot, if there is one, and the log behind it.
+//! Rebuilds a partition's state at a cut: from the nearest snapshot, if there is one, and the log
+//! after it.
 
 use ottla_protocol::record::RecordRef;
 use ottla_state::placement::Placements;
@@ -49,7 +50,8 @@ pub(super) fn answer(
             answer => answer,
         },
     };
-    // Records may have gone meanwhile; the window moves before they do.
+    // Check again, because records may have been removed meanwhile. The window advances before
+    // records are removed.
     check(desk.replica, basis, want)?;
     answer
 }
@@ -69,7 +71,7 @@ fn check(replica: &dyn Replica, basis: &Basis, want: &Want) -> Result<(), Refusa
                 "offsets beyond the cut are asked for".to_owned(),
             ));
         }
-        // Which records they are is known: a reader goes on as long as these are there.
+        // The offsets are already known, so a reader can continue as long as those records exist.
         Want::Records { offsets, .. } => offsets
             .first()
             .is_none_or(|first| first >= kept.readable_from),
@@ -122,14 +124,14 @@ impl Rebuild<'_> {
             (Some(index), Want::Digest) => index.digest(self.desk, self.basis).map(Answer::Digest),
             _ => Err(Refusal::NoShortcut),
         };
-        // The index forgets what lies below the log start.
+        // The index has no entries below the log start offset.
         match self.basis.start < self.replica.bounds()?.log_start || self.basis.is_partial {
             true => Err(Refusal::NoShortcut),
             false => answer,
         }
     }
 
-    /// What the snapshot does not cover.
+    /// Returns a replay of the part of the log that the snapshot does not cover.
     fn rest(&self) -> Replay<'_> {
         Replay::to_cut(
             self.replica,
@@ -170,7 +172,8 @@ impl Rebuild<'_> {
         Ok(survey)
     }
 
-    /// An archive has no cheap way back: an object that has left its cache is fetched again.
+    /// Reading an archive backwards is expensive: an object that was evicted from the cache must be
+    /// fetched again.
     fn may_read_backwards(&self) -> bool {
         self.via != Via::Archive && self.basis.plain_end.is_none()
     }
@@ -216,7 +219,8 @@ impl Rebuild<'_> {
         }
     }
 
-    /// Snapshots and indexes remember what retention took, and tombstones that compaction dropped.
+    /// Checks that the record at `offset` still exists. Snapshots and indexes may list records that
+    /// retention deleted, and tombstones that compaction dropped.
     fn still_there(&self, offset: Option<i64>) -> Result<Answer, Refusal> {
         let mut found = Offsets::default();
         let offset = offset.filter(|offset| *offset >= self.basis.start);
@@ -232,7 +236,8 @@ impl Rebuild<'_> {
         Ok(Answer::Offsets(found))
     }
 
-    /// From the snapshot as far as it has them: there they lie closer together.
+    /// Visits the records at `offsets`. They are read from the snapshot as far as it has them,
+    /// because they are stored more densely there.
     fn records_at(
         &self,
         offsets: &Offsets,

@@ -1,7 +1,7 @@
-//! The records of a stretch of a log that count at a cut.
+//! Iterates over the records in a range of a log that are visible at a cut.
 //!
-//! A marker stands behind its records. So from the first transactional batch on, headers are read
-//! ahead to the cut; a log without transactions is read once.
+//! A transaction marker follows its records. From the first transactional batch on, the batch
+//! headers are therefore read ahead up to the cut. A log without transactions is read only once.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,23 +15,24 @@ use ottla_storage::log::ended_transaction;
 
 use super::source::{self, Source};
 
-/// With more places that look like a key, reading the records of a batch is cheaper.
+/// With more candidate matches for a key than this, parsing the batch's records is cheaper than
+/// searching its bytes.
 const CANDIDATES_MAX: usize = 16;
 
 pub(super) struct Replay<'a> {
     source: &'a dyn Source,
     range: Range<i64>,
-    /// Markers count below here.
+    /// Only transaction markers below this offset count.
     markers_to: i64,
     torn: Offsets,
-    /// Records outside of transactions count below here.
+    /// Only non-transactional records below this offset count.
     plain_end: i64,
-    /// Those that were met behind it.
+    /// The non-transactional records that were found at or after `plain_end`.
     too_late: Offsets,
     fates: Option<Fates>,
 }
 
-/// The records of transactions that do not count.
+/// The offsets of transactional records that are not visible at the cut.
 #[derive(Default)]
 struct Fates {
     aborted: Offsets,
@@ -63,8 +64,8 @@ impl<'a> Replay<'a> {
         self.each_in(|_| true, visit)
     }
 
-    /// The batches that count, checked, in the runs of [`source::backwards`]. Not for a cut with a
-    /// [`Basis::plain_end`].
+    /// Visits the visible batches, with their CRCs verified, in the runs of [`source::backwards`].
+    /// Must not be used for a cut with a [`Basis::plain_end`].
     pub(super) fn backwards(
         &mut self,
         mut visit: impl FnMut(&[RecordBatchView<'_>]) -> Result<bool, Refusal>,
@@ -84,7 +85,7 @@ impl<'a> Replay<'a> {
         })
     }
 
-    /// The offsets of one key.
+    /// Returns the offsets of all visible records of one key.
     pub(super) fn of_key(mut self, key: &[u8]) -> Result<Offsets, Refusal> {
         let mut found = Offsets::default();
         self.each_in(may_hold(key), |record| {
@@ -95,7 +96,8 @@ impl<'a> Replay<'a> {
         Ok(found)
     }
 
-    /// The last of them. Nothing older is read, so a key that changes often is found at once.
+    /// Returns the offset of a key's last visible record. The search runs backwards and stops
+    /// there, so a frequently updated key is found quickly.
     pub(super) fn last_of(mut self, key: &[u8]) -> Result<Option<i64>, Refusal> {
         let (source, range) = (self.source, self.range.clone());
         let (may_hold, mut last) = (may_hold(key), None);
@@ -113,7 +115,8 @@ impl<'a> Replay<'a> {
         Ok(last)
     }
 
-    /// After [`Replay::each`]: the records below the cut that count only at a later one.
+    /// Returns the records below the cut that become visible only at a later cut. Call it after
+    /// [`Replay::each`].
     pub(super) fn undecided(&self) -> Offsets {
         let mut undecided = self.too_late.clone();
         self.fates
@@ -122,7 +125,7 @@ impl<'a> Replay<'a> {
         undecided
     }
 
-    /// After [`Replay::each`].
+    /// Returns true if the range has transactional batches. Call it after [`Replay::each`].
     pub(super) fn met_transactions(&self) -> bool {
         self.fates.is_some()
     }
@@ -134,7 +137,7 @@ impl<'a> Replay<'a> {
     ) -> Result<(), Refusal> {
         let (source, range) = (self.source, self.range.clone());
         source::batches(source, &range, |batch| {
-            // Also of those that are passed over: a flipped bit may be what hides a key.
+            // Verify skipped batches too: a flipped bit may be the reason why a key was not found.
             source::check_crc(source, batch)?;
             if batch.is_control() || !is_wanted(batch) || !self.counts(batch)? {
                 return Ok(());
@@ -187,9 +190,11 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Most batches need only be searched for the bytes of a key.
+/// Returns a filter for batches that may contain `key`. For most batches a search for the key's
+/// bytes is enough.
 fn may_hold(key: &[u8]) -> impl Fn(RecordBatchView<'_>) -> bool {
-    // Keys begin alike more often than they end so, and a search is slow where much is alike.
+    // Search for the key's suffix. Keys share prefixes more often than suffixes, and many partial
+    // matches slow the search down.
     let ending = &key[key.len().saturating_sub(4)..];
     let finder = Finder::new(ending);
     move |batch| {

@@ -1,8 +1,8 @@
-//! Which snapshots a replica has, which one serves a cut, and when they go.
+//! Manages a replica's state snapshots: lists them, selects one for a cut, and expires them.
 //!
-//! Each is a directory below `state-snapshots/` in its partition's, named by the offset where it
-//! ends. It gets that name when all of it is synced. Nothing else refers to it: it may be deleted
-//! at any time.
+//! Each snapshot is a directory under `state-snapshots/` in the partition's directory, named after
+//! its end offset. It gets that name only when it is completely synced. Nothing else refers to a
+//! snapshot, so it may be deleted at any time.
 
 mod files;
 mod read;
@@ -24,7 +24,7 @@ use files::{CONTENTS, Contents, Folder, SUMMARY, Summary};
 pub(super) use read::Snapshot;
 
 const UNFINISHED: &str = "unfinished";
-/// Of the contents that stay in memory between questions.
+/// The maximum size of the snapshot contents that are cached between queries.
 const OPEN_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Clone, Copy, Debug)]
@@ -33,17 +33,18 @@ pub struct Expiry {
     pub age_max_ms: i64,
 }
 
-/// What the snapshots of one broker share.
+/// The state that all snapshots of one broker share.
 #[derive(Default)]
 pub struct Snapshots {
-    /// One is written at a time.
+    /// Ensures that only one snapshot is written at a time.
     writing: Mutex<()>,
-    /// By the hash key, which no two have in common; with their size. The oldest first.
+    /// The cached contents and their sizes, oldest first, identified by each snapshot's unique hash
+    /// key.
     open: Mutex<VecDeque<(HashKey, Arc<Contents>, usize)>>,
 }
 
 impl Snapshots {
-    /// Of all that is stable now; `None` where nothing is.
+    /// Takes a snapshot of all stable records. Returns `None` if there are none.
     pub fn take(
         &self,
         desk: &Desk<'_>,
@@ -80,7 +81,8 @@ impl Snapshots {
         Ok(Some(taken?.info()))
     }
 
-    /// Removes those that are too old, too many or of no use; the others, oldest first.
+    /// Removes the snapshots that are too old, too many or unusable. Returns the remaining ones,
+    /// oldest first.
     pub fn expire(
         &self,
         replica: &dyn Replica,
@@ -115,12 +117,13 @@ impl Snapshots {
         Ok(all)
     }
 
-    /// Gives back the memory of those that were read.
+    /// Clears the cache of snapshot contents.
     pub fn close_all(&self) {
         self.open.lock().clear();
     }
 
-    /// `work` with the newest one before the cut. One that turns out damaged is removed.
+    /// Runs `work` with the newest snapshot before the cut. A snapshot that turns out to be damaged
+    /// is removed.
     pub(super) fn with_nearest<T>(
         &self,
         replica: &dyn Replica,
@@ -135,13 +138,13 @@ impl Snapshots {
             let done = self
                 .contents(&folder, &summary)
                 .and_then(|contents| work(&Snapshot::new(replica, &folder, &summary, &contents)));
-            // It may have expired meanwhile, or compaction may have passed it.
+            // The snapshot may have expired meanwhile, or compaction may have passed its end.
             if fitting(replica, &folder)?.is_none_or(|now| now.hash_key != summary.hash_key) {
                 break;
             }
             if let Err(error @ Refusal::BadSnapshot(_)) = &done {
                 let is_removed = folder.remove().is_ok();
-                tracing::warn!(path = folder.path, %error, is_removed, "a snapshot is given up");
+                tracing::warn!(path = folder.path, %error, is_removed, "discarding a damaged state snapshot");
             }
             return done;
         }
@@ -180,7 +183,7 @@ fn newest_first(replica: &dyn Replica) -> Result<Vec<Folder>, Refusal> {
     Ok(folders.map(|entry| all.below(&entry.name)).collect())
 }
 
-/// Its summary, if that can be read and belongs to this log.
+/// Returns the snapshot's summary, if it is readable and matches this log.
 fn fitting(replica: &dyn Replica, folder: &Folder) -> Result<Option<Summary>, Refusal> {
     let Ok((summary, _)) = folder.load::<Summary>(SUMMARY) else {
         return Ok(None);

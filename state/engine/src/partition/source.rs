@@ -1,4 +1,4 @@
-//! Walks over batches and records, be they in a log or in a snapshot.
+//! Iterates over the batches and records of a log or a snapshot.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -9,25 +9,28 @@ use ottla_protocol::record::{RecordLimits, RecordRef, Records};
 use ottla_protocol::types::Offset;
 use ottla_state::Refusal;
 
-/// Reads begin small, for single records, and grow while they are worth it.
+/// The range of read sizes. Reads start small, for single records, and grow while most of the data
+/// is used.
 const READ_BYTES: Range<u32> = 8 << 10..512 << 10;
-/// Of a walk backwards: so much is read forwards at a time, as disks like it.
+/// A backward scan reads this many bytes forwards at a time, because disks are faster at that.
 const STRETCH_BYTES: usize = if cfg!(test) { 600 } else { 16 << 20 };
-/// So much stays in the cache of a core while it is looked at twice.
+/// The size of a run, which stays in a core's cache while it is processed twice.
 const RUN_BYTES: usize = if cfg!(test) { 250 } else { 128 << 10 };
 
 pub trait Source {
-    /// Whole batches, from the first that reaches `offset` on; none at the end. Refuses when nobody
-    /// waits for the answer any more.
+    /// Reads whole batches, starting with the first that reaches `offset`. Returns none at the end.
+    /// Fails if the query has been abandoned.
     fn read(&self, offset: i64, max_bytes: u32) -> Result<Vec<Bytes>, Refusal>;
-    /// The same refusal, for work that does not read this source.
+    /// Reports progress, and fails like `read` if the query has been abandoned. For work that does
+    /// not read this source.
     fn reached(&self, offset: i64) -> Result<(), Refusal>;
     fn record_limits(&self) -> RecordLimits;
-    /// How bytes that cannot be read are told.
+    /// Returns the error for corrupt data in this source.
     fn damaged(&self, why: String) -> Refusal;
 }
 
-/// `visit` gets each batch with the buffer that holds it, and says where to go on, if at all.
+/// Iterates over batches from `wanted` on. `visit` gets each batch with its buffer, and returns the
+/// offset at which to continue, or `None` to stop.
 pub(super) fn walk(
     source: &dyn Source,
     mut wanted: i64,
@@ -68,7 +71,8 @@ pub(super) fn walk(
     }
 }
 
-/// The batches with an offset in `range`. Their checksums are left to `visit`.
+/// Visits the batches that have an offset in `range`. `visit` is responsible for verifying their
+/// checksums.
 pub(super) fn batches(
     source: &dyn Source,
     range: &Range<i64>,
@@ -85,14 +89,15 @@ pub(super) fn batches(
     })
 }
 
-/// The same in short runs, the newest run first, while `visit` answers true. Within a run the
-/// batches ascend.
+/// Like `batches`, but in short runs, newest run first, while `visit` returns true. Within a run
+/// the batches are in ascending order.
 pub(super) fn backwards(
     source: &dyn Source,
     mut range: Range<i64>,
     mut visit: impl FnMut(&[RecordBatchView<'_>]) -> Result<bool, Refusal>,
 ) -> Result<(), Refusal> {
-    // How many offsets may fill a stretch. If they are too many, the oldest are read again.
+    // The estimated number of offsets that fill one chunk of `STRETCH_BYTES`. If it is too high,
+    // the oldest batches are read again later.
     let mut stride = 16;
     while !range.is_empty() {
         let mut start = range.start.max(range.end - stride);
@@ -126,7 +131,8 @@ pub(super) fn backwards(
     Ok(())
 }
 
-/// The first record in `range` with a timestamp after that time, or the end of `range`.
+/// Returns the offset of the first record in `range` with a timestamp after `time_ms`, or the end
+/// of `range`.
 pub fn first_younger(
     source: &dyn Source,
     range: &Range<i64>,
@@ -166,8 +172,8 @@ fn unreadable(
     ))
 }
 
-/// Of a batch whose checksum is right, from offset `wanted` on. `visit` answers an offset before
-/// which it wants no more.
+/// Visits the records of a batch from offset `wanted` on. The checksum must already be verified.
+/// `visit` returns the next offset that it needs.
 pub(super) fn records(
     source: &dyn Source,
     batch: RecordBatchView<'_>,
@@ -186,7 +192,8 @@ pub(super) fn records(
             Some(Err(error)) => return Err(failed(error)),
             None => return Ok(()),
         };
-        // Compressed batches of known clients are stored unopened, and a state is made of offsets.
+        // Compressed batches of known clients are stored without validation, and a state depends on
+        // correct offsets.
         if !(next..=last).contains(&record.offset.0) {
             return Err(unreadable(
                 source,
@@ -201,15 +208,16 @@ pub(super) fn records(
     }
 }
 
-/// Whether records may be gone that a survey has seen.
+/// How to treat records that a survey has found but that no longer exist.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Missing {
     Refused,
-    /// Compaction drops old tombstones, and no state changes by that.
+    /// Skip them. Compaction drops old tombstones, which changes no state.
     PassedOver,
 }
 
-/// The records at ascending offsets, while `visit` answers true; false if it did not.
+/// Visits the records at the ascending `offsets` while `visit` returns true. Returns false if
+/// `visit` stopped early.
 pub(super) fn records_at(
     source: &dyn Source,
     mut offsets: impl Iterator<Item = i64>,

@@ -1,4 +1,5 @@
-//! What a leader tells so that a cut can be chosen: offsets for times, and markers near them.
+//! The information that a leader provides for choosing a cut: offsets for times, and the
+//! transaction markers near them.
 
 use std::ops::RangeInclusive;
 
@@ -8,9 +9,10 @@ use ottla_storage::log::ended_transaction;
 
 use super::{Replica, cut_by_stamps, source};
 
-/// A time that is less far ahead is waited for: the clocks of clients and brokers differ.
+/// A time less than this far in the future is waited for, because the clocks of clients and brokers
+/// differ.
 const AHEAD_MAX_MS: i64 = 1000;
-/// So many of a mirror's last offsets are looked at for transactions.
+/// How many of a mirror's last offsets are checked for transactional batches.
 const TAIL_OFFSETS: i64 = 16;
 const COMMITS_MAX: usize = 500_000;
 
@@ -89,7 +91,7 @@ fn ends_in_transaction(replica: &dyn Replica, bounds: &Bounds) -> Result<bool, R
     Ok(is_found)
 }
 
-/// The commit markers with these stamps, with their offsets, in the order of the log.
+/// Returns the commit markers whose timestamps are in `stamps`, with their offsets, in log order.
 pub fn commits(
     replica: &dyn Replica,
     stamps: &RangeInclusive<i64>,
@@ -97,7 +99,7 @@ pub fn commits(
     replica.check_leads()?;
     let bounds = replica.bounds()?;
     let skew_ms = bounds.marker_skew_ms.unwrap_or(0);
-    // What timestamps say is no bound.
+    // An offset derived from record timestamps is not a reliable bound.
     let exact = |time_ms| {
         replica
             .offset_at(time_ms)

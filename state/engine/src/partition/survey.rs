@@ -1,4 +1,5 @@
-//! Finds the last record of each key, in as many passes over the log as the table of keys needs.
+//! Finds the last record of each key. It makes several passes over the log if the keys do not fit
+//! in the table.
 
 use std::ops::Range;
 
@@ -18,17 +19,17 @@ pub struct Limits {
     pub hash_key: HashKey,
 }
 
-/// Keys on their way into the table.
+/// A group of keys that is waiting to be inserted into the table.
 #[derive(Default)]
 struct Group {
     slots: Vec<Slot>,
     keys: Vec<u8>,
-    /// Where each lies in `keys`.
+    /// The position of each key in `keys`.
     places: Vec<Range<usize>>,
 }
 
 impl Group {
-    /// True when it is full.
+    /// Adds a key. Returns true if the group is full.
     #[inline]
     fn push(&mut self, key: &[u8], slot: Slot) -> bool {
         self.places
@@ -48,7 +49,7 @@ impl Group {
     }
 }
 
-/// Which keys are surveyed, and where they lie.
+/// The parameters of a survey: the key prefix to include, and the partition.
 #[derive(Clone, Copy)]
 pub(super) struct Surveyor<'a> {
     pub(super) limits: Limits,
@@ -58,7 +59,8 @@ pub(super) struct Surveyor<'a> {
 }
 
 impl Surveyor<'_> {
-    /// `passed` sees every key once, the passes in the order of their hashes.
+    /// Finds the last record of each key. `passed` is called with the table after each pass. It
+    /// sees every key once, and the passes are in hash order.
     pub(super) fn survey(
         &self,
         replay: &mut Replay<'_>,

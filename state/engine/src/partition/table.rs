@@ -1,18 +1,21 @@
-//! The last offset of each key, in bounded memory: a key is 16 bytes of a keyed hash. When the
-//! table is full, the upper half of its hashes is left to a later pass.
+//! A hash table of each key's last offset, in bounded memory. A key is represented by 16 bytes of a
+//! keyed hash. When the table is full, the upper half of its hash range is deferred to a later
+//! pass.
 //!
-//! Open addressing, as in compaction. This table grows, and takes keys in groups: it is far larger
-//! than any cache, and waiting for one slot after the other would be half the time of a pass.
+//! It uses open addressing, like compaction's table, but grows on demand and inserts keys in
+//! groups. The table is far larger than any CPU cache, and waiting for one cache miss after another
+//! would take half the time of a pass.
 
 use std::hint::black_box;
 
 use memmap2::{Advice, MmapMut};
 use siphasher::sip128::SipHasher13;
 
-/// What a key may cost: its slot in a table with room to spare, and again while that is rebuilt.
+/// The memory budget per key: its slot and the table's spare capacity, twice while the table is
+/// rehashed.
 const KEY_BYTES: usize = 80;
 
-/// Random, so that nobody can make two keys meet.
+/// The key of the hash function. It is random, so that clients cannot construct collisions.
 pub(super) type HashKey = (u64, u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,17 +33,18 @@ impl KeyHash {
     }
 }
 
-/// A key and its last offset; of a tombstone the complement, which is negative.
+/// A key's hash and its last offset. For a tombstone, the offset's bitwise complement, which is
+/// negative.
 pub(super) type Slot = (KeyHash, i64);
 
-/// No record has this offset.
+/// The offset that marks a free slot. No record has it.
 const FREE: i64 = i64::MAX;
 
-/// They fit one page of memory.
+/// The initial number of slots, which fit in one memory page.
 const FIRST_SLOTS: usize = 128;
 
-/// Slots in huge pages, where the system has them: with small ones, each probe of a large table
-/// also waits for the page tables. Zeros are a free slot, so new memory needs no filling.
+/// The slot array, in huge pages where the system has them. With small pages, each probe of a large
+/// table also causes a TLB miss. An all-zero slot is free, so new memory needs no initialization.
 struct Slots {
     memory: MmapMut,
     len: usize,
@@ -69,8 +73,8 @@ impl Slots {
         words[2] = (last ^ FREE).to_ne_bytes();
     }
 
-    /// Brings slots and their neighbours into the cache. Loads that do not depend on each other
-    /// wait for the memory together: the more of them, the less else stands in their loop.
+    /// Prefetches slots and their neighbours. Independent loads overlap their memory latency, and
+    /// more of them overlap if the loop does nothing else.
     fn load(&self, places: impl Iterator<Item = usize>) {
         let starts: Vec<usize> = places.map(|at| at * size_of::<Slot>()).collect();
         let byte = |at: usize| self.memory.get(at).copied().unwrap_or_default();
@@ -86,11 +90,11 @@ impl Slots {
 }
 
 pub(super) struct Table {
-    /// At most two in three are taken, so a probe ends.
+    /// At most two thirds of the slots are used, so every probe terminates.
     slots: Slots,
     len: usize,
     slots_max: usize,
-    /// Which first halves of hashes belong to this pass, both included.
+    /// The inclusive range of hashes, by their first half, that belong to this pass.
     low: u64,
     high: u64,
 }
@@ -111,7 +115,7 @@ impl Table {
         self.slots.taken()
     }
 
-    /// With plain offsets for tombstones, too.
+    /// Returns all entries sorted by hash. Tombstones have their plain offset.
     pub(super) fn sorted(&self) -> Vec<(KeyHash, i64)> {
         let mut all = Vec::with_capacity(self.len);
         all.extend(self.iter().map(|(hash, last)| (hash, last.max(!last))));
@@ -124,17 +128,18 @@ impl Table {
         (self.low..=self.high).contains(&hash.0)
     }
 
-    /// How often the hashes of a pass were halved.
+    /// Returns how often the hash range of a pass has been halved.
     pub(super) fn depth(&self) -> usize {
         (self.high - self.low).leading_zeros() as usize
     }
 
-    /// The greatest [`Table::depth`] at which a hash that this pass took still belongs to it.
+    /// Returns the greatest [`Table::depth`] at which a hash that this pass accepted still belongs
+    /// to the pass.
     pub(super) fn depth_of(&self, hash: KeyHash) -> usize {
         (hash.0 - self.low).leading_zeros() as usize
     }
 
-    /// `on_new` hears the places in the group of keys that were not known.
+    /// Inserts a group of keys. Calls `on_new` with the index in `group` of each new key.
     pub(super) fn put(&mut self, group: &[Slot], mut on_new: impl FnMut(usize)) {
         self.slots
             .load(group.iter().map(|(hash, _)| self.home(*hash)));
@@ -146,7 +151,7 @@ impl Table {
         }
     }
 
-    /// False after the last one.
+    /// Starts the next pass. Returns false after the last one.
     pub(super) fn next_pass(&mut self) -> bool {
         let Some(low) = self.high.checked_add(1) else {
             return false;
@@ -157,13 +162,14 @@ impl Table {
         true
     }
 
-    /// By the half that does not choose the pass.
+    /// Returns a hash's first probe position. It uses the half of the hash that does not select the
+    /// pass.
     #[inline]
     fn home(&self, hash: KeyHash) -> usize {
         ((u128::from(hash.1) * self.slots.len as u128) >> 64) as usize
     }
 
-    /// True for a new key.
+    /// Inserts or updates a key. Returns true if the key is new.
     #[inline(always)]
     fn insert(&mut self, slot: Slot) -> bool {
         if !self.takes(slot.0) {

@@ -1,4 +1,4 @@
-//! Random histories: whatever is asked at whatever cut equals a plain replay.
+//! Randomized histories: every query at every cut must give the same result as a plain replay.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ fn step(world: &mut World, open: &mut Vec<usize>, is_placed: bool, chance: &mut 
             chance.random_range(0..=world.ends().0[partition]),
         ),
         24..45 => {
-            // Some turns end half way, as by a crash.
+            // Some index updates are interrupted, as by a crash.
             world.logs[partition]
                 .steps_left
                 .set(1 << chance.random_range(0..14));
@@ -74,7 +74,7 @@ fn any_state(world: &mut World, chance: &mut StdRng) -> Option<State> {
             .collect())),
     };
     match Moment::at(world, TOPIC, &at) {
-        // It tears a transaction whose records have superseded others for good.
+        // The cut tears a transaction whose records have permanently superseded earlier ones.
         Err(StateError::OutsideWindow { .. }) if matches!(at, At::Offsets(_)) => None,
         moment => Some(moment.unwrap().state(world, b"").unwrap()),
     }

@@ -1,5 +1,6 @@
-//! A topic whose logs are lists of batches, and the plain replay that answers are compared with.
-//! Real logs, clocks and failovers are in `testing/sim/`; here tables and files are tiny instead.
+//! A mock topic whose logs are lists of batches, and the plain replay with which answers are
+//! compared. Real logs, clocks and failovers are tested in `testing/sim/`. These tests use tiny
+//! tables and files instead.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -25,7 +26,7 @@ pub(super) type Pair<'a> = (Option<&'a str>, Option<&'a str>);
 pub(super) struct Stored {
     pub(super) batch: RecordBatch,
     time_ms: i64,
-    /// Its place among the world's transactions.
+    /// The index of the batch's transaction in the world's list.
     transaction: Option<usize>,
 }
 
@@ -46,18 +47,18 @@ pub(super) struct Log {
     pub(super) epoch: i32,
     pub(super) disk: Arc<MemoryDisk>,
     index: Index,
-    /// Batches handed out.
+    /// The number of batches that have been read.
     pub(super) read: Cell<usize>,
-    /// After so many steps nobody waits any more.
+    /// After this many steps, the query counts as abandoned.
     pub(super) steps_left: Cell<u64>,
 }
 
 #[derive(Default)]
 pub(super) struct Transaction {
-    /// By partition.
+    /// The transaction's first offset, by partition.
     firsts: BTreeMap<usize, i64>,
     markers: BTreeMap<usize, i64>,
-    /// Of its commit.
+    /// The timestamp of the commit decision.
     stamp_ms: Option<i64>,
 }
 
@@ -67,9 +68,9 @@ pub(super) struct World {
     pub(super) snapshots: Snapshots,
     pub(super) now_ms: i64,
     pub(super) by_index: usize,
-    /// So many calls fail before one gets through.
+    /// The number of calls that fail before one succeeds.
     pub(super) outage: usize,
-    /// Answers that nobody has waited for, by ticket.
+    /// The replies that have not been collected yet, by ticket.
     pub(super) held: BTreeMap<u64, Reply>,
     questions: Cell<u64>,
     now: Instant,
@@ -134,7 +135,7 @@ impl World {
             let header = value
                 .filter(|value| value.ends_with('7'))
                 .map(|_| (&b"seven"[..], None));
-            // What a client says of the time must not matter.
+            // The client's timestamps must not affect the result.
             batch.append(
                 9999 - self.now_ms,
                 key.map(str::as_bytes),
@@ -145,7 +146,7 @@ impl World {
         self.append(partition, batch.build().unwrap(), transaction);
     }
 
-    /// The markers are a millisecond apart, and each is written twice.
+    /// Ends a transaction. Its markers are a millisecond apart, and each is written twice.
     pub(super) fn end(&mut self, at: usize, committed: bool) {
         let marker = Marker {
             producer_id: ProducerId(at as i64),
@@ -195,14 +196,14 @@ impl World {
             .for_each(|log| log.bounds.now_ms = self.now_ms);
     }
 
-    /// As retention does.
+    /// Advances the log start offset, as retention does.
     pub(super) fn trim(&mut self, partition: usize, start: i64) {
         let bounds = &mut self.logs[partition].bounds;
         bounds.log_start = start.clamp(bounds.log_start, bounds.last_stable);
         (bounds.window_offset, bounds.window_ms) = (bounds.log_end, Some(self.now_ms - 1));
     }
 
-    /// As two rounds of compaction do: neither superseded records nor tombstones are left.
+    /// Simulates two rounds of compaction, which leave neither superseded records nor tombstones.
     pub(super) fn compact(&mut self, partition: usize) {
         let end = self.logs[partition].bounds.last_stable;
         let mut lasts = BTreeMap::new();
@@ -254,7 +255,8 @@ impl World {
         Moment::at(self, TOPIC, &At::Latest).unwrap()
     }
 
-    /// A time decides by itself; without one the offsets do.
+    /// Returns the committed records at a cut. A time alone decides if it is given, and otherwise
+    /// the offsets do.
     fn committed(
         &self,
         partition: usize,
@@ -287,7 +289,7 @@ impl World {
         stamp_ms.unwrap_or(stored.time_ms)
     }
 
-    /// What counts at the cut, in the order of the appends.
+    /// Returns the records that are visible at the cut, in append order.
     pub(super) fn replay(&self, moment: &Moment) -> Vec<Entry> {
         let (cut, mut all) = (&moment.cut(), Vec::new());
         for partition in 0..self.logs.len() {

@@ -110,19 +110,20 @@ impl Content {
         }
     }
 
-    /// A failed sync: some of the pending changes reached the disk, and none is pending any more.
+    /// Simulates a failed sync: some of the pending changes reach the disk, and none stays pending.
     pub(super) fn lose_unsynced(&mut self, plan: &mut CrashPlan) {
         if let Some(durable) = &mut self.durable {
             durable.settle(plan);
         }
     }
 
-    /// The kernel forgets pages that it need not write; they are read again from the disk.
+    /// Simulates the kernel dropping clean pages, which are then read from the disk again.
     pub(super) fn forget_clean(&mut self) {
         let Some(durable) = &self.durable else {
             return;
         };
-        // The length is the inode's and stays; what the disk never got reads as zeroes.
+        // The length belongs to the inode and is unchanged. Data that never reached the disk reads
+        // as zeroes.
         let mut again = durable.bytes.clone();
         for change in &durable.pending {
             change.clone().apply(&mut again, Fate::Keep);
@@ -131,7 +132,7 @@ impl Content {
         self.visible = again;
     }
 
-    /// A power cut: what is visible afterwards is what had reached the disk.
+    /// Simulates a power failure: only the data that reached the disk stays visible.
     pub(super) fn crash(&mut self, plan: &mut CrashPlan) {
         if let Some(durable) = &mut self.durable {
             durable.settle(plan);

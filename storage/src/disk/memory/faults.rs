@@ -1,5 +1,5 @@
-//! What goes wrong on the memory disk, and when: injected errors, the crash point, and the fate of
-//! each unsynced change at a power cut. Owns the operation counter and the trace hash.
+//! The memory disk's fault model: injected errors, the crash point, and the effect of a power
+//! failure on each unsynced change. It also holds the operation counter and the trace hash.
 
 use std::io::{self, IoSlice};
 
@@ -7,7 +7,7 @@ use std::io::{self, IoSlice};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     Create,
-    /// Of a file that is there; no crash point, and not traced.
+    /// Opening an existing file. It is not a crash point and is not traced.
     Open,
     Write,
     Preallocate,
@@ -33,7 +33,8 @@ pub enum InjectedError {
 #[derive(Clone, Debug)]
 pub struct Injection {
     pub operation: Operation,
-    /// Only paths that contain this; the path a file was opened by.
+    /// Restricts the injection to paths that contain this string. A file is matched by the path it
+    /// was opened with.
     pub path_contains: String,
     pub skip: u64,
     pub count: u64,
@@ -71,10 +72,10 @@ impl Injection {
     }
 }
 
-/// How the machine goes down.
+/// The kind of crash to simulate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// kill -9: the kernel lives on, nothing written is lost (nor synced).
+    /// kill -9: the kernel keeps running, so written data is neither lost nor synced.
     Process,
     /// Power loss; everything that was not synced is gone.
     PowerLossOfAllUnsynced,
@@ -82,11 +83,11 @@ pub enum Crash {
     PowerLoss { seed: u64 },
 }
 
-/// What a crash does to one unsynced change.
+/// The effect of a crash on one unsynced change.
 pub(super) enum Fate {
     Keep,
     Drop,
-    /// Pieces of `unit` bytes survive as the coin falls.
+    /// Each piece of `unit` bytes survives at random.
     Tear {
         unit: usize,
         coin: Rng,
@@ -98,11 +99,12 @@ pub(super) enum Fate {
 enum Profile {
     DropAll,
     KeepAll,
-    /// Changes up to a sequence number survive, the one there is torn: an ordered journal.
+    /// Changes before a sequence number survive and the one at it is torn, as with an ordered file
+    /// system journal.
     Prefix {
         cut: u64,
     },
-    /// Each change for itself.
+    /// Each change survives or is lost independently.
     Any,
 }
 
@@ -113,7 +115,8 @@ pub(super) struct CrashPlan {
 }
 
 impl CrashPlan {
-    /// `None`: nothing is lost. `operations`: how many changes the disk has seen.
+    /// Returns the plan for a crash, or `None` if nothing is lost. `operations` is the number of
+    /// changes so far.
     pub(super) fn new(crash: Crash, operations: u64) -> Option<CrashPlan> {
         match crash {
             Crash::Process => None,
@@ -162,7 +165,7 @@ impl CrashPlan {
         }
     }
 
-    /// The fate of a name: it survives or it does not.
+    /// Decides whether a change to a name survives. Such a change cannot be torn.
     pub(super) fn survives(&mut self, sequence: u64) -> bool {
         match self.fate(sequence) {
             Fate::Keep => true,
@@ -333,7 +336,7 @@ impl InjectedError {
     }
 }
 
-/// The answer to a process that no longer exists.
+/// Returns the error for an operation of a crashed process.
 pub(super) fn gone() -> io::Error {
     io::Error::new(
         io::ErrorKind::BrokenPipe,
@@ -344,7 +347,7 @@ pub(super) fn gone() -> io::Error {
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
-/// SplitMix64: a seed must mean the same in every release, so it is not a crate's choice.
+/// SplitMix64, implemented here because a seed must produce the same sequence in every release.
 pub(super) struct Rng(u64);
 
 impl Rng {

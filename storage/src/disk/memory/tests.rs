@@ -1,4 +1,4 @@
-//! What the memory disk loses, tears and refuses.
+//! Tests of which writes the memory disk loses, tears and rejects.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, IoSlice};

@@ -1,7 +1,8 @@
-//! Directories of the memory disk: visible names, durable names, and the changes between.
+//! The directories of the memory disk: visible names, durable names, and the pending changes
+//! between them.
 //!
-//! A change is atomic: a rename takes its name away and gives the new one, or does neither.
-//! A directory is kept by reference, so that renaming it takes its content along.
+//! A change is atomic: a rename removes the old name and adds the new one, or does neither.
+//! Directories are held by reference, so renaming one moves its content too.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,7 +38,7 @@ struct Change {
     entries: Vec<Entry>,
 }
 
-/// `name` in `dir` becomes `node`, or nothing.
+/// Sets `name` in `dir` to `node`, or removes it if that is `None`.
 struct Entry {
     dir: Arc<Mutex<Dir>>,
     name: String,
@@ -120,7 +121,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Takes a file or an empty directory away.
+    /// Removes a file or an empty directory.
     pub(super) fn unlink(&mut self, path: &str, sequence: u64) -> io::Result<()> {
         if let Node::Dir(dir) = self.node(path)?
             && !dir.lock().visible.is_empty()
@@ -174,8 +175,8 @@ impl Tree {
 
     pub(super) fn sync_dir(&mut self, path: &str) -> io::Result<()> {
         let mut covered = vec![self.dir(path)?];
-        // Newest first: a change that is covered drags along older ones of the directories it
-        // touches, or an older name could come back over a newer one.
+        // Go from newest to oldest. A synced change also syncs the older changes in the directories
+        // it touches; otherwise an older name could later overwrite a newer one.
         let mut synced = Vec::new();
         let mut kept = Vec::new();
         for change in std::mem::take(&mut self.pending).into_iter().rev() {
@@ -213,7 +214,7 @@ impl Tree {
         used_bytes(&self.root)
     }
 
-    /// The directory a path lies in and its name there.
+    /// Splits a path into its parent directory and its name.
     fn place<'a>(&self, path: &'a str) -> io::Result<(Arc<Mutex<Dir>>, &'a str)> {
         let name = path.rsplit('/').next().unwrap_or_default();
         if name.is_empty() {

@@ -1,12 +1,13 @@
-//! One file of the real disk: a path, a descriptor that comes and goes, and maps of its chunks
-//! while somebody looks at them.
+//! One file of the real disk: its path, a descriptor that is opened and closed on demand, and the
+//! maps of its chunks that are in use.
 //!
 //! Invariants:
-//! - A descriptor is closed only while nobody uses it and nothing written through it is unsynced,
-//!   so a write-back error cannot be lost between a close and the next open.
-//! - After one failed sync, or one failed write-back, every later sync of the file fails too, and
-//!   so does one that was under way: the kernel tells a descriptor once, whoever asks.
-//! - Lock order: `maps`, then the disk's registry, then `path` and `open`, then `asking`.
+//!
+//! - A descriptor is closed only while it is unused and has no unsynced writes, so a write-back
+//!   error cannot be lost between a close and the next open.
+//! - After a failed sync or write-back, every later or concurrent sync of the file fails too,
+//!   because the kernel reports an error only once per descriptor.
+//! - Lock order: `maps`, then the disk's registry, then `path` and `open`, then `sync_lock`.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
@@ -31,8 +32,8 @@ const PROBE_STRIDE_BYTES: usize = 128 << 10;
 /// The kernel takes at most this many parts in one call (UIO_MAXIOV).
 const PARTS_MAX: usize = 1024;
 const COPY_SIZE_BYTES: usize = 1 << 20;
-/// A write-back did not begin, and the pages are as they were: there was no memory for it, a signal
-/// came, or the kernel, or a sandbox, does not know the call.
+/// Errors that mean a write-back never started and the pages are unchanged: out of memory,
+/// interrupted by a signal, or a call that the kernel or a sandbox does not support.
 const NOT_BEGUN: [Errno; 7] = [
     Errno::NOMEM,
     Errno::AGAIN,
@@ -48,10 +49,11 @@ pub(super) struct RealFile {
     shared: Arc<Shared>,
     path: Mutex<String>,
     removed: AtomicBool,
-    /// Created or synced by us: what an earlier process wrote is on the disk.
+    /// Set once this process has created or synced the file, so that any data of an earlier process
+    /// is on disk.
     synced: AtomicBool,
     sync_failed: AtomicBool,
-    /// Held while the kernel is asked what became of what was written.
+    /// Held during a system call that can report a write error.
     asking: Mutex<()>,
     last_used: AtomicU64,
     open: Mutex<Option<Arc<OpenFile>>>,
@@ -62,8 +64,9 @@ pub(super) struct RealFile {
 pub(super) struct OpenFile {
     descriptor: OwnedFd,
     writable: bool,
-    /// Written through it since its last sync began. Not the file's: a cut may replace the
-    /// descriptor while a sync of the one before goes on.
+    /// Whether this descriptor was written to since its last sync began. The flag is per
+    /// descriptor, because a truncation may replace the descriptor while the old one is being
+    /// synced.
     dirty: AtomicBool,
     _permit: Permit,
 }
@@ -91,14 +94,14 @@ impl OpenFile {
         }
     }
 
-    /// One call: what is resident behind a gap is not worth a second.
+    /// Reads cached bytes with a single call. Cached bytes after a gap are not worth a second one.
     fn read_if_resident(&self, position: u64, into: &mut [u8]) -> io::Result<Option<usize>> {
         let into = &mut [IoSliceMut::new(into)];
         loop {
             match rustix::io::preadv2(&self.descriptor, into, position, ReadWriteFlags::NOWAIT) {
                 Ok(read) => return Ok(Some(read)),
                 Err(Errno::INTR) => {}
-                // Not resident; or a file system, or a kernel, that cannot tell.
+                // The data is not cached, or the file system or kernel does not support the flag.
                 Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
                     return Ok(None);
                 }
@@ -136,7 +139,8 @@ impl RealFile {
         })
     }
 
-    /// Room for one descriptor of this file. Takes no lock of this file, but runs evictions.
+    /// Acquires a permit for one descriptor of this file. Takes none of this file's locks, but may
+    /// run evictions.
     pub(super) fn permit(&self) -> Permit {
         let this: Weak<RealFile> = Weak::clone(&self.this);
         self.shared.budget.files.acquire(this)
@@ -154,7 +158,7 @@ impl RealFile {
         path.clone_into(&mut self.path.lock());
     }
 
-    /// The name is gone or means another file: from now on the descriptor cannot be got back.
+    /// Marks the file's name as removed or reused, so that the file can no longer be reopened.
     pub(super) fn set_removed(&self) {
         self.removed.store(true, Relaxed);
     }
@@ -182,14 +186,13 @@ impl RealFile {
         })
     }
 
-    /// Nothing that was written to it could be lost: it is closed, and was synced before that.
+    /// Whether the file is closed and was synced before that, so that no written data can be lost.
     fn is_closed_and_synced(&self) -> bool {
         self.synced.load(Relaxed) && !self.sync_failed.load(Relaxed) && self.open.lock().is_none()
     }
 
-    /// The map of a chunk: that of whoever looks at it now, or a new one. Nobody keeps it
-    /// afterwards: what walks through a file asks for the next stretch before it lets the last one
-    /// go.
+    /// Returns the chunk's live map, or creates one. Maps are not cached, because a sequential
+    /// reader requests the next range before it drops the previous one.
     fn map(&self, position: u64) -> io::Result<Arc<Map>> {
         let start = chunk_start(position);
         // Held against a truncation that looks for live maps at the same time.
@@ -206,8 +209,8 @@ impl RealFile {
         Ok(new)
     }
 
-    /// Moves the first `len_bytes` to a new file under the same name, which is synced, and leaves
-    /// the old one to those who still look at it.
+    /// Copies the first `len_bytes` to a new, synced file under the same name. Existing views keep
+    /// the old file.
     fn replace_by_copy(&self, old: &OpenFile, len_bytes: u64) -> io::Result<()> {
         self.shared
             .with_room(|| self.try_to_replace(old, len_bytes))
@@ -256,9 +259,9 @@ impl RealFile {
         })
     }
 
-    /// The kernel tells of a lost write only once through one descriptor: to the first who asks, be
-    /// it by a sync or by waiting for a write-back. So that nobody else takes the silence for a
-    /// success, one asks after the other, and what one was told counts for all.
+    /// Runs a system call that can report a lost write. The kernel reports that only once per
+    /// descriptor, to the first sync or write-back wait. The calls are therefore serialised and a
+    /// failure is remembered, so that no other caller mistakes the missing error for success.
     fn ask(&self, ask: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let _alone = self.asking.lock();
         if self.sync_failed.load(Relaxed) {
@@ -267,8 +270,8 @@ impl RealFile {
         ask().inspect_err(|_| self.sync_failed.store(true, Relaxed))
     }
 
-    /// Has the disk begin with a range. That asks for nothing; but what is told all the same is
-    /// told to nobody else.
+    /// Starts write-back of a range. If the call reports a write error, the kernel will not report
+    /// it again, so it is remembered.
     fn begin_write_back(&self, file: &OpenFile, range: Range<u64>) -> io::Result<()> {
         let begun = mmap::start_write_back(file.descriptor.as_fd(), range);
         begun.inspect_err(|error| {
@@ -281,8 +284,8 @@ impl RealFile {
 }
 
 impl RealFile {
-    /// Closes the descriptor if nobody used it since that time of the budget, and if that costs
-    /// nothing; true when it did.
+    /// Closes the descriptor if it is clean and unused since the budget's logical time `since`.
+    /// Returns true if it was closed.
     pub(super) fn close_if_idle(&self, since: u64) -> bool {
         self.last_used() < since && !self.is_costly() && self.evict()
     }
@@ -345,7 +348,7 @@ impl DiskFile for RealFile {
     fn write_at(&self, position: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
         let file = self.opened()?;
         let result = write_all(file.to_write()?, position, parts);
-        // After the write: an eviction in between is impossible, as `file` is in use.
+        // Set the flag after the write. No eviction can intervene, because `file` is in use.
         file.dirty.store(true, Relaxed);
         result
     }
@@ -357,7 +360,7 @@ impl DiskFile for RealFile {
     fn read_at_if_resident(&self, position: u64, into: &mut [u8]) -> io::Result<Option<usize>> {
         self.last_used
             .store(self.shared.budget.files.now(), Relaxed);
-        // To open it, or to wait for whoever does, is to wait for the disk.
+        // Opening the file, or waiting for another thread to open it, could block on the disk.
         let open = self.open.try_lock().and_then(|open| open.clone());
         match open {
             Some(file) => file.read_if_resident(position, into),
@@ -375,7 +378,8 @@ impl DiskFile for RealFile {
         match rustix::fs::fallocate(file.to_write()?, flags, 0, len_bytes) {
             // A file system without reservations reports a full disk at the write instead.
             Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
-            // ext4 keeps what it could get, and would be full for everybody else too.
+            // ext4 keeps a partial reservation, which would leave the disk full for all other
+            // files, so release it.
             Err(error @ Errno::NOSPC) => {
                 rustix::fs::ftruncate(file.to_write()?, file.len_bytes()?)?;
                 Err(error.into())
@@ -387,12 +391,13 @@ impl DiskFile for RealFile {
     fn truncate(&self, len_bytes: u64) -> io::Result<()> {
         let file = self.opened()?;
         let descriptor = file.to_write()?;
-        // Held to the end: a map made meanwhile would show the file that is being left.
+        // Hold the lock to the end, because a map created in the meantime would refer to the old
+        // file.
         let mut maps = self.maps.lock();
         let cut = |start: u64| start + mmap::CHUNK_SIZE_BYTES > len_bytes;
         let is_seen = |(start, map): (&u64, &Weak<Map>)| cut(*start) && map.strong_count() > 0;
         if maps.iter().any(is_seen) && len_bytes < file.len_bytes()? {
-            maps.clear(); // the chunks before the cut belong to the old file as well
+            maps.clear(); // the chunks before the truncation point also belong to the old file
             return self.replace_by_copy(&file, len_bytes);
         }
         rustix::fs::ftruncate(descriptor, len_bytes)?;
@@ -462,12 +467,13 @@ impl DiskFile for RealFile {
         }
         let one_chunk = range.end <= chunk_start(range.start) + mmap::CHUNK_SIZE_BYTES;
         if len_bytes >= VIEW_BYTES_MIN && one_chunk {
-            // Whatever keeps the range from being mapped, a read names it or does without.
+            // If mapping fails for any reason, the read below either succeeds or reports the cause.
             let mapped = self
                 .map(range.start)
                 .and_then(|map| map.view(range.clone()));
-            // The file may have been cut since its length was looked at, and the next append would
-            // then write into the last page of the view. From now on it is not cut under the map.
+            // The file may have been truncated since its length was checked, and the next append
+            // would then write into the view's last page. From now on the map prevents truncation
+            // in place.
             if let Ok(bytes) = mapped
                 && range.end <= self.len_bytes()?
             {
@@ -491,7 +497,7 @@ impl DiskFile for RealFile {
     }
 
     fn fd(&self) -> Option<BorrowedFd<'_>> {
-        None // it may be closed at any time; a pinned file has one
+        None // the descriptor may be closed at any time; only a pinned file exposes one
     }
 
     fn pin(self: Arc<Self>) -> io::Result<Arc<dyn DiskFile>> {
@@ -562,7 +568,7 @@ impl DiskFile for PinnedFile {
             true => OFlags::DIRECT,
             false => OFlags::empty(),
         };
-        // A file system without direct I/O refuses, and goes on with the page cache.
+        // A file system without direct I/O rejects the flag and keeps using the page cache.
         let _ = rustix::fs::fcntl_setfl(&self.open.descriptor, flags);
     }
     fn fd(&self) -> Option<BorrowedFd<'_>> {
@@ -585,7 +591,8 @@ fn write_all(to: &OwnedFd, mut position: u64, parts: &[IoSlice<'_>]) -> io::Resu
         if written == wanted {
             continue;
         }
-        // Rare: a signal, or the disk ran full. Go on where it stopped; the error comes then.
+        // A short write is rare: a signal, or a full disk. Continue from where it stopped, which
+        // reports any error.
         let mut copied = group.to_vec();
         let mut rest = copied.as_mut_slice();
         while written < wanted {

@@ -1,4 +1,4 @@
-//! What only the real disk has: descriptors that come and go, maps, reservations, full disks.
+//! Tests specific to the real disk: descriptor eviction, maps, reservations and full disks.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -98,12 +98,12 @@ fn nothing_of_what_is_forgotten_is_in_memory() {
         read.is_some()
     };
     assert!(resident(500_001));
-    // To ask begins to read ahead, and a quick disk can answer before the kernel looks again.
+    // A probe triggers read-ahead, which a fast disk can complete before the kernel checks again.
     let is_forgotten = |position| {
         (0..20).any(|_| {
-            // All of it is read, so that nothing is on its way.
+            // Read the whole file, so that no read-ahead is in flight.
             assert_eq!(content(&disk, "a"), pattern(1 << 20));
-            // Pages that are mapped stay, so nobody may keep a map.
+            // Mapped pages stay cached, so no map may be kept.
             drop(file.view(0..1 << 20).unwrap());
             file.forget_clean().unwrap();
             !resident(position)

@@ -1,4 +1,4 @@
-//! What only RocksDB can do wrong: damage on disk, two openers, memory.
+//! Tests specific to RocksDB: corruption on disk, opening a store twice, and memory use.
 
 use std::path::Path;
 
@@ -29,7 +29,7 @@ fn filled(path: &Path) {
     }
 }
 
-/// Files of the database whose names end so.
+/// Returns the database files whose names end with `suffix`.
 fn files(path: &Path, suffix: &str) -> Vec<std::path::PathBuf> {
     let entries = std::fs::read_dir(path)
         .unwrap()

@@ -1,4 +1,5 @@
-//! Reads that must not wait: they never do, and what is read for them is what a read would give.
+//! Tests that non-blocking reads never block, and that their deferred reads return the same as a
+//! blocking read.
 
 #![allow(clippy::unwrap_used)]
 
@@ -31,7 +32,7 @@ fn log(disk: &MemoryDisk) -> Log {
     log
 }
 
-/// The log after its process ended: no file is open, no index loaded.
+/// Reopens the log as after a restart, with no file open and no index loaded.
 fn reopened(disk: &MemoryDisk, mut log: Log) -> Log {
     log.close().unwrap();
     let open = OpenLog {
@@ -189,7 +190,7 @@ fn a_search_by_time_needs_no_lock_and_waits_on_its_own_thread_only() {
         assert_eq!(disk.waiting_reads(), waited, "making it must not wait");
         let found = search.run().unwrap();
         assert!(log.adopt_search(search));
-        // The record at 3n + k is of the time n + k.
+        // The record at offset 3n + k has the timestamp n + k.
         let wanted = match by {
             ByTime::AtLeast(0) => Some(0),
             ByTime::AtLeast(timestamp) => Some(3 * timestamp - 4),

@@ -1,4 +1,4 @@
-//! A whole round, in the one order that is safe: between its steps the log's lock is free.
+//! Runs a whole compaction round in the only safe order. The log's lock is released between steps.
 
 use std::sync::Arc;
 
@@ -10,15 +10,16 @@ use super::{CompactionError, Swap};
 use crate::log::Log;
 use crate::log::retain::OldFiles;
 
-/// A smaller source is freed by its rename: thousands of them would each keep a descriptor.
+/// A smaller source segment is not kept open across the swap, because thousands of them would each
+/// hold a descriptor.
 const HELD_BYTES_MIN: u64 = 1 << 20;
 
-/// How a round reaches its log: under its lock, for a moment.
+/// Gives a compaction round brief access to its log under the lock.
 pub trait LogAccess {
-    /// `None` when the log is not there any more.
+    /// Runs `f` on the locked log. Returns `None` if the log no longer exists.
     fn with_log<T>(&self, f: impl FnOnce(&mut Log) -> T) -> Option<T>;
 
-    /// `None`: every tombstone expires at its horizon.
+    /// Returns the tombstone guard. With `None`, every tombstone expires at its delete horizon.
     fn tombstone_guard(&self) -> Option<Arc<TombstoneGuard>> {
         None
     }
@@ -34,9 +35,9 @@ fn locked<T, E: Into<CompactionError>>(
     }
 }
 
-/// Compacts a log as far as `cleanable` says, or as far as the table of keys reaches. Blocks on
-/// the disk. Files that have left the log are handed to `old_files`. After an error the log is as
-/// good as before; groups that were swapped in already stay.
+/// Compacts the `cleanable` range, or as much of it as the offset map can cover. Blocks on disk
+/// I/O. Files removed from the log are passed to `old_files`. After an error the log is still
+/// consistent, and groups that were already swapped in remain.
 pub fn compact(
     access: &impl LogAccess,
     cleanable: &Cleanable,
@@ -69,7 +70,7 @@ fn swap_in(
     }
     old_files(install(access, &mut swap)?);
     if let Err(error) = swap.sync() {
-        // Which of the names are on the disk is not known.
+        // It is unknown which of the renames are durable.
         let _ = access.with_log(Log::poison);
         return Err(error);
     }

@@ -1,21 +1,23 @@
-//! Of each key the last offset, in a table of fixed size: 24 bytes per key, whatever its length.
+//! The offset map: each key's last offset, in a fixed-size table with 24 bytes per key regardless
+//! of its length.
 //!
-//! Keys are known by a keyed 128-bit hash: who does not know the round's key cannot make two of
-//! them meet, and by chance two of a billion keys meet once in 10^20 rounds. Open addressing with
-//! linear probing; nothing is ever taken out. Invariant: at most `capacity` keys, so a probe ends.
+//! Keys are identified by a keyed 128-bit hash. Collisions cannot be forced without the round's
+//! hash key, and among a billion keys one occurs by chance once in 10^20 rounds. The table uses
+//! open addressing with linear probing, and entries are never removed. Invariant: it holds at most
+//! `capacity` keys, so every probe terminates.
 //!
-//! Beside it, in a sixteenth of its memory at most, a bit for each dirty offset says that a later
-//! record has its key: the pass that rewrites then neither hashes nor waits for the table's memory.
+//! A bitmap of at most a sixteenth of the table's memory marks each dirty offset that a later
+//! record supersedes. For those offsets the rewrite pass needs neither a hash nor a table lookup.
 
 use std::hash::Hasher;
 
 use ottla_protocol::types::Offset;
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-/// A key, for this table only.
+/// The hash of a key, valid only for this table.
 pub(crate) type KeyHash = [u64; 2];
 
-/// Two halves of the hash and the offset plus one; all zeroes: free.
+/// The two halves of the hash, and the offset plus one. All zeroes marks a free slot.
 type Slot = [u64; 3];
 
 /// Bytes per key.
@@ -68,7 +70,8 @@ impl OffsetMap {
         self.len
     }
 
-    /// Notes an offset of a key, later than all before; false when the table is full.
+    /// Records a key's offset, which must exceed all earlier ones. Returns false if the table is
+    /// full.
     pub(crate) fn put(&mut self, hash: KeyHash, offset: Offset) -> bool {
         let at = self.find(hash);
         let earlier = Offset(self.slots[at][2] as i64 - 1);
@@ -84,8 +87,9 @@ impl OffsetMap {
         true
     }
 
-    /// Before the keys of a batch are put. Offsets inside a compressed one are its client's claim:
-    /// where two records may have the same, a bit would stand for both.
+    /// Disables the bitmap if a batch's offsets are not strictly ascending and in range. Call it
+    /// before inserting the batch's keys. Offsets inside a compressed batch come from the client,
+    /// and two records with the same offset would share a bit.
     pub(crate) fn check_offsets(&mut self, keys: &[(KeyHash, Offset)], batch_last: Offset) {
         let ascend = keys.is_sorted_by(|one, next| one.1 < next.1);
         if !ascend || keys.last().is_some_and(|last| last.1 > batch_last) {
@@ -93,7 +97,8 @@ impl OffsetMap {
         }
     }
 
-    /// Asks the memory for the slots of all these keys at once; `put` would wait for each in turn.
+    /// Prefetches the slots of all these keys at once. `put` would take the cache misses one at a
+    /// time.
     pub(crate) fn load_slots(&self, keys: &[(KeyHash, Offset)]) {
         let seen = keys.iter().map(|(hash, _)| self.slots[self.home(*hash)]);
         std::hint::black_box(seen.fold(0, |all, slot| all ^ slot[0] ^ slot[2]));
@@ -125,7 +130,8 @@ impl OffsetMap {
         [hash.h1, hash.h2]
     }
 
-    /// The high part of the product: even over the table without a division.
+    /// Maps a hash to its first slot. The high half of the product is uniform over the table and
+    /// needs no division.
     fn home(&self, hash: KeyHash) -> usize {
         ((u128::from(hash[0]) * self.slots.len() as u128) >> 64) as usize
     }

@@ -1,5 +1,5 @@
-//! What a round of compaction may touch, and which segments become one: arithmetic over segment
-//! sizes and offsets, no file.
+//! Determines the cleanable range and groups segments for merging. This is arithmetic on segment
+//! sizes and offsets.
 
 use std::ops::Range;
 
@@ -11,29 +11,32 @@ use crate::log::error::LogError;
 /// When records of a log may be compacted, and when they must.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionPolicy {
-    /// Segments with younger records are left alone.
+    /// The minimum compaction lag. Segments with younger records are not compacted.
     pub min_lag_ms: i64,
-    /// The log is compacted at the latest when a record has been waiting for so long.
+    /// The maximum compaction lag. A log becomes due once a record has waited this long.
     pub max_lag_ms: i64,
 }
 
-/// What a round could do for one log.
+/// The range of a log that a compaction round may clean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cleanable {
-    /// Up to here the log was compacted before.
+    /// The first dirty offset. The log was already compacted below it.
     pub first_dirty: Offset,
-    /// The round ends here at the latest: the start of a segment.
+    /// The base offset of the first segment that the round must not touch.
     pub first_uncleanable: Offset,
-    /// A record supersedes others only if the marker of its transaction lies below.
+    /// A transactional record supersedes others only if its transaction marker is below this
+    /// offset.
     pub decided_to: Offset,
-    /// Everything below counts as appended by then, also where append times are not known.
+    /// The time by which all records in the range count as appended, even where append times are
+    /// unknown.
     pub decided_ms: i64,
-    /// Segments are joined only if their youngest records lie in the same period of this length.
-    /// Otherwise old records would keep moving into young segments, which retention leaves alone.
+    /// Segments are merged only if their newest records fall in the same period of this length.
+    /// Otherwise old records would keep moving into newer segments, which retention does not
+    /// delete.
     pub period_ms: Option<i64>,
     /// Bytes of segments below the first dirty offset.
     pub clean_bytes: u64,
-    /// Bytes of segments in between.
+    /// The size of the segments between `first_dirty` and `first_uncleanable`.
     pub dirty_bytes: u64,
     /// A record has been waiting for longer than the policy allows.
     pub overdue: bool,
@@ -48,14 +51,14 @@ impl Cleanable {
         }
     }
 
-    /// Whether a round is worth it.
+    /// Whether the log is dirty enough, or overdue, for a round.
     pub fn is_due(&self, min_ratio: f64) -> bool {
         self.dirty_bytes > 0 && (self.overdue || self.dirty_ratio() > min_ratio)
     }
 }
 
 impl Log {
-    /// What a round of compaction could do now.
+    /// Returns the range that a compaction round could clean now.
     pub fn cleanable(
         &mut self,
         policy: &CompactionPolicy,
@@ -68,7 +71,8 @@ impl Log {
             true => self.compacted_to,
             false => start,
         };
-        // Nothing that could still be cut off, be undecided, or be lost by a crash.
+        // Exclude records that could still be truncated, belong to an open transaction, or be lost
+        // in a crash.
         let decided_to = self.last_stable_offset(high_watermark);
         let bound = decided_to.min(self.checkpointed);
         let (mut clean_bytes, mut dirty_bytes) = (0, 0);
@@ -100,7 +104,7 @@ impl Log {
         })
     }
 
-    /// Whether a sealed dirty segment began longer ago than the policy lets records wait.
+    /// Whether a sealed dirty segment's first record is older than the maximum compaction lag.
     fn is_overdue(
         &mut self,
         policy: &CompactionPolicy,
@@ -124,7 +128,7 @@ impl Log {
     }
 }
 
-/// What grouping must know of a segment.
+/// A segment's offset range and size, for grouping.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) base_offset: Offset,
@@ -132,7 +136,7 @@ pub(crate) struct Extent {
     pub(crate) size_bytes: u64,
 }
 
-/// Neighbours that fit one segment together; one that is too large already stays alone.
+/// Groups adjacent segments that together fit into one. An oversized segment forms its own group.
 pub(crate) fn groups(
     extents: &[Extent],
     segment_size_bytes: u64,

@@ -1,9 +1,10 @@
-//! What becomes of one batch: it is copied, dropped, or replaced by one with fewer records.
+//! Decides whether compaction copies a batch, drops it, or replaces it with one that has fewer
+//! records.
 //!
-//! A replacement keeps the offsets, sequences, leader epoch, attributes and codec of its batch, so
-//! followers and producer states cannot tell; only its records, its largest timestamp and its CRC
-//! differ. Records are copied as encoded, unless the batch gets a delete horizon, to which their
-//! times are relative from then on. Deliberately absent: files.
+//! A replacement keeps the batch's offsets, sequence numbers, leader epoch, attributes and codec,
+//! so followers and producer state see no difference. Only its records, maximum timestamp and CRC
+//! change. Records are copied in encoded form unless the batch gets a delete horizon, which becomes
+//! the base of their timestamps. This module does no file I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,14 +23,14 @@ use crate::log::producers::ProducerEntry;
 use crate::log::producers::idle::IdleProducers;
 use crate::log::{Log, control};
 
-/// What is decided about one batch.
+/// The decision for one batch.
 pub(crate) enum Decision {
     Copy,
     Drop,
     Replace(RecordBatch),
 }
 
-/// What a pass counted.
+/// The statistics of a rewrite pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) records_read: u64,
@@ -40,14 +41,14 @@ pub(crate) struct Counts {
     pub(crate) unreadable: u64,
     /// A commit marker was removed.
     pub(crate) lost_commit: bool,
-    /// The tombstones and markers that have expired lay below.
+    /// All expired tombstones and markers were below this offset.
     pub(crate) purged_below: Offset,
-    /// A tombstone stays that the guard has not cleared.
+    /// Whether a tombstone was kept because the guard has not cleared it.
     pub(crate) is_guarded: bool,
 }
 
-/// Which tombstones may expire. One whose key has a value in another partition must stay, or that
-/// value would count again.
+/// Determines which tombstones may expire. A tombstone whose key has a value in another partition
+/// must be kept, or that value would reappear.
 pub struct TombstoneGuard {
     may_expire: Box<dyn Fn(Offset) -> bool + Send + Sync>,
     /// Retention may move the log start up to here.
@@ -66,9 +67,11 @@ impl TombstoneGuard {
     }
 }
 
-/// The batches from which it can be rebuilt where the producers stand: of each the last one.
+/// The last batch of each active producer, which must be kept so that producer state can be
+/// rebuilt.
 pub(crate) struct ActiveProducers {
-    /// The last offset of that batch; the epoch when there is none but a marker.
+    /// By producer id: the last offset of its last batch, and its epoch, which is used if it has
+    /// only a marker.
     by_id: BTreeMap<i64, (Option<Offset>, i16)>,
     idle: IdleProducers,
     disk: Arc<dyn Disk>,
@@ -100,7 +103,8 @@ impl ActiveProducers {
         let id = header.producer_id;
         let mut known = self.by_id.get(&id.0).copied();
         if known.is_none() && id.is_some() {
-            // To keep a batch is always safe; the next round asks again.
+            // If the lookup fails, keep the batch. That is always safe, and the next round checks
+            // again.
             let Ok(idle) = self
                 .idle
                 .find((&*self.disk, &self.dir), id, Offset(i64::MAX))
@@ -117,20 +121,20 @@ impl ActiveProducers {
     }
 }
 
-/// One pass that rewrites.
+/// The state of one rewrite pass.
 pub(crate) struct Rewrite<'a> {
     pub(crate) map: &'a OffsetMap,
-    /// Offsets above are not in the map: their records stay.
+    /// The last offset in the map. Records above it are kept.
     pub(crate) latest: Offset,
     pub(crate) producers: &'a ActiveProducers,
     pub(crate) transactions: &'a mut PassedTransactions,
     pub(crate) now_ms: i64,
     pub(crate) delete_retention_ms: i64,
     pub(crate) guard: Option<&'a TombstoneGuard>,
-    /// How far a batch may expand: what was accepted can be read again.
+    /// The decompression limits, chosen so that every accepted batch can be read again.
     pub(crate) record_limits: RecordLimits,
     pub(crate) counts: &'a mut Counts,
-    /// Index entries of the markers that stay.
+    /// The transaction index entries of the abort markers that are kept.
     pub(crate) aborted: &'a mut Vec<AbortedTransaction>,
 }
 
@@ -139,8 +143,8 @@ pub(crate) struct Rewrite<'a> {
 pub(crate) struct UnknownAbort;
 
 impl Rewrite<'_> {
-    /// `ends_log`: nothing follows the batch. It stays, if need be without records: readers would
-    /// never get to the end of the log.
+    /// Decides on one batch. `ends_log` marks the log's last batch, which is kept even without
+    /// records, because readers would otherwise never reach the log end.
     pub(crate) fn decide(
         &mut self,
         view: RecordBatchView<'_>,
@@ -190,7 +194,8 @@ impl Rewrite<'_> {
             }
             Marker::Unneeded => {}
         }
-        // The last epoch of a producer without records is known from its marker alone.
+        // Keep the marker of a producer without records, because only it records that producer's
+        // last epoch.
         if self.producers.needs(header) || header.base_offset > self.latest {
             return Ok(Decision::Copy);
         }
@@ -208,7 +213,7 @@ impl Rewrite<'_> {
         })
     }
 
-    /// Looks at every record; then decides.
+    /// Examines every record of the batch, then decides.
     fn filter(&mut self, view: RecordBatchView<'_>, needed: bool) -> Result<Decision, RecordError> {
         let header = view.header();
         let mut records = Records::open(view, self.record_limits)?;
@@ -226,8 +231,9 @@ impl Rewrite<'_> {
         self.counts.records_read += keep.len() as u64;
         self.counts.records_kept += kept as u64;
         self.counts.keyless += keyless;
-        // The horizon counts for all tombstones of a batch: those past the table still have older
-        // values before them, and nobody has had the time to read them after these are gone.
+        // The delete horizon applies to all tombstones in a batch. Those beyond the map still have
+        // older values before them, and readers have had no time to see them since those were
+        // removed.
         let whole = header.last_offset() <= self.latest;
         let set_horizon = tombstones && whole && !header.has_delete_horizon();
         if kept == keep.len() && !set_horizon {
@@ -240,7 +246,8 @@ impl Rewrite<'_> {
             .map(Decision::Replace)
     }
 
-    /// The last record of its key stays; a tombstone until its horizon.
+    /// Whether to keep a record: the last one of its key is kept, and a tombstone only until its
+    /// delete horizon.
     fn keeps(&mut self, header: &BatchHeader, record: &RecordRef<'_>) -> bool {
         let Some(key) = record.key() else {
             return false;
@@ -262,7 +269,7 @@ impl Rewrite<'_> {
         false
     }
 
-    /// The batch with some of its records.
+    /// Rebuilds the batch with the records that `keep` selects.
     fn rebuild(
         &self,
         view: RecordBatchView<'_>,
@@ -297,7 +304,7 @@ impl Rewrite<'_> {
     }
 }
 
-/// A batch without records, or nothing at all.
+/// Keeps the batch without its records if it is `needed`, and drops it otherwise.
 fn emptied(header: &BatchHeader, needed: bool) -> Decision {
     match needed {
         false => Decision::Drop,

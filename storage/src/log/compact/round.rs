@@ -1,9 +1,9 @@
-//! One round over one log, without its lock: read the dirty part into the offset map, then write
-//! group after group anew.
+//! One compaction round over one log, without its lock: reads the dirty part into the offset map,
+//! then rewrites each group of segments.
 //!
-//! Sources are sealed files that nobody changes; if one is gone (retention, truncation, a deleted
-//! topic), the round ends. Memory: the map, a buffer for writing, the largest batch twice, and one
-//! for reading where sources cannot be mapped.
+//! The sources are sealed, immutable files. If one disappears (retention, truncation, topic
+//! deletion), the round ends. A round's memory is the map, a write buffer, a read buffer and twice
+//! the largest batch.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -29,32 +29,32 @@ use crate::log::index::{self, AbortedTransaction, SegmentIndex};
 use crate::log::segment::path;
 use crate::log::{Edge, Log, Timeline, control};
 
-/// The suffix of an output that is being written; Kafka's.
+/// The suffix of an output file that is being written, as in Kafka.
 pub(super) const CLEANED_SUFFIX: &str = ".cleaned";
 /// Batches are found and read through a buffer of at least this size.
 const BUFFER_BYTES_MIN: usize = 64 << 10;
 const WRITE_BACK_BYTES: u64 = 1 << 20;
 const TRANSACTION_INDEX_BYTES_MAX: u64 = 256 << 20;
 
-/// How much a round may use, and what time it is.
+/// The resource limits of a round, and the current time.
 #[derive(Clone, Copy, Debug)]
 pub struct CompactionLimits {
-    /// Of the table of keys.
+    /// The memory for the offset map.
     pub map_memory_bytes: usize,
     pub map_load_factor: f64,
-    /// Of the buffers for reading and writing.
+    /// The size of the read buffer and of the write buffer.
     pub io_buffer_bytes: usize,
     pub delete_retention_ms: i64,
     pub now_ms: i64,
-    /// Random: keys are hashed with it.
+    /// A random key for hashing record keys.
     pub hash_key: (u64, u64),
 }
 
-/// Called with bytes that are about to be read or were written: waits as long as it likes, and
-/// answers false to end the round.
+/// The throttle callback, called with the number of bytes about to be read or written. It may
+/// sleep, and returns false to abort the round.
 pub type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
 
-/// What a round did so far.
+/// The statistics of a round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionStats {
     pub read_bytes: u64,
@@ -66,23 +66,24 @@ pub struct CompactionStats {
     pub unreadable: u64,
     /// Keys in the map.
     pub keys: u64,
-    /// The map was full before the dirty part was read; another round goes on there.
+    /// Whether the map filled up before the end of the dirty part. The next round continues from
+    /// there.
     pub map_full: bool,
-    /// A tombstone stays that the [`TombstoneGuard`] has not cleared.
+    /// Whether a tombstone was kept because the [`TombstoneGuard`] has not cleared it.
     pub is_guarded: bool,
 }
 
-/// A segment that is read.
+/// A source segment of the round.
 #[derive(Clone, Debug)]
 struct Source {
     extent: Extent,
-    /// See [`Cleanable::period_ms`]. An empty segment has that of the one before.
+    /// See [`Cleanable::period_ms`]. An empty segment inherits the period of the previous one.
     period: i64,
     /// Entries of aborted transactions, if they were in memory.
     aborted: Option<Vec<AbortedTransaction>>,
 }
 
-/// A round under way.
+/// A running compaction round.
 pub(super) struct Compaction {
     disk: Arc<dyn Disk>,
     dir: Arc<str>,
@@ -93,10 +94,11 @@ pub(super) struct Compaction {
     index_interval_bytes: u32,
     record_limits: RecordLimits,
     sources: Vec<Source>,
-    /// Segments behind: markers of transactions that began in the sources.
+    /// The segments after the sources, which may hold markers of transactions that began in the
+    /// sources.
     later: Vec<Source>,
     first_dirty: Offset,
-    /// Where the round ends; lower once the map is full.
+    /// The offset at which the round ends. It is lowered when the map fills up.
     end_offset: Offset,
     /// Offsets above are not in the map.
     latest: Offset,
@@ -104,25 +106,25 @@ pub(super) struct Compaction {
     map: OffsetMap,
     transactions: PassedTransactions,
     groups: std::vec::IntoIter<Range<usize>>,
-    /// Batches that are on the disk follow what the round may touch.
+    /// Whether durable batches follow the cleanable range.
     followed: bool,
-    /// The last source that holds anything, if nothing follows the round.
+    /// The last non-empty source, if no batch follows the round's range.
     last_source: Option<usize>,
     pub(super) truncations: u64,
     stats: CompactionStats,
     window: Window,
 }
 
-/// What a round means for the cuts that can be rebuilt.
+/// The effect of a round on the range of cuts that can be rebuilt.
 struct Window {
     timeline: Option<Arc<Timeline>>,
-    /// From the dirty part to the log end.
+    /// The batch headers from the dirty part to the log end.
     headers: Headers,
     decided_to: Offset,
     decided_ms: i64,
-    /// Behind the last marker of the transactions in the map.
+    /// The offset after the last marker of the transactions in the map.
     markers_end: Offset,
-    /// Something was dropped that an earlier cut needs.
+    /// Whether the round dropped data that an earlier cut needs.
     moves: bool,
     purged_below: Offset,
 }
@@ -140,8 +142,8 @@ impl Window {
         }
     }
 
-    /// Looks from `end` on for the markers of `unfinished` transactions. Answers where the first
-    /// of those begins that cuts inside the window may not see yet.
+    /// Searches from `end` for the markers of the `unfinished` transactions. Returns the first
+    /// offset of the earliest one whose outcome is not yet visible to all cuts in the window.
     fn first_undecided(
         &mut self,
         mut unfinished: BTreeMap<i64, Offset>,
@@ -170,7 +172,7 @@ impl Window {
     }
 }
 
-/// A group of segments, written anew and synced, and not in the log yet.
+/// A rewritten and synced group of segments that has not been swapped in yet.
 pub(super) struct Rewritten {
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) extents: Vec<Extent>,
@@ -215,7 +217,7 @@ impl Log {
         Ok(all)
     }
 
-    /// Takes what a round must know; everything else happens without the log.
+    /// Collects the state that a round needs, so that the rest can run without the log.
     pub(super) fn begin_compaction(
         &mut self,
         cleanable: &Cleanable,
@@ -262,7 +264,8 @@ impl Log {
 }
 
 impl Log {
-    /// A crash may have left a segment without its indexes: they are made anew.
+    /// Ensures that a segment's aborted transactions are known, rebuilding its indexes if a crash
+    /// lost them.
     pub(in crate::log) fn know_aborted(&mut self, at: usize) -> Result<(), LogError> {
         if self.lacks_index(at)? {
             self.index(at)?;
@@ -284,7 +287,8 @@ impl Log {
         if segment.loaded_index().is_some() {
             return Ok(false);
         }
-        // It is written last: where it is, a missing file of aborted transactions means none.
+        // The offset index is written last, so if it exists, a missing transaction index means that
+        // there are no aborted transactions.
         let path = path(&self.dir, segment.base_offset, SegmentFile::OffsetIndex);
         let exists = self.disk.exists(&path);
         exists
@@ -294,15 +298,15 @@ impl Log {
 }
 
 impl Compaction {
-    /// Reads the keys of the dirty part. Once, before anything is rewritten.
+    /// Builds the offset map from the dirty part. Call it once, before any rewriting.
     pub(super) fn build_map(&mut self, pace: Pace<'_>) -> Result<(), CompactionError> {
         let aborted = self.aborted_transactions()?;
         self.transactions = PassedTransactions::new(aborted.iter().copied());
         let unfinished = self.fill_map(&aborted, pace)?;
         let end = self.end_offset;
         if let Some(first) = self.window.first_undecided(unfinished, end, pace)? {
-            // Once more, up to there. What is unfinished then has its marker below the old end, or
-            // among those that were just found.
+            // Rebuild the map up to that transaction. Any transaction unfinished at that point has
+            // its marker below the old end, or among those just found.
             self.window.markers_end = self.window.markers_end.max(end);
             self.end_offset = first.max(self.first_dirty);
             self.latest = Offset(self.end_offset.0 - 1);
@@ -318,7 +322,8 @@ impl Compaction {
         Ok(())
     }
 
-    /// Answers where the transactions begin whose markers lie behind what was read.
+    /// Fills the map. Returns the first offsets of the transactions whose markers come after the
+    /// part that was read.
     fn fill_map(
         &mut self,
         aborted: &[AbortedTransaction],
@@ -349,8 +354,8 @@ impl Compaction {
         Ok(passed.into_unfinished())
     }
 
-    /// Before a group that ends at `group_end` is swapped in, and when the round is over. Blocks on
-    /// the disk.
+    /// Moves the window. Call it before swapping in a group that ends at `group_end`, and at the
+    /// end of the round. Blocks on disk I/O.
     pub(super) fn move_window(&self, group_end: Option<Offset>) -> Result<(), CompactionError> {
         let Some(timeline) = &self.window.timeline else {
             return Ok(());
@@ -367,7 +372,7 @@ impl Compaction {
         Ok(timeline.note_compaction(edge, self.window.purged_below)?)
     }
 
-    /// `Some`: the table is full, and this is the last offset that is in it.
+    /// Adds a batch's keys to the map. If the map fills up, returns the last offset that it covers.
     fn map_batch(
         &mut self,
         view: RecordBatchView<'_>,
@@ -387,7 +392,7 @@ impl Compaction {
             return Ok(None);
         }
         let Ok(keys) = self.keys_of(view) else {
-            // It stays as it is, and nobody can read it: it must not supersede anything.
+            // An unreadable batch is kept unchanged and must not supersede other records.
             return Ok(None);
         };
         self.map.check_offsets(&keys, header.last_offset());
@@ -400,7 +405,7 @@ impl Compaction {
         Ok(None)
     }
 
-    /// The keys of a batch, all or none.
+    /// Returns the key hashes of a batch, or an error if any record is unreadable.
     fn keys_of(&self, view: RecordBatchView<'_>) -> Result<Vec<(KeyHash, Offset)>, RecordError> {
         let mut keys = Vec::new();
         let mut records = Records::open(view, self.record_limits)?;
@@ -437,7 +442,7 @@ impl Compaction {
         self.groups = all.into_iter();
     }
 
-    /// The transactions that a pass over the sources has to know.
+    /// Returns the aborted transactions that affect the sources.
     fn aborted_transactions(&self) -> Result<Vec<AbortedTransaction>, CompactionError> {
         let mut all = Vec::new();
         for source in self.sources.iter().chain(&self.later) {
@@ -472,7 +477,7 @@ impl Compaction {
         })
     }
 
-    /// Writes the next group; `None` when all are written, or nothing of a group would change.
+    /// Rewrites the next group that changes. Returns `None` when no such group is left.
     pub(super) fn rewrite_next(
         &mut self,
         pace: Pace<'_>,
@@ -485,7 +490,7 @@ impl Compaction {
             );
             let result = self.rewrite_group(group, &path, pace);
             if !matches!(result, Ok(Some(_))) {
-                // Recovery would remove it, too.
+                // A failure is harmless, because recovery also removes the file.
                 let _ = remove_if_there(&*self.disk, &path);
             }
             if let Some(rewritten) = result? {
@@ -533,7 +538,7 @@ impl Compaction {
         }))
     }
 
-    /// True when anything of it was dropped or replaced.
+    /// Rewrites one source. Returns true if any batch was dropped or replaced.
     fn rewrite_source(
         &mut self,
         at: usize,
@@ -577,7 +582,7 @@ impl Compaction {
         self.disk.modified_ms(&path).ok().flatten()
     }
 
-    /// Where the next round begins, once all groups are in the log.
+    /// Returns the offset at which the next round begins, once all groups are swapped in.
     pub(super) fn end_offset(&self) -> Offset {
         self.end_offset
     }
@@ -587,21 +592,21 @@ impl Compaction {
     }
 }
 
-/// The batches of one source, whole and with a matching CRC.
+/// Reads one source's batches and verifies their CRCs.
 struct Reader {
     file: Arc<dyn DiskFile>,
     path: String,
     base_offset: Offset,
     size_bytes: u64,
-    /// Where the next batch begins, and the offset from which it may.
+    /// The position of the next batch. `expected` is its minimum base offset.
     position: u64,
     expected: Offset,
-    /// A stretch of the file from `start` on, and how long the next is to be. It is a copy: to
-    /// end a map holds a core, and producers who want it, for milliseconds.
+    /// The buffered part of the file from `start` on; `buffer_bytes` is the size of the next read.
+    /// It is a copy, because unmapping would occupy a core, and delay producers, for milliseconds.
     view: Stretch,
     start: u64,
     buffer_bytes: usize,
-    /// The batch at hand, in the file.
+    /// The file range of the current batch.
     current: Range<u64>,
 }
 
@@ -630,7 +635,7 @@ impl Reader {
         })
     }
 
-    /// Goes on to the next batch; false at the end.
+    /// Advances to the next batch. Returns false at the end.
     fn advance(
         &mut self,
         pace: Pace<'_>,
@@ -670,7 +675,7 @@ impl Reader {
         sound.then_some(()).ok_or(Fault::Offsets)
     }
 
-    /// The batch at hand.
+    /// Returns the current batch.
     fn batch(&self) -> Result<RecordBatchView<'_>, CompactionError> {
         let from = (self.current.start - self.start) as usize;
         let to = (self.current.end - self.start) as usize;
@@ -678,12 +683,12 @@ impl Reader {
         RecordBatchView::parse(bytes).map_err(|error| self.bad(error.into()))
     }
 
-    /// The batch at hand is the last one of the file.
+    /// Whether the current batch is the file's last.
     fn at_end(&self) -> bool {
         self.position >= self.size_bytes
     }
 
-    /// So many bytes of the file, from the position on.
+    /// Returns `need` bytes from the current position, reading more if necessary.
     fn window(
         &mut self,
         need: usize,
@@ -787,7 +792,8 @@ impl Output {
             return Err(CompactionError::TooLarge { path });
         }
         let relative = (header.last_offset() - self.base_offset) as u32;
-        // Kafka's tool that verifies indexes wants a record behind each entry.
+        // Do not index an empty batch, because Kafka's index verification tool expects a record for
+        // each entry.
         let interval_bytes = match header.record_count {
             0 => u32::MAX,
             _ => self.index_interval_bytes,
@@ -819,7 +825,7 @@ impl Output {
         Ok(())
     }
 
-    /// Syncs. The file is as old as the newest of its sources.
+    /// Syncs the file, and sets its modification time to that of its newest source.
     fn finish(
         mut self,
         aborted: Vec<AbortedTransaction>,
@@ -832,7 +838,7 @@ impl Output {
         let synced = self.file.sync_data();
         synced.map_err(|error| CompactionError::io(&self.path, error))?;
         if let Some(modified_ms) = modified_ms {
-            // Only retention of records without timestamps looks at it.
+            // A failure is harmless: only retention of records without timestamps uses this time.
             let _ = self.disk.set_modified_ms(&self.path, modified_ms);
         }
         self.index.close_times();

@@ -1,4 +1,4 @@
-//! A piece of a file, copied into a buffer that serves for the next piece, too.
+//! A reusable buffer for consecutive chunks of a file.
 
 use std::io;
 use std::ops::{Deref, Range};
@@ -14,7 +14,7 @@ pub(super) struct Stretch {
 }
 
 impl Stretch {
-    /// It is shorter where the file ends, and empty after an error.
+    /// Reads a chunk. It is shorter at the end of the file, and empty after an error.
     pub(super) fn read(
         &mut self,
         file: &dyn DiskFile,
@@ -25,8 +25,8 @@ impl Stretch {
         if self.buffer.len() < len + PAGE_BYTES {
             self.buffer = vec![0; len + PAGE_BYTES];
         }
-        // Each byte gets the place in its page that it has in the file. A few bytes behind it, the
-        // kernel's copy costs three times as much on some processors.
+        // Give each byte the same offset within its page as in the file. If the buffer is a few
+        // bytes off, the kernel's copy costs three times as much on some processors.
         let start = (position as usize).wrapping_sub(self.buffer.as_ptr().addr()) % PAGE_BYTES;
         let read = file.read_at(position, &mut self.buffer[start..start + len])?;
         self.filled = start..start + read;

@@ -1,22 +1,22 @@
-//! Putting a rewritten group in the place of its sources, so that a crash at any point leaves the
-//! one or the other.
+//! Replaces a group's source segments with its rewritten output, so that a crash at any point
+//! leaves one or the other.
 //!
 //! ```text
-//! BASE.log.cleaned   written and synced                     a crash forgets it
-//! BASE.log.swap      renamed, directory synced              from here on a crash completes it
-//! (sources renamed to *.deleted, index files of BASE gone, directory synced)
+//! BASE.log.cleaned   written and synced                     recovery discards it
+//! BASE.log.swap      renamed, directory synced              from here on recovery completes it
+//! (sources renamed to *.deleted, index files of BASE removed, directory synced)
 //! BASE.log           renamed over the first source, directory synced
 //! ```
 //!
-//! These are Kafka's names, and each side completes what the other left. The log knows the output
-//! from the second step on; its lock is held for renames only, syncs run without it:
-//! [`Log::begin_swap`], [`Swap::commit`], [`Log::install`], [`Swap::sync`], [`Log::finish_swap`],
-//! [`Swap::sync`]. A truncation in between undoes or completes the swap first; retention waits.
-//! The new index files are written by the next checkpoint.
+//! These are Kafka's names, so either broker can complete a swap that the other left. The log knows
+//! of the output from the second step on. Its lock is held only for renames, and syncs run without
+//! it: [`Log::begin_swap`], [`Swap::commit`], [`Log::install`], [`Swap::sync`],
+//! [`Log::finish_swap`], [`Swap::sync`]. A truncation in between first undoes or completes the
+//! swap, and retention waits. The next checkpoint writes the new index files.
 //!
-//! Who completes a swap knows the sources by the offsets of the output. Those behind its last batch
-//! come back, then: they hold nothing but what later segments supersede, and the next round takes
-//! it away again.
+//! Recovery identifies a swap's sources by the output's offsets, so sources after its last batch
+//! reappear. They contain only records that later segments supersede, and the next round removes
+//! them again.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -37,18 +37,18 @@ use crate::log::scan::WALK_BYTES;
 use crate::log::segment::{INDEX_FILES, Segment, path};
 use crate::sync::Mutex;
 
-/// The suffix of an output that replaces its sources; Kafka's.
+/// The suffix of an output that replaces its sources, as in Kafka.
 const SWAP_SUFFIX: &str = ".swap";
 
 fn swap_path(dir: &str, base: Offset) -> String {
     format!("{}{SWAP_SUFFIX}", path(dir, base, SegmentFile::Log))
 }
 
-/// What the log knows of a swap under way.
+/// The log's record of a swap in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::log) struct PendingSwap {
     base: Offset,
-    /// The output is in the log, under its passing name.
+    /// Whether the output is part of the log, still under its temporary name.
     installed: bool,
 }
 
@@ -57,11 +57,11 @@ pub(super) struct Swap {
     disk: Arc<dyn Disk>,
     dir: Arc<str>,
     writer: Arc<Mutex<u64>>,
-    /// Of the files when the swap began: who changes them counts it up.
+    /// The generation of the log's files when the swap began. Any change to them increments it.
     generation: u64,
     truncations: u64,
     base: Offset,
-    /// Where the sources end.
+    /// The end offset of the sources.
     end: Offset,
     journal: Option<JournalLink>,
     output: Option<Rewritten>,
@@ -73,7 +73,7 @@ impl std::fmt::Debug for Swap {
     }
 }
 
-/// What [`Log::install`] did.
+/// The result of [`Log::install`].
 #[derive(Debug)]
 pub(super) enum Installed {
     /// The files of the sources, to be removed later.
@@ -83,15 +83,17 @@ pub(super) enum Installed {
 }
 
 impl Swap {
-    /// Makes the output the one that counts after a crash. Blocks on the disk.
+    /// Renames the output to `.swap`, so that it takes effect even after a crash. Blocks on disk
+    /// I/O.
     pub(super) fn commit(&self) -> Result<(), CompactionError> {
-        // Nobody cuts the log meanwhile.
+        // Holding this lock excludes a concurrent truncation.
         let writer = self.writer.lock();
         if *writer != self.generation {
             return Err(CompactionError::Overtaken);
         }
         if let Some(journal) = &self.journal {
-            // The sources are checkpointed, and so is all before them.
+            // The sources and all earlier segments are checkpointed, so they can be released from
+            // the journal.
             let released = journal.release(&self.dir, self.end);
             released.map_err(|error| CompactionError::io(&self.dir, error))?;
         }
@@ -109,8 +111,8 @@ impl Swap {
         }
     }
 
-    /// Keeps the first source open. The rename over it would otherwise free its pages and blocks,
-    /// with the log's lock: a fifth of a second for a gigabyte.
+    /// Keeps the first source open. Otherwise the rename over it would free its pages and blocks
+    /// under the log's lock, which takes a fifth of a second per gigabyte.
     pub(super) fn hold_source(&self) -> OldFiles {
         let source = path(&self.dir, self.base, SegmentFile::Log);
         let mut old = OldFiles::none(&self.disk);
@@ -118,7 +120,7 @@ impl Swap {
         old
     }
 
-    /// Until the checkpoint that is being written is done.
+    /// Waits for the checkpoint that is being written.
     pub(super) fn wait_for_writer(&self) {
         drop(self.writer.lock());
     }
@@ -131,7 +133,7 @@ impl Swap {
 }
 
 impl Log {
-    /// Announces that an output is to replace its sources, if they are as they were.
+    /// Starts replacing the output's sources, provided that they are unchanged.
     pub(super) fn begin_swap(&mut self, output: Rewritten) -> Result<Swap, CompactionError> {
         self.check_usable()?;
         if output.truncations != self.truncations || self.sources_of(&output).is_none() {
@@ -155,7 +157,7 @@ impl Log {
         })
     }
 
-    /// The places of the sources, while they are there and unchanged.
+    /// Returns the segment indexes of the sources, if they still exist unchanged.
     fn sources_of(&self, output: &Rewritten) -> Option<std::ops::Range<usize>> {
         let base = output.extents.first()?.base_offset;
         let first = self
@@ -175,19 +177,20 @@ impl Log {
         (sealed && (first..end).zip(&output.extents).all(same)).then_some(first..end)
     }
 
-    /// Gives a swap up whose [`Swap::commit`] failed; blocks on the disk.
+    /// Abandons a swap whose [`Swap::commit`] failed. Blocks on disk I/O.
     pub(super) fn abandon_swap(&mut self, swap: &Swap) -> Result<(), LogError> {
         let own = |pending: &PendingSwap| pending.base == swap.base && !pending.installed;
         if self.truncations == swap.truncations && self.swap.as_ref().is_some_and(own) {
             let settled = self.settle_swap();
-            // An output that stays on the disk would count after a crash, however late.
+            // If the output stays on disk, recovery would apply it after any later crash, so poison
+            // the log.
             self.poisoned |= settled.is_err();
             return settled;
         }
         Ok(())
     }
 
-    /// Puts the output in the place of its sources, for readers from now on.
+    /// Replaces the sources with the output for all later reads.
     pub(super) fn install(&mut self, swap: &mut Swap) -> Result<Installed, CompactionError> {
         self.check_usable()?;
         let pending = PendingSwap {
@@ -205,7 +208,7 @@ impl Log {
         let Some(places) = self.sources_of(&output) else {
             return Err(CompactionError::Overtaken);
         };
-        // A checkpoint that was begun must not write indexes of the sources.
+        // Invalidate any running checkpoint, which must not write the sources' indexes.
         self.generation += 1;
         self.forget_damaged();
         *writer = self.generation;
@@ -227,12 +230,12 @@ impl Log {
             old.segments += 1;
             old.size_bytes += u64::from(removed.size_bytes);
         }
-        // It may hold records that are gone.
+        // The tail cache may hold records that were removed.
         self.tail.clear();
         if let Some(last) = output.extents.last() {
             self.sparse_to = self.sparse_to.max(last.end_offset);
         }
-        // Whoever looks at the files after a crash is told that offsets may be missing.
+        // Mark the log as compacted, so that a check after a crash expects gaps in the offsets.
         self.compacted_to = self.compacted_to.max(self.segments_start().next());
         self.swap = Some(PendingSwap {
             installed: true,
@@ -242,7 +245,8 @@ impl Log {
         Ok(Installed::Done(old))
     }
 
-    /// The first source stays under its name, which the output takes over; without its indexes.
+    /// Renames the sources away. The first one keeps its name, which the output takes over, and
+    /// only loses its indexes.
     fn take_sources_away(&self, output: &Rewritten, old: &mut OldFiles) -> Result<(), LogError> {
         for extent in output.extents.iter().skip(1) {
             self.rename_segment_files(extent.base_offset, &mut old.paths)?;
@@ -250,7 +254,7 @@ impl Log {
         self.remove_index_files(output.extents[0].base_offset)
     }
 
-    /// The names of the sources are gone, durably: the output gets its own.
+    /// Gives the output its final name, once the removal of the sources is durable.
     pub(super) fn finish_swap(&mut self, swap: &Swap) -> Result<(), CompactionError> {
         let pending = PendingSwap {
             base: swap.base,
@@ -280,7 +284,7 @@ impl Log {
         Ok(())
     }
 
-    /// Ends a swap for good, one way or the other, before the log is cut. Blocks on the disk.
+    /// Completes or undoes a pending swap before the log is truncated. Blocks on disk I/O.
     pub(in crate::log) fn settle_swap(&mut self) -> Result<(), LogError> {
         let Some(pending) = self.swap else {
             return Ok(());
@@ -303,7 +307,7 @@ impl Log {
         self.sync_directory()
     }
 
-    /// All groups of a round are in the log.
+    /// Records the end of a round whose groups are all swapped in.
     pub(super) fn finish_compaction(&mut self, round: &Compaction) -> Result<(), CompactionError> {
         if round.truncations != self.truncations {
             return Err(CompactionError::Overtaken);
@@ -312,26 +316,26 @@ impl Log {
         Ok(())
     }
 
-    /// The names on the disk are not known any more.
+    /// Poisons the log, because the state of its file names on disk is unknown.
     pub(super) fn poison(&mut self) {
         self.poisoned = true;
     }
 
-    /// What the directory's checkpoint file says: below, the log was compacted.
+    /// Sets the offset below which the log is compacted, as stored in the cleaner checkpoint.
     pub fn set_compacted_to(&mut self, offset: Offset) {
         self.compacted_to = offset.min(self.log_end_offset);
         self.sparse_to = self.sparse_to.max(self.compacted_to);
         self.check_window();
     }
 
-    /// Where the dirty part begins; for the directory's checkpoint file.
+    /// Returns the first dirty offset, for the cleaner checkpoint.
     pub fn compacted_to(&self) -> Offset {
         self.compacted_to
     }
 }
 
-/// Completes the swaps that a crash interrupted, before the directory is read. `entries` is what it
-/// holds; true if anything was changed.
+/// Completes the swaps that a crash interrupted, before the log is loaded. `entries` is the
+/// directory listing. Returns true if anything changed.
 pub(in crate::log) fn complete_swaps(
     disk: &dyn Disk,
     dir: &str,
@@ -347,7 +351,7 @@ pub(in crate::log) fn complete_swaps(
         changed = true;
         match SegmentFile::parse(name) {
             Some((base, SegmentFile::Log)) => complete_swap(disk, dir, entries, entry, base)?,
-            // Index files are made anew.
+            // Index files are rebuilt, so discard their swap files.
             _ => {
                 let path = format!("{dir}/{}", entry.name);
                 remove_if_there(disk, &path).map_err(|error| LogError::io(path, error))?;
@@ -367,8 +371,8 @@ fn complete_swap(
     let from = format!("{dir}/{}", entry.name);
     let io = |error| LogError::io(dir, error);
     let Some(end) = end_of(disk, dir, entry, base)? else {
-        // It is empty, or, as it was synced before it got this name, damaged. The sources are as
-        // good as they are.
+        // The swap file is empty or, since it was synced before its rename, corrupt. Keep the
+        // sources, which are still valid.
         return remove_if_there(disk, &from).map_err(io);
     };
     let sources: BTreeSet<Offset> = entries
@@ -393,7 +397,7 @@ fn complete_swap(
     disk.sync_dir(dir).map_err(io)
 }
 
-/// The offset behind the last batch of a swap file; `None` when it is damaged.
+/// Returns the offset after a swap file's last batch, or `None` if the file is empty or corrupt.
 fn end_of(
     disk: &dyn Disk,
     dir: &str,

@@ -1,8 +1,8 @@
-//! Transactions as a pass over a log meets them: whose records are aborted, and which markers are
-//! still needed.
+//! Tracks transactions during a compaction pass: which records are aborted, and which transaction
+//! markers are still needed.
 //!
-//! What is aborted comes from the transaction indexes, because a marker stands behind its records.
-//! A marker stays until a pass met no batch of its transaction; then it goes like a tombstone.
+//! Aborted ranges come from the transaction indexes, because a marker follows its records. A marker
+//! is kept until a pass finds no batch of its transaction, and then expires like a tombstone.
 
 use std::collections::BTreeMap;
 
@@ -15,23 +15,23 @@ use crate::log::index::AbortedTransaction;
 /// The state of one pass.
 #[derive(Default)]
 pub(crate) struct PassedTransactions {
-    /// Not begun yet, by first offset (and marker, which tells equal ones apart).
+    /// The aborted transactions not reached yet, by first offset and then marker offset.
     ahead: BTreeMap<(Offset, Offset), AbortedTransaction>,
-    /// Begun and aborted later, by producer; true once a batch of it was met.
+    /// The ongoing aborted transactions by producer, each with whether one of its batches was seen.
     aborted: BTreeMap<i64, (AbortedTransaction, bool)>,
-    /// Producers with batches that are not aborted and whose marker is still to come, and where
-    /// the first of those batches begins.
+    /// The producers with non-aborted batches whose marker is still to come, each with the first
+    /// such batch's offset.
     committed: BTreeMap<i64, Offset>,
 }
 
-/// What a marker ends.
+/// Whether a transaction marker is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Marker {
-    /// Batches of its transaction are still in the log; of an aborted one, its index entry.
+    /// Batches of its transaction remain in the log. For an abort, this holds its index entry.
     Needed(Option<AbortedTransaction>),
     /// Nothing is left of its transaction.
     Unneeded,
-    /// Batches were met that no index calls aborted.
+    /// An abort marker follows batches that no transaction index lists as aborted.
     Contradiction,
 }
 
@@ -46,7 +46,7 @@ impl PassedTransactions {
         }
     }
 
-    /// A batch of records; true when they are aborted.
+    /// Processes a data batch. Returns true if it is aborted.
     pub(crate) fn batch(&mut self, header: &BatchHeader) -> bool {
         self.begin_up_to(header.last_offset());
         if !header.is_transactional() {
@@ -65,7 +65,7 @@ impl PassedTransactions {
         }
     }
 
-    /// A marker.
+    /// Processes a transaction marker.
     pub(crate) fn marker(&mut self, header: &BatchHeader, end: EndTransaction) -> Marker {
         self.begin_up_to(header.last_offset());
         let id = header.producer_id.0;
@@ -83,7 +83,8 @@ impl PassedTransactions {
         }
     }
 
-    /// Where the transactions begin whose commit the pass has not met, by producer.
+    /// Returns the first offset of each transaction whose commit marker the pass has not reached,
+    /// by producer.
     pub(crate) fn into_unfinished(self) -> BTreeMap<i64, Offset> {
         self.committed
     }

@@ -1,8 +1,8 @@
-//! Records that retention has taken from clients, and that stay on the disk for states.
+//! Expired records, which retention has hidden from clients but which stay on disk for state reads.
 //!
-//! The log remembers its earlier starts, each with the time at which it was reached, so the state
-//! at a time has what the log held then. A reader of a state also pins the start that it reads
-//! from. Any other deletion ends both.
+//! The log remembers its earlier start offsets and when each was reached, so the state at a given
+//! time includes the records that the log held then. A state reader also pins the start offset that
+//! it reads from. Any deletion other than retention discards both.
 
 use ottla_protocol::append_times::{Edge, Removals};
 use ottla_protocol::types::Offset;
@@ -10,34 +10,35 @@ use ottla_protocol::types::Offset;
 use super::timeline::Memory;
 use crate::log::Log;
 
-/// Beyond so many earlier starts the oldest are given up.
+/// The maximum number of earlier start offsets. The oldest are dropped.
 const EARLIER_MAX: usize = 1 << 16;
-/// So many go to a follower in one answer.
+/// The maximum number of earlier start offsets sent to a follower in one response.
 const SENT_MAX: usize = 256;
-/// Readers cannot keep expired records for longer.
+/// The maximum time for which readers can pin expired records.
 const PINNED_MAX_MS: i64 = 60 * 60 * 1_000;
 
-/// Until when readers need a log start.
+/// A reader's pin on a log start offset, with its expiry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pin {
     until_ms: i64,
-    /// Set once retention has passed that start.
+    /// The hard limit of the pin, set once retention has passed that start offset.
     limit_ms: i64,
 }
 
-/// How far back a log reaches with its expired records.
+/// How far back a log reaches, including its expired records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kept {
-    /// Readers that have begun can go on from here.
+    /// The lowest offset from which ongoing reads can continue.
     pub readable_from: Offset,
-    /// Where the window begins: the log start then, the least cut and the least time.
+    /// The start of the window: the log start offset at that point, the oldest cut and the earliest
+    /// time.
     pub oldest: Edge,
-    /// Compaction has removed records that earlier cuts need.
+    /// The oldest cut that is unaffected by compaction.
     pub exact_from: Offset,
 }
 
 impl Log {
-    /// Those whose records this replica has.
+    /// Returns the earlier start offsets whose records this replica still has.
     fn earlier<'a>(&self, memory: &'a Memory) -> &'a [Edge] {
         let first = self.segments_start();
         &memory.earlier[memory.earlier.partition_point(|edge| edge.below < first)..]
@@ -50,7 +51,7 @@ impl Log {
         oldest.map_or(self.log_start_offset, |at| at.min(self.log_start_offset))
     }
 
-    /// Below, segments may be deleted.
+    /// Returns the lowest offset needed by the window or a pin. Segments below it may be deleted.
     pub fn readable_from(&self) -> Offset {
         let start = self.window_start();
         let memory = self.timeline().memory.lock();
@@ -58,7 +59,7 @@ impl Log {
         pinned.map_or(start, |(at, _)| start.min(*at))
     }
 
-    /// `stable_end`: the latest cut.
+    /// Returns how far back the log reaches. `stable_end` is the latest cut.
     pub fn kept(&self, stable_end: Offset, now_ms: i64) -> Kept {
         let readable_from = self.readable_from();
         let memory = self.timeline().memory.lock();
@@ -87,7 +88,7 @@ impl Log {
         then.map_or(self.log_start_offset, |edge| edge.below)
     }
 
-    /// A reader needs the records from `start` on, if they are still there.
+    /// Pins the records from `start` on for a reader, if they still exist.
     pub fn pin(&self, start: Offset, until_ms: i64) {
         if !(self.readable_from()..=self.log_start_offset).contains(&start) {
             return;
@@ -97,8 +98,8 @@ impl Log {
         memory.pins.insert(start, Pin { until_ms, limit_ms });
     }
 
-    /// For a leader whose retention has moved the log start. `has_window`: the start before it
-    /// stays in the window.
+    /// On a leader, records that retention has advanced the log start offset. With `has_window`,
+    /// the previous start stays in the window.
     pub fn note_expiry(&mut self, has_window: bool, stable_end: Offset, now_ms: i64) {
         let mut memory = self.timeline().memory.lock();
         let now_ms = memory.tick(now_ms);
@@ -114,7 +115,7 @@ impl Log {
         memory.earlier.drain(..excess);
     }
 
-    /// Gives up the starts that no state from `oldest_ms` on needs, and the pins that are over.
+    /// Drops the start offsets that no state from `oldest_ms` on needs, and the expired pins.
     pub fn release_expired(&mut self, oldest_ms: i64, now_ms: i64) {
         let window_start = self.window_start();
         let memory = &mut *self.timeline().memory.lock();
@@ -129,21 +130,22 @@ impl Log {
         });
     }
 
-    /// Nothing below `offset` is kept for states any more.
+    /// Stops keeping records below `offset` for state reads.
     pub fn forget_expired(&mut self, offset: Offset) {
         let mut memory = self.timeline().memory.lock();
         memory.earlier.retain(|edge| edge.below >= offset);
         memory.pins.retain(|start, _| *start >= offset);
     }
 
-    /// For a copy that asks for `from`; `None` where it would say nothing new.
+    /// Returns the removals to send to a replica that fetches from `from`, or `None` if there is
+    /// nothing new.
     pub fn removals(&self, from: Offset) -> Option<Removals> {
         let memory = self.timeline().memory.lock();
         let earlier = self.earlier(&memory);
         if earlier.is_empty() && from >= memory.compaction.below {
             return None;
         }
-        // The copy knows the deletions from before it had that offset.
+        // The replica already knows the deletions that happened before it reached that offset.
         let known = earlier.partition_point(|edge| edge.cut < from);
         let first = known.saturating_sub(1);
         Some(Removals {
@@ -153,8 +155,8 @@ impl Log {
         })
     }
 
-    /// A follower takes its leader's last deletion and the starts before it. Where it has missed
-    /// some, its window begins with the first that it is told.
+    /// On a follower, applies the leader's last deletion and the earlier start offsets. If the
+    /// follower has missed some, its window begins with the first one received.
     pub fn inherit_starts(&mut self, deletion: Edge, removals: Option<&Removals>) {
         let memory = &mut *self.timeline().memory.lock();
         let own = std::mem::replace(&mut memory.deletion, deletion);

@@ -6,14 +6,14 @@ use bytes::{BufMut, BytesMut};
 use ottla_protocol::append_times::{Edge, Span, optional, put_times, read_spans};
 use ottla_protocol::wire::Reader;
 
-/// No frame crosses a multiple of this, so a reader can begin at each.
+/// The page size. No frame crosses a page boundary, so a reader can start at any page.
 pub(super) const PAGE_BYTES: u64 = 1 << 10;
 /// Length and CRC.
 const FRAME_HEAD_BYTES: usize = 6;
 
-/// What one write added to a page.
+/// The data that one write added to a page.
 pub(super) struct Frame {
-    /// Behind it, from the start of its page.
+    /// The frame's end, relative to the start of its page.
     pub(super) end_bytes: u64,
     pub(super) marker_skew_ms: Option<i64>,
     pub(super) spans: Vec<Span>,
@@ -32,7 +32,7 @@ pub(super) fn encode_edges(first: &Edge, more: &[Edge]) -> BytesMut {
     out
 }
 
-/// The further edges are missing if release 46b5426 has written the file since.
+/// Decodes an edge and the further edges, which are missing if release 46b5426 wrote the file last.
 pub(super) fn decode_edges(bytes: &[u8]) -> Option<(Edge, Vec<Edge>)> {
     let reader = &mut Reader::new(bytes);
     let edge = Edge::read(&mut frame_body(reader)?)?;
@@ -56,14 +56,14 @@ fn frame_body<'a>(reader: &mut Reader<'a>) -> Option<Reader<'a>> {
     checked(reader, len)
 }
 
-/// So many bytes behind their checksum.
+/// Reads a checksum and `len` bytes, and verifies them.
 fn checked<'a>(reader: &mut Reader<'a>, len: usize) -> Option<Reader<'a>> {
     let crc = reader.i32().ok()?.cast_unsigned();
     let body = reader.take(len).ok()?;
     (crc32c::crc32c(body) == crc).then(|| Reader::new(body))
 }
 
-/// What to write at `position` of the file of times.
+/// Encodes spans as frames to be written at `position` in the append times file.
 pub(super) fn encode_frames(position: u64, skew_ms: Option<i64>, mut spans: &[Span]) -> BytesMut {
     let (mut out, mut body) = (BytesMut::new(), BytesMut::new());
     while !spans.is_empty() {
@@ -85,7 +85,7 @@ pub(super) fn encode_frames(position: u64, skew_ms: Option<i64>, mut spans: &[Sp
     out
 }
 
-/// The frames of a page, up to its padding or its damage.
+/// Decodes a page's frames, up to its padding or the first corruption.
 pub(super) fn decode_page(page: &[u8]) -> Vec<Frame> {
     let mut reader = Reader::new(page);
     let next = || {

@@ -1,9 +1,9 @@
-//! Writing the file of times anew without those that nobody can ask for: below the log start, and
-//! below the window those of batches that compaction has removed. Every batch that is left keeps
-//! its time exactly.
+//! Rewrites the append times file without the times that can no longer be queried: those below the
+//! log start offset and, below the window, those of batches that compaction has removed. Every
+//! remaining batch keeps its exact time.
 //!
-//! It is done when half of the file may go, so each byte is copied about once. Appends, writes and
-//! questions go on meanwhile, but for the last page and the rename.
+//! The file is rewritten when half of it can be dropped, so each byte is copied about once.
+//! Appends, writes and queries continue, except during the last page and the rename.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,24 +19,25 @@ use crate::log::checkpoint::{open_or_create, remove_if_there};
 use crate::log::error::LogError;
 use crate::log::headers::Headers;
 
-/// So many spans are written at a time.
+/// The number of spans written at a time.
 const STEP_COUNT: usize = 1 << 14;
 
-/// The work, for the thread that compacts: segments must not be replaced meanwhile.
+/// A pending rewrite. It runs on the compaction thread, because segments must not be replaced in
+/// the meantime.
 pub struct Shrinking {
     timeline: Arc<Timeline>,
-    /// From the log start to the window.
+    /// The offsets from the log start to the window, whose unused times can be dropped.
     thinned: Range<Offset>,
     headers: Headers,
-    /// The offsets of the batch at hand.
+    /// The offsets of the current batch.
     batch: Range<Offset>,
     kept: Vec<Span>,
-    /// No batch needs the last of them.
+    /// Whether no batch needs the last span in `kept`.
     is_spare: bool,
 }
 
 impl Log {
-    /// `None` when nothing was removed since the last one.
+    /// Prepares a rewrite. Returns `None` if nothing was removed since the last one.
     pub fn begin_shrinking(&self) -> Option<Shrinking> {
         let start = self.readable_from();
         let memory = self.timeline().memory.lock();
@@ -54,7 +55,8 @@ impl Log {
 }
 
 impl Shrinking {
-    /// Blocks on the disk, as long as `goes_on`. After an error the file is as it was.
+    /// Rewrites the file, blocking on disk I/O, as long as `goes_on` returns true. After an error
+    /// the file is unchanged.
     pub fn run(mut self, goes_on: &dyn Fn() -> bool) -> Result<(), LogError> {
         let (timeline, end) = (Arc::clone(&self.timeline), self.thinned.end);
         timeline.memory.lock().shrunk_to = end;
@@ -74,7 +76,7 @@ impl Shrinking {
             return Ok(());
         };
         let done = self.rewrite(old, cuts, &path, goes_on);
-        // The next start would remove it, too.
+        // A failure is harmless, because the next startup also removes the file.
         let _ = remove_if_there(&*timeline.disk, &path);
         done
     }
@@ -126,7 +128,7 @@ impl Shrinking {
         })
     }
 
-    /// A span that no batch needs becomes part of the next.
+    /// Adds a span. One that no batch needs is merged into the next.
     fn take(&mut self, mut span: Span) -> Result<(), LogError> {
         let is_spare =
             span.from < span.end && span.end < self.thinned.end && !self.is_used(&span)?;

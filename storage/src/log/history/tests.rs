@@ -1,4 +1,4 @@
-//! Append times and the window of one log: against a list of all times by seed, and by stories.
+//! Tests of a log's append times and window: seeded comparisons with a model, and scenarios.
 
 use std::cell::RefCell;
 
@@ -56,7 +56,7 @@ impl Story {
         self.log.append(batch, &at).unwrap();
     }
 
-    /// A millisecond later.
+    /// Appends a record one millisecond after the previous one.
     fn put(&mut self, key: i64, producer: Option<i64>) {
         let mut batch = BatchBuilder::new();
         if let Some(id) = producer {
@@ -151,7 +151,7 @@ impl Story {
         self.disk.open(TIMES).unwrap().len_bytes().unwrap()
     }
 
-    /// `all`: of each offset its time, and whether it must be known.
+    /// Checks the log against `all`, which has each offset's time and whether it must be known.
     fn check(&self, all: &[(i64, bool)], rng: &mut StdRng) {
         let (start, end) = (self.log.log_start_offset.0, self.log.log_end_offset.0);
         let times = self.times(start..end);

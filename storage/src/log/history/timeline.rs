@@ -1,7 +1,8 @@
-//! The append times of one log: the newest in memory, the others in a file that is open only while
-//! it is read or written. Shared, so that nobody waits for that file with the log's lock.
+//! A log's append times. The newest are in memory, and the rest are in a file that is open only
+//! while it is read or written. The timeline is shared, so that no thread waits for that file while
+//! holding the log's lock.
 //!
-//! Lock order: the log's, `files`, `memory`. Nobody waits for a disk with `memory`.
+//! Lock order: the log's lock, `files`, `memory`. `memory` is never held during disk I/O.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,36 +21,36 @@ use crate::disk::Disk;
 use crate::log::checkpoint::open_or_create;
 use crate::log::error::LogError;
 
-/// While so many spans wait for a disk that takes nothing, further times are not kept.
+/// The maximum number of unwritten spans. While the disk rejects writes, further times are dropped.
 const UNWRITTEN_MAX: usize = 1 << 16;
-/// So many that are written stay in memory, for followers that are a moment behind.
+/// The number of written spans that stay in memory, for followers that lag slightly.
 const KEPT_MAX: usize = 256;
-/// So many are read from the file at a time, at least.
+/// The minimum number of spans read from the file at a time.
 const STEP_COUNT: usize = 1 << 10;
-/// With one read of batches go no more than about so many.
+/// The approximate maximum number of spans that accompany one read of batches.
 const HERITAGE_MAX: usize = 1 << 20;
 
-/// How far a log had come at some time.
+/// The log end offset at some point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reached {
     Exactly(Offset),
-    /// The append times of these offsets are not known.
+    /// The offset is within this range, whose append times are unknown.
     Within(Range<Offset>),
 }
 
-/// See the module's description.
+/// A log's append times; see the module documentation.
 pub struct Timeline {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) files: Mutex<Files>,
     pub(super) memory: Mutex<Memory>,
 }
 
-/// What is on the disk.
+/// The state of the timeline's files.
 #[derive(Default)]
 pub(super) struct Files {
     pub(super) dir: Arc<str>,
     pub(super) len_bytes: u64,
-    /// How often the file of times was cut.
+    /// The number of times the append times file was truncated.
     pub(super) cuts: u64,
     pub(super) times_unsynced: bool,
     pub(super) deletion: Edge,
@@ -57,7 +58,7 @@ pub(super) struct Files {
     pub(super) deletion_unsynced: bool,
     pub(super) compaction: Edge,
     pub(super) purged_below: Offset,
-    /// So many pages at the start hold nothing that could go.
+    /// The number of leading pages that contain nothing to drop.
     pub(super) thin_pages: u64,
 }
 
@@ -66,23 +67,23 @@ pub(super) struct Memory {
     /// The span before `recent`.
     before: Span,
     recent: Vec<Span>,
-    /// So many of them are in the file, and so many may be on their way there.
+    /// The number of `recent` spans that are in the file. `sealed` also counts those being written.
     written: usize,
     sealed: usize,
-    /// The latest time that was given to anybody.
+    /// The latest time that was handed out.
     pub(super) clock_ms: i64,
-    /// Where the log ended when it was opened, and when that was.
+    /// The log end offset and the time at which the log was opened.
     opened: Span,
     pub(super) marker_skew_ms: Option<i64>,
     pub(super) deletion: Edge,
-    /// The deletions before that one whose records are kept for states, oldest first.
+    /// The deletions before `deletion` whose records are kept for state reads, oldest first.
     pub(super) earlier: Vec<Edge>,
-    /// By the log start that their readers began with.
+    /// The readers' pins, by the log start offset they began with.
     pub(super) pins: BTreeMap<Offset, Pin>,
     pub(super) compaction: Edge,
-    /// The tombstones and markers that have expired lay below.
+    /// All expired tombstones and markers were below this offset.
     pub(super) purged_below: Offset,
-    /// Below, the file was looked at for times that nobody needs.
+    /// The offset below which the file has been checked for unneeded times.
     pub(super) shrunk_to: Offset,
     pub(super) is_gone: bool,
 }
@@ -110,7 +111,8 @@ impl Memory {
         }
     }
 
-    /// What bounds the times of the batches that were found without any.
+    /// Returns an upper time bound for the batches that had no append times when the log was
+    /// opened.
     fn bound(&self) -> Option<Span> {
         let last = self.last();
         (self.opened.end > last.end).then(|| Span {
@@ -119,14 +121,15 @@ impl Memory {
         })
     }
 
-    /// The log has got copies without times up to `end`. They may be older than its opening.
+    /// Notes that batches without times were copied up to `end`. They may be older than the opening
+    /// of the log.
     pub(super) fn copied_untimed(&mut self, end: Offset) {
         if end > self.opened.end.max(self.last().end) {
             self.opened = Span::default();
         }
     }
 
-    /// Answers the time that the offsets get.
+    /// Records an append, and returns the time assigned to the offsets.
     pub(super) fn appended(&mut self, offsets: Range<Offset>, now_ms: i64) -> i64 {
         let (from, end, time_ms) = (offsets.start, offsets.end, self.tick(now_ms));
         if self.unwritten() < UNWRITTEN_MAX {
@@ -143,7 +146,7 @@ impl Memory {
         self.marker_skew_ms = self.marker_skew_ms.max(Some(skew_ms));
     }
 
-    /// Takes what is news of another log's spans, as far as this log reaches.
+    /// Adds the new parts of another log's spans, up to this log's end.
     pub(super) fn copied(&mut self, spans: &[Span], log_end: Offset) {
         if self.unwritten() >= UNWRITTEN_MAX {
             return;
@@ -186,7 +189,7 @@ impl Memory {
     }
 }
 
-/// An empty span belongs to the batch behind it.
+/// Whether the span lies below `offset`. An empty span belongs to the batch after it.
 fn is_below(span: &Span, offset: Offset) -> bool {
     span.from < offset && span.end <= offset
 }
@@ -234,7 +237,8 @@ impl Timeline {
         }
     }
 
-    /// A file that somebody has removed is made anew; what it held is a gap, up to the next page.
+    /// Opens the file, recreating it if it was deleted. Its lost content becomes a gap up to the
+    /// next page.
     pub(super) fn open(&self, files: &Files) -> io::Result<TimesFile> {
         let path = files.path(NAME);
         let file = match self.disk.open(&path) {
@@ -274,7 +278,7 @@ impl Timeline {
         Ok(())
     }
 
-    /// Forgets the times of `end` and above, durably.
+    /// Durably truncates the times of offsets at or above `end`.
     pub(in crate::log) fn truncate(&self, end: Offset) -> Result<(), LogError> {
         self.with_files(|files| {
             let memory = self.memory.lock();
@@ -292,7 +296,8 @@ impl Timeline {
         })
     }
 
-    /// Cuts behind the last whole frame below `end`; what stays of the next one is written again.
+    /// Truncates the file after the last whole frame below `end`, and rewrites the surviving part
+    /// of the next frame.
     fn cut_file(&self, files: &mut Files, mut file: TimesFile, end: Offset) -> io::Result<()> {
         let (mut len_bytes, mut before, mut skew_ms) = (0, Span::default(), None);
         let mut rest = Vec::new();
@@ -315,7 +320,7 @@ impl Timeline {
         if file.file.len_bytes()? > len_bytes || file.len_bytes > len_bytes {
             file.file.truncate(len_bytes)?;
             file.len_bytes = len_bytes;
-            // On a full disk they are a gap: the log has to open all the same.
+            // On a full disk these times become a gap, because the log must still open.
             if file.append(skew_ms, &kept.recent).is_ok() {
                 (len_bytes, before) = (file.len_bytes, kept.last());
             }
@@ -335,18 +340,19 @@ impl Timeline {
         self.memory.lock().unwritten() >= UNWRITTEN_MAX / 16
     }
 
-    /// Hands what is new to the system: it survives this process then.
+    /// Writes new data without a sync, so that it survives a process crash.
     pub fn write(&self) -> Result<(), LogError> {
         self.with_files(|files| self.write_files(files, false))
     }
 
-    /// The same, and it survives a power cut once the directory is synced.
+    /// Writes and syncs new data, so that it survives a power failure once the directory is synced.
     pub(in crate::log) fn sync(&self) -> Result<(), LogError> {
         self.with_files(|files| self.write_files(files, true))
     }
 
     fn write_files(&self, files: &mut Files, syncs: bool) -> io::Result<()> {
-        // First: a file of times says that the window was kept.
+        // Write the window first, because an append times file implies that the window was
+        // maintained.
         self.write_window(files, syncs)?;
         let mut memory = self.memory.lock();
         memory.sealed = memory.recent.len();
@@ -372,7 +378,8 @@ impl Timeline {
         Ok(())
     }
 
-    /// The last span that `is_before`, and some of those that follow it: one at least, if there is.
+    /// Returns the last span that satisfies `is_before`, and some of the following spans (at least
+    /// one, if any exists).
     fn around(&self, is_before: impl Fn(&Span) -> bool) -> Result<(Span, Vec<Span>), LogError> {
         let split = |first: Span, mut spans: Vec<Span>| {
             let count = spans.partition_point(&is_before);
@@ -405,13 +412,14 @@ impl Timeline {
         })
     }
 
-    /// The end of what was appended by then, of a log with these offsets. May wait for the disk.
+    /// Returns the log end offset at `time_ms`, for a log with the offsets `log`. May block on disk
+    /// I/O.
     pub fn reached(&self, time_ms: i64, log: Range<Offset>) -> Result<Reached, LogError> {
         let (before, after) = self.around(|span| span.time_ms <= time_ms)?;
         let most = after.first().map_or(log.end, |next| next.from);
         let most = most.clamp(log.start, log.end);
         let memory = self.memory.lock();
-        // An edge, too, tells how long the log was at its time.
+        // A window edge also shows how long the log was at its time.
         let edges = [memory.deletion, memory.compaction].into_iter();
         let passed = edges.filter(|edge| edge.time_ms.is_some_and(|at| at <= time_ms));
         let least = passed.map(|edge| edge.cut).fold(before.end, Offset::max);
@@ -421,7 +429,8 @@ impl Timeline {
         })
     }
 
-    /// Of ascending offsets; `None` where it is not known. May wait for the disk.
+    /// Returns the append times of `offsets`, which must be ascending. Unknown times are `None`.
+    /// May block on disk I/O.
     pub fn append_times(&self, offsets: &[Offset]) -> Result<Vec<Option<i64>>, LogError> {
         let mut times = Vec::with_capacity(offsets.len());
         while let Some(next) = offsets.get(times.len()) {
@@ -438,22 +447,23 @@ impl Timeline {
         Ok(times)
     }
 
-    /// A time by which everything below `end` had been appended: the least that is known.
+    /// Returns the earliest known time by which all offsets below `end` had been appended.
     pub(in crate::log) fn time_of(&self, end: Offset, now_ms: i64) -> Result<i64, LogError> {
         let (_, after) = self.around(|span| span.end < end)?;
         let known = after.first().map(|span| span.time_ms);
         Ok(known.unwrap_or_else(|| self.memory.lock().tick(now_ms)))
     }
 
-    /// What goes with the batches of these offsets, if it is in memory.
+    /// Returns the append-time metadata for these offsets, if it is in memory.
     pub fn heritage_resident(&self, offsets: &Range<Offset>) -> Option<Heritage> {
         let memory = self.memory.lock();
         (offsets.is_empty() || memory.before.end <= offsets.start)
             .then(|| memory.heritage(offsets, &memory.recent))
     }
 
-    /// The same, waiting for the disk. To be asked after the batches were read. Times that cannot
-    /// be read are left out: records are copied all the same.
+    /// Returns the append-time metadata for these offsets, blocking on disk I/O if necessary. Call
+    /// it after reading the batches. Unreadable times are omitted, so that the records can still be
+    /// copied.
     pub fn heritage(&self, offsets: &Range<Offset>) -> Heritage {
         if let Some(heritage) = self.heritage_resident(offsets) {
             return heritage;

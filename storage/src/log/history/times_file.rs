@@ -1,5 +1,5 @@
-//! The file of append times while somebody has it open: pages that are searched by halves. A page
-//! that cannot be read is passed over, which leaves a gap.
+//! An open append times file, whose pages are binary-searched. An unreadable page is skipped, which
+//! leaves a gap.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ pub(super) const NAME: &str = "append-times";
 
 pub(super) struct TimesFile {
     pub(super) file: Arc<dyn DiskFile>,
-    /// What lies behind does not count.
+    /// The valid length. Any bytes beyond it are ignored.
     pub(super) len_bytes: u64,
 }
 
@@ -38,7 +38,7 @@ impl TimesFile {
     /// The page with the last span that `is_before`, or the first page.
     pub(super) fn page_of(&self, is_before: impl Fn(&Span) -> bool) -> io::Result<u64> {
         let (mut low, mut high) = (0, self.pages());
-        // Most questions are about the end.
+        // Most queries concern the end, so probe the last page first.
         let mut middle = high.saturating_sub(1);
         while low + 1 < high {
             let (mut page, mut first) = (middle, None);

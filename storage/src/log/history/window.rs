@@ -1,6 +1,7 @@
-//! The two files that say where a log's window begins. That of compaction is replaced atomically
-//! before a record goes. That of deletion is overwritten, and synced only if it has earlier starts:
-//! the log start tells when it is lost or stale.
+//! The two files that record where a log's window begins. The compaction file is replaced
+//! atomically before any record is removed. The deletion file is overwritten in place, and synced
+//! only if it has earlier start offsets, because the log start offset reveals when it is lost or
+//! stale.
 
 use std::io::{self, IoSlice};
 
@@ -17,14 +18,15 @@ pub(super) const AFTER_COMPACTION: &str = "window-after-compaction";
 pub(super) const AFTER_DELETION: &str = "window-after-deletion";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Records are about to be taken out of a log that is not open: its window will begin with the next
-/// start, as after any damage to this file.
+/// Invalidates the window of a closed log from which records are about to be removed. The window
+/// will begin at the next startup, as after any damage to this file.
 pub(in crate::log) fn close_window(disk: &dyn Disk, dir: &str) -> Result<(), LogError> {
     let path = format!("{dir}/{AFTER_COMPACTION}");
     write_file_atomically(disk, &path, &[0]).map_err(|error| LogError::io(path, error))
 }
 
-/// How far a log that is not open was compacted; zero if its file does not say.
+/// Returns the offset below which a closed log was compacted, or zero if its file does not record
+/// one.
 pub(in crate::log) fn compacted_below(disk: &dyn Disk, dir: &str) -> Offset {
     let bytes = read_file(disk, &format!("{dir}/{AFTER_COMPACTION}"), FILE_BYTES_MAX);
     let edges = bytes.ok().and_then(|bytes| decode_edges(&bytes));
@@ -32,7 +34,7 @@ pub(in crate::log) fn compacted_below(disk: &dyn Disk, dir: &str) -> Offset {
 }
 
 impl Timeline {
-    /// False when the file of compaction is damaged.
+    /// Loads both window files. Returns false if the compaction file is damaged.
     pub(super) fn load_window(&self, has: &dyn Fn(&str) -> bool) -> Result<bool, LogError> {
         self.with_files(|files| {
             let read = |name| -> io::Result<Option<(Edge, Vec<Edge>)>> {
@@ -67,9 +69,9 @@ impl Timeline {
         self.memory.lock().purged_below
     }
 
-    /// Moves the window before records are compacted, or before compacted ones are appended to a
-    /// copy, whose directory must exist. Blocks on the disk if that is news. The tombstones and
-    /// markers that are removed lie below `purged_below`.
+    /// Moves the window before records are compacted, or before compacted batches are appended to a
+    /// copy, whose directory must exist. Blocks on disk I/O if the window changes. All removed
+    /// tombstones and markers are below `purged_below`.
     pub fn note_compaction(&self, edge: Edge, purged_below: Offset) -> Result<(), LogError> {
         let mut memory = self.memory.lock();
         memory.compaction = memory.compaction.max(edge);

@@ -1,8 +1,9 @@
-//! Holds a partition's producer snapshots and its leader-epoch file against what the walk found.
+//! Compares a partition's producer snapshots and leader epoch checkpoint with the result of the
+//! scan.
 //!
-//! A snapshot may know fewer producers than the log (they expire) and more (their batches were
-//! deleted), so only what both know must agree. A transaction that is open in the log must be open
-//! in the snapshot: a reader would see its records too early otherwise.
+//! A snapshot may have fewer producers than the log, because they expire, or more, because their
+//! batches were deleted. Only the producers in both must therefore agree. A transaction that is
+//! open in the log must be open in the snapshot, or a reader would see its records too early.
 
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
@@ -17,7 +18,7 @@ pub(super) struct EpochRun {
     pub(super) last: Offset,
 }
 
-/// Why a snapshot of this offset is not to be used.
+/// Returns the reason why the snapshot at this offset is unusable, if any.
 pub(super) fn snapshot_problem(
     bytes: &[u8],
     offset: Offset,
@@ -30,7 +31,8 @@ pub(super) fn snapshot_problem(
     for (id, entry) in found.iter() {
         let first = entry.current_transaction_first_offset;
         let Some(theirs) = written.get(id) else {
-            // Unknown only because the walk began above its records, or expired meanwhile.
+            // The producer may be missing only because it has expired, or because the scan began
+            // after its records.
             match first.is_some() && whole {
                 true => return Some("an open transaction of the log is not in it"),
                 false => continue,
@@ -51,9 +53,9 @@ pub(super) fn snapshot_problem(
     None
 }
 
-/// Why the leader-epoch file does not describe these batches. `start`: what lies below is deleted,
-/// also for the file. `durable`: it was written when offsets up to there were; later ones it need
-/// not know.
+/// Returns how the leader epoch checkpoint contradicts these batches, if it does. Offsets below
+/// `start` are deleted and are ignored. The file was written when the log reached `durable`, and
+/// need not cover later offsets.
 pub(super) fn epochs_problem(
     entries: &[EpochEntry],
     runs: &[EpochRun],

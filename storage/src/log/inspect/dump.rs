@@ -1,7 +1,7 @@
-//! What is in one file of a log directory, entry by entry, whatever its state: for people who look.
+//! Lists the entries of one file in a log directory for inspection, whatever state it is in.
 //!
-//! Nothing is refused here. Entries are told as they are; what cannot be read is told as damage,
-//! with its place, and reading goes on behind it.
+//! Nothing is rejected here. Entries are reported as they are. Unreadable bytes are reported as
+//! damage with their position, and reading continues after them.
 
 use std::io;
 
@@ -16,7 +16,7 @@ use crate::log::producers::snapshot;
 use crate::log::scan::{Scan, ScanError, WALK_BYTES};
 use crate::log::{AbortedTransaction, ProducerBatch};
 
-/// What stands in a segment file, in order.
+/// One item in a segment file.
 #[derive(Clone, Debug)]
 pub enum Item {
     Batch {
@@ -24,7 +24,7 @@ pub enum Item {
         header: BatchHeader,
         crc_is_valid: bool,
     },
-    /// Bytes that are no batch, and where they end.
+    /// A range of bytes that is not a batch.
     Damage {
         position: u64,
         until: u64,
@@ -34,7 +34,7 @@ pub enum Item {
     Zeros { position: u64, until: u64 },
 }
 
-/// Tells `visit` of everything in a segment; it answers whether to go on.
+/// Calls `visit` for each item in a segment, until it returns false.
 pub fn segment(
     file: &dyn DiskFile,
     base: Offset,
@@ -151,7 +151,8 @@ pub fn producer_snapshot(bytes: &[u8], offset: Offset) -> Option<Vec<Producer>> 
     Some(all.collect())
 }
 
-/// Every file below a directory, in order of their names; partitions of no depth beyond one.
+/// Returns every file under a directory, ordered by name. Descends only one level from the root,
+/// into partition folders.
 pub fn files(disk: &dyn Disk, dir: &str) -> io::Result<Vec<String>> {
     let join = |name: &str| match dir {
         "" => name.to_owned(),

@@ -1,8 +1,9 @@
-//! Holds the index files of one segment against its batches, in one pass beside the walk.
+//! Compares a segment's index files with its batches, in the same pass as the scan.
 //!
-//! An offset entry must name a batch that starts there and does not start above the entry's
-//! offset; a time entry must not be older than what lies below it, and be found in its batch; a
-//! file of aborted transactions must name every one whose records and marker are there.
+//! An offset entry must point to the start of a batch whose base offset is not above the entry's
+//! offset. A time entry must not be older than any record before it, and its timestamp must occur
+//! in its batch. The transaction index must list every aborted transaction whose records and marker
+//! are present.
 
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::Offset;
@@ -14,7 +15,7 @@ use crate::log::segment::path;
 
 const INDEX_FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// One index file: what it says, and how far the walk has come in it.
+/// One index file's entries, and the scan's progress through them.
 enum State<T> {
     Missing,
     Refused,
@@ -30,11 +31,12 @@ pub(super) struct Indexes {
     newest: i64,
     wrong_offset: Option<(u64, u64)>,
     wrong_time: Option<(u64, u64)>,
-    /// An entry leads to the right place, but to another batch than the log's own lookups want.
+    /// Whether an entry is valid but does not name its batch's last offset, as the log's own
+    /// lookups expect.
     pub(super) inexact: bool,
 }
 
-/// What is wrong with an index file, and at which of its bytes.
+/// A problem in an index file, with its byte range.
 pub(super) struct Wrong {
     pub(super) kind: SegmentFile,
     pub(super) missing: bool,
@@ -94,11 +96,12 @@ impl Indexes {
                 *next += 1;
             }
         }
-        // An entry may name the time of records that compaction took away since; it need not.
+        // An entry may, but need not, have the timestamp of records that compaction has since
+        // removed.
         self.newest = self.newest.max(index::largest_timestamp(header));
     }
 
-    /// Entries that lead into damaged bytes are not the index's fault.
+    /// Skips the entries that point into damaged bytes, which are not an error in the index.
     pub(super) fn skip(&mut self, until: u64, until_offset: Offset) {
         if let State::Entries { entries, next } = &mut self.offsets {
             while entries
@@ -120,7 +123,8 @@ impl Indexes {
         }
     }
 
-    /// `aborted`: what the walk found of this segment. `end`: of the segment's offsets.
+    /// Returns the problems found. `aborted` has the segment's aborted transactions from the scan,
+    /// and `end` is its end offset.
     pub(super) fn finish(self, aborted: &[AbortedTransaction], end: Offset) -> Vec<Wrong> {
         let mut wrong = Vec::new();
         let mut push = |kind, missing, bytes, what| {

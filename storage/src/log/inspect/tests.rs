@@ -1,5 +1,5 @@
-//! The check on the memory disk: a sound log has no findings, and each kind of damage exactly its
-//! own, at its place.
+//! Tests of the offline check on the memory disk: a healthy log has no findings, and each kind of
+//! damage yields exactly one finding at the right position.
 
 use std::sync::Arc;
 
@@ -147,7 +147,7 @@ fn a_bad_checksum_in_the_middle_is_damage_with_its_place_and_what_follows() {
     );
     assert_eq!(finding.readable_after, Some(120));
     assert_eq!(check.end_offset, log.log_end_offset());
-    // A broken length hides where the next one starts; it is found all the same.
+    // A corrupt length hides the start of the next batch, which must be found anyway.
     disk.corrupt(first, position + 8, &[0x7f; 4]).unwrap();
     assert_eq!(only(&checked(&disk, 0)).bytes, Some((*position, until)));
 }

@@ -1,8 +1,8 @@
-//! The walk through one partition: every batch once, in order, with its CRC.
+//! The offline scan of one partition: reads every batch once, in order, and verifies its CRC.
 //!
-//! Damage never ends it: the next batch whose CRC matches is searched for, and what lies between is
-//! reported. What follows from headers (offsets, epochs, producers, aborted transactions) is
-//! collected on the way and held against the derived files.
+//! Corruption never ends the scan. It searches for the next batch with a valid CRC and reports the
+//! bytes in between. The state derived from headers (offsets, epochs, producers, aborted
+//! transactions) is collected along the way and compared with the derived files.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ const SNAPSHOT_BYTES_MAX: u64 = 256 << 20;
 const EPOCH_FILE_BYTES_MAX: u64 = 16 << 20;
 const PROGRESS_STEP_BYTES: u64 = 4 << 20;
 
-/// What a derived file should say.
+/// The correct content of a derived file.
 pub(crate) enum Derived<'a> {
     /// All indexes of the segment with this base.
     Indexes(Offset, &'a SegmentIndex),
@@ -42,27 +42,28 @@ pub(crate) struct Walk<'a> {
     dir: &'a str,
     expected: Expected,
     progress: &'a mut dyn FnMut(u64),
-    /// Takes what the derived files should say.
+    /// A sink for the correct content of the derived files, with the index interval.
     derived: Option<(&'a mut DerivedSink<'a>, u32)>,
     told: u64,
     segments: Vec<(Offset, u64)>,
     snapshots: BTreeSet<Offset>,
-    /// Of the first segment.
+    /// The base offset of the first segment.
     start: Offset,
     /// The offset after the last batch.
     end: Offset,
     epochs: Vec<EpochRun>,
     producers: Producers,
-    /// The producer state is known from its beginning.
+    /// Whether the producer state is complete from the start of the scan.
     whole: bool,
-    /// Offsets are missing, as compaction leaves them: states of the past cannot be told any more.
+    /// Whether offsets are missing, as after compaction, so that earlier producer states cannot be
+    /// reconstructed.
     gaps: bool,
-    /// Where damage was found, and how many sound batches had been read by then.
+    /// For each damage finding, its index and the number of valid batches read before it.
     damaged: Vec<(usize, u64)>,
     check: PartitionCheck,
 }
 
-/// What one segment holds.
+/// The aborted transactions and the index derived from one segment.
 #[derive(Default)]
 struct FoundHere {
     aborted: Vec<AbortedTransaction>,
@@ -91,7 +92,7 @@ impl<'a> Walk<'a> {
         let start = segments
             .first()
             .map_or(expected.log_start_offset, |first| first.0);
-        // The checkpoint file learns of a compaction seconds after it, and the window before it.
+        // The cleaner checkpoint is updated seconds after a compaction, but the window before it.
         let compacted_to = expected.compacted_to.max(compacted_below(disk, dir));
         let expected = Expected {
             compacted_to,
@@ -134,7 +135,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The producer state of the first offset, from the snapshot of that offset.
+    /// Initialises the producer state from the snapshot at the first offset.
     fn begin_producers(&mut self, start: Offset) {
         let Some(bytes) = self.snapshot_bytes(start) else {
             return;
@@ -150,7 +151,8 @@ impl<'a> Walk<'a> {
         there.then(|| read_file(self.disk, &path, SNAPSHOT_BYTES_MAX).ok())?
     }
 
-    /// Has `sink` told what the derived files should say, with index entries so far apart.
+    /// Makes the scan pass the correct content of the derived files to `sink`, with index entries
+    /// every `interval_bytes`.
     pub(crate) fn derive(mut self, sink: &'a mut DerivedSink<'a>, interval_bytes: u32) -> Walk<'a> {
         self.derived = Some((sink, interval_bytes));
         self
@@ -181,7 +183,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Where each epoch starts, by the batches.
+    /// Returns the leader epoch history according to the batches.
     fn history(&self) -> EpochHistory {
         let mut history = EpochHistory::default();
         for run in &self.epochs {
@@ -347,7 +349,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// What is wrong with a batch whose header is plausible.
+    /// Returns the fault, if any, of a batch whose header is plausible.
     fn fault_of(
         &self,
         scan: &mut Scan<'_>,
@@ -434,7 +436,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Space that a broker, or Kafka with `preallocate`, had made ready for records.
+    /// Reports zeros that Ottla, or Kafka with `preallocate`, wrote ahead of the records.
     fn written_ahead(&mut self, log: &str, bytes: (u64, u64)) {
         let what = "zeros behind the records, written ahead; the next start cuts them off";
         self.find(
@@ -447,7 +449,8 @@ impl<'a> Walk<'a> {
         self.check.bytes -= bytes.1 - bytes.0;
     }
 
-    /// Offsets that no batch has are what compaction leaves; elsewhere they are lost.
+    /// Reports a gap in the offsets. It is expected after compaction, and means data loss
+    /// otherwise.
     fn note_gap(&mut self, log: &str, position: u64, base: Offset) {
         if base <= self.end {
             return;
@@ -457,7 +460,8 @@ impl<'a> Walk<'a> {
         if compacted || self.end < self.expected.log_start_offset {
             return;
         }
-        // A crash in a round of compaction leaves what the checkpoint does not speak of yet.
+        // After a crash during compaction, there can be gaps that the checkpoint does not cover
+        // yet.
         let was_compacted = self.expected.compacted_to > Offset::ZERO;
         let (severity, what) = match position {
             0 if !was_compacted => (Severity::Damage, "offsets are missing before this segment"),
@@ -503,13 +507,13 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The snapshots of offsets that the walk has reached.
+    /// Checks the snapshots up to the offset that the scan has reached.
     fn compare_snapshots(&mut self, reached: Offset) {
         while let Some(offset) = self.snapshots.first().copied().filter(|at| *at <= reached) {
             let bytes = self.snapshot_bytes(offset);
             self.snapshots.remove(&offset);
             let path = path(self.dir, offset, SegmentFile::ProducerSnapshot);
-            // In a damaged log, or before its first segment, nobody can say what the state was.
+            // In a damaged log, or before its first segment, the producer state is unknown.
             let comparable = self.damaged.is_empty() && !self.gaps && offset >= self.start;
             let problem = match bytes {
                 None => Some("the file cannot be read"),

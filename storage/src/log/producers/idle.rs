@@ -1,15 +1,15 @@
-//! Producers that have moved out of memory, into files that are written once.
+//! Idle producers, which are evicted from memory into write-once files.
 //!
-//! When a log knows too many producers, the half that was silent for longest becomes one file,
-//! named after the log end of that moment. The state at an offset is a snapshot together with the
-//! files up to that offset, where memory comes first and a newer file before an older one. So the
-//! files follow the rules of snapshots: a checkpoint writes them, before the snapshots that lack
-//! their producers, and a truncation removes those above the new end. Files are never merged: each
-//! goes when its last producer has expired.
+//! When a log has too many producers, the least recently active half is written to one file, named
+//! after the log end offset at that moment. The producer state at an offset consists of a snapshot
+//! and the files up to that offset; memory takes precedence, then newer files over older ones. The
+//! files therefore follow the rules of snapshots: a checkpoint writes them before the snapshots
+//! that omit their producers, and a truncation removes those above the new end. Files are never
+//! merged. Each is deleted when its last producer has expired.
 //!
-//! A file is a head (magic, number of blocks, time of the latest write; first id, last id and
-//! length of each block; CRC-32C) and blocks in the order of ids (`snapshot::encode_block`). Only
-//! the head stays in memory. Producers in damaged bytes are reported, and count as expired.
+//! A file consists of a header (magic, number of blocks, time of the latest write; first id, last
+//! id and length of each block; CRC-32C) and blocks in id order (`snapshot::encode_block`). Only
+//! the header stays in memory. Producers in corrupt bytes are logged and treated as expired.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,7 +34,8 @@ const MAGIC: u32 = 0x6f74_6901;
 const PREFIX_BYTES: u64 = 4 + 4 + 8;
 const BLOCK_HEAD_BYTES: u64 = 8 + 8 + 4;
 const CRC_BYTES: u64 = 4;
-/// A look-up reads one block of each file whose ids surround the one it wants.
+/// The number of producers per block. A lookup reads one block from each file whose id range
+/// contains the id.
 const BLOCK_PRODUCERS: usize = 64;
 /// Bounds the disk space and the time of a look-up that clients can cause.
 const FILES_MAX: usize = 1_024;
@@ -44,14 +45,14 @@ pub(crate) type Folder<'a> = (&'a dyn Disk, &'a str);
 
 struct Block {
     ids: RangeInclusive<i64>,
-    /// Counted from the end of the head.
+    /// The block's byte range, relative to the end of the header.
     bytes: Range<u64>,
 }
 
 #[derive(Clone)]
 pub(crate) struct IdleFile {
     offset: Offset,
-    /// When the last of its producers wrote, or [`SOME_TIME`].
+    /// The latest write time of its producers, or [`SOME_TIME`].
     written_ms: i64,
     blocks: Arc<[Block]>,
     /// The blocks, until a checkpoint has written them.
@@ -62,7 +63,7 @@ pub(crate) struct IdleFile {
 #[derive(Clone, Default)]
 pub(crate) struct IdleProducers {
     files: BTreeMap<Offset, IdleFile>,
-    /// Who wrote last at or before this time has expired.
+    /// Producers whose last write is at or before this time have expired.
     expired_ms: Option<i64>,
 }
 
@@ -71,7 +72,7 @@ impl IdleProducers {
         self.files.is_empty()
     }
 
-    /// Takes in a file that a start has found, if its name is one of these.
+    /// Loads a file found at startup, if it is named like an idle producer file.
     pub(crate) fn open(&mut self, (disk, dir): Folder<'_>, name: &str) -> io::Result<()> {
         let Some(offset) = offset_of(name) else {
             return Ok(());
@@ -85,7 +86,7 @@ impl IdleProducers {
         Ok(())
     }
 
-    /// A producer as the files up to `end` have it.
+    /// Looks up a producer in the files up to offset `end`.
     pub(crate) fn find(
         &self,
         folder: Folder<'_>,
@@ -106,7 +107,8 @@ impl IdleProducers {
         Ok(None)
     }
 
-    /// Brings a producer back into memory before its batch at `offset`; true if it was in a file.
+    /// Loads a producer back into memory before its batch at `offset`. Returns true if it was in a
+    /// file.
     pub(crate) fn recall(
         &self,
         folder: Folder<'_>,
@@ -123,7 +125,8 @@ impl IdleProducers {
             .is_some())
     }
 
-    /// The same before a batch that is replayed. Who had moved to a file there leaves memory again.
+    /// Like `recall`, before a replayed batch. Producers that were moved to a file at that offset
+    /// are evicted again.
     pub(crate) fn retrace(
         &self,
         folder: Folder<'_>,
@@ -148,7 +151,8 @@ impl IdleProducers {
         most: usize,
         end: Offset,
     ) -> bool {
-        // Up to the last file a replay goes by the files: later snapshots rely on them.
+        // Up to the last file, a replay follows the existing files, because later snapshots depend
+        // on them.
         if !producers.are_more_than(most) || self.files.range(end..).next().is_some() {
             return false;
         }
@@ -157,7 +161,7 @@ impl IdleProducers {
         true
     }
 
-    /// What the next checkpoint has to write.
+    /// Returns the files that the next checkpoint must write.
     pub(crate) fn unwritten(&self) -> Vec<IdleFile> {
         let unwritten = self.files.values().filter(|file| file.unwritten.is_some());
         unwritten.cloned().collect()
@@ -195,7 +199,8 @@ impl IdleProducers {
         });
     }
 
-    /// Removes the files from `offset` on, durably. The snapshots that rely on them are gone.
+    /// Durably removes the files from `offset` on. The snapshots that depend on them must already
+    /// be removed.
     pub(crate) fn remove_from(&mut self, folder: Folder<'_>, offset: Offset) -> io::Result<()> {
         for file in self.files.split_off(&offset).values().rev() {
             file.remove(folder)?;
@@ -204,7 +209,7 @@ impl IdleProducers {
         Ok(())
     }
 
-    /// The same files in another folder.
+    /// Copies the files to another folder.
     pub(crate) fn copy(&self, from: Folder<'_>, to: Folder<'_>) -> io::Result<IdleProducers> {
         let mut copy = self.clone();
         for file in copy.files.values_mut() {
@@ -256,7 +261,7 @@ impl IdleFile {
         }
     }
 
-    /// `None` when the head is damaged, or the file is not as long as it says.
+    /// Reads a file's header. Returns `None` if it is corrupt or does not match the file's length.
     fn open(file: &dyn DiskFile, offset: Offset) -> io::Result<Option<IdleFile>> {
         let len_bytes = file.len_bytes()?;
         if len_bytes < PREFIX_BYTES {
@@ -289,7 +294,7 @@ impl IdleFile {
         Ok((head.get_u32() == crc && head_bytes + end == len_bytes).then_some(file))
     }
 
-    /// Writes it whole or not at all; what is not in memory is read in `from`.
+    /// Writes the file atomically. Content that is not in memory is read from the folder `from`.
     pub(crate) fn write(&self, from: Folder<'_>, (disk, dir): Folder<'_>) -> io::Result<()> {
         let mut out = Vec::new();
         out.put_u32(MAGIC);

@@ -1,11 +1,11 @@
-//! The file form of the producer state: Kafka's `.snapshot`, version 1, CRC-32C over the entries.
+//! The producer snapshot format: Kafka's `.snapshot`, version 1, with a CRC-32C over the entries.
 //!
-//! Kafka keeps one batch per producer there, so that after its restart a retry older than the last
-//! batch is an error. We append the older batches of the ring behind Kafka's entries, still under
-//! the CRC, and when the producer last wrote: Kafka's field has the time of its records. Kafka's
-//! reader ignores what follows the entries, ours takes it if it is there.
+//! Kafka stores one batch per producer, so after a Kafka restart a retry of an older batch fails.
+//! Ottla appends the ring's older batches after Kafka's entries, still covered by the CRC, along
+//! with each producer's last write time; Kafka's field holds the records' timestamp instead.
+//! Kafka's reader ignores the data after the entries, and Ottla's uses it if present.
 //!
-//! A file that breaks a rule is refused as a whole (the state is rebuilt from the log instead).
+//! An invalid file is rejected as a whole, and the state is rebuilt from the log instead.
 
 use bytes::{Buf, BufMut};
 use ottla_protocol::types::Offset;
@@ -23,7 +23,7 @@ const WRITTEN_BYTES: usize = 8;
 const RING_HEAD_BYTES: usize = 8 + 1;
 const RING_ENTRY_BYTES: usize = 4 + 8 + 4 + 8;
 
-/// The file for a log end offset; which one is in the file's name only.
+/// Encodes a snapshot. Its offset is stored only in the file's name.
 pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
     let mut out = Vec::with_capacity(PREFIX_BYTES + 8 + producers.len() * 2 * ENTRY_BYTES);
     out.put_i16(VERSION);
@@ -51,8 +51,8 @@ pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
 }
 
 fn encode_rings(producers: &Producers, out: &mut Vec<u8>) {
-    // The last batch carries its own timestamp only here: Kafka's field is the producer's, which
-    // a marker moves on.
+    // The last batch's own timestamp is stored only here. Kafka's field holds the producer's
+    // timestamp, which a marker updates.
     out.put_u32(RINGS_MAGIC);
     out.put_u32(producers.len() as u32);
     for (id, entry) in producers.iter() {
@@ -68,7 +68,7 @@ fn encode_rings(producers: &Producers, out: &mut Vec<u8>) {
     }
 }
 
-/// `None` when the file is not a sound snapshot of a log that ends at `end`.
+/// Decodes a snapshot. Returns `None` unless it is valid for a log that ends at `end`.
 pub(crate) fn decode(bytes: &[u8], end: Offset) -> Option<Producers> {
     let mut buf = bytes;
     if buf.len() < PREFIX_BYTES + 4 || buf.get_i16() != VERSION {
@@ -90,8 +90,9 @@ pub(crate) fn decode(bytes: &[u8], end: Offset) -> Option<Producers> {
     Some(producers)
 }
 
-/// A block of idle producers: the length of a snapshot, the snapshot, then for each producer what
-/// tells a late marker or batch from a new one, and a CRC-32C over that last part.
+/// Encodes a block of idle producers: a snapshot's length, the snapshot, then for each producer the
+/// data that distinguishes a late marker or batch from a new one, and a CRC-32C over that last
+/// part.
 pub(super) fn encode_block(producers: &Producers, out: &mut Vec<u8>) {
     let snapshot = encode(producers);
     out.put_u32(snapshot.len() as u32);
@@ -146,7 +147,7 @@ fn decode_entry(buf: &mut &[u8], end: Offset) -> Option<(i64, ProducerEntry)> {
     Some((id, entry))
 }
 
-/// Kafka's files end before this part; anything else than a sound one is refused.
+/// Decodes Ottla's extension, which Kafka's files lack. Any other trailing data is rejected.
 fn decode_rings(mut buf: &[u8], end: Offset, producers: &mut Producers) -> Option<()> {
     if buf.is_empty() {
         return Some(());

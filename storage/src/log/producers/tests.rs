@@ -252,7 +252,7 @@ fn the_number_of_producers_is_bounded_and_open_transactions_stay() {
 #[test]
 fn producers_expire_unless_their_transaction_is_open() {
     let mut producers = Producers::default();
-    // Whatever time their records have.
+    // Expiration ignores the records' timestamps.
     producers.replay(&header(1, 0, 0, 1, 9_999), None, 100);
     producers.replay(&transactional(header(2, 0, 0, 1, 10_000)), None, 101);
     producers.replay(&header(3, 0, 0, 1, 10_001), None, 500);
@@ -260,7 +260,8 @@ fn producers_expire_unless_their_transaction_is_open() {
     assert_eq!(producers.expire(600, 500), 1);
     assert!(producers.get(ProducerId(1)).is_none());
     assert!(producers.get(ProducerId(2)).is_some());
-    // Their files remember when they wrote; of one it was first asked just now.
+    // The snapshot keeps the write times. Producer 4's time was set by the expiration check just
+    // now.
     let bytes = snapshot::encode(&producers);
     let mut producers = snapshot::decode(&bytes, Offset(10_003)).unwrap();
     assert_eq!(producers.expire(1_000, 500), 1);
@@ -326,7 +327,7 @@ proptest! {
     #[test]
     fn damaged_snapshots_never_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..400)) {
         let _ = snapshot::decode(&bytes, Offset(1_000));
-        // The same with a right checksum, so that the parts behind it are reached.
+        // Repeat with a valid checksum, so that decoding gets past it.
         if bytes.len() > 14 {
             bytes[..2].copy_from_slice(&[0, 1]);
             bytes[6..9].fill(0);

@@ -1,4 +1,4 @@
-//! What becomes of a client's batch before its log takes it.
+//! Tests of log validation and recompression of client batches.
 
 #![allow(clippy::unwrap_used)]
 
@@ -15,7 +15,7 @@ use crate::log::{AppendAt, BadRecord, InvalidRecord, Log, Origin, RecordRule};
 const NOW_MS: i64 = 1_000_000;
 const CODECS: [Compression; 5] = Compression::ALL;
 
-/// Nobody knows its software.
+/// A client with unknown software.
 const STRANGER: Sender = Sender {
     produce_version: 12,
     known: false,
@@ -117,7 +117,7 @@ fn the_log_gives_a_recompressed_batch_offsets_epoch_and_its_own_time() {
         let done = log.append(opened, &at).unwrap();
         assert_eq!(done.base_offset, Offset(i64::from(round) * 4));
         assert_eq!(done.log_append_time_ms, NOW_MS + 9);
-        // The producer sends it again: it is known, whatever codec it is stored in.
+        // A retry is recognised as a duplicate, whichever codec the batch is stored in.
         let opened = run(&config, &sent).unwrap();
         assert!(log.append(opened, &at).unwrap().duplicate);
     }
@@ -179,7 +179,7 @@ fn the_time_of_every_record_is_looked_at() {
     };
     for codec in CODECS {
         for (offset_ms, good) in [(-101, false), (-100, true), (50, true), (51, false)] {
-            // The header speaks of the honest records only.
+            // The header's maximum timestamp covers only the valid records.
             let mut sent = batch(codec, 2);
             sent.append(NOW_MS + offset_ms, Some(b"k"), None, &[]);
             let sent = sent.max_timestamp(NOW_MS);
@@ -265,7 +265,8 @@ fn no_record_of_known_software_is_older_than_the_topic_allows() {
         ..LogConfig::default()
     };
     for codec in CODECS {
-        // Neither the first nor the youngest: the header does not speak of it.
+        // The record is neither the first nor the newest, so the header does not reveal its
+        // timestamp.
         let mut sent = batch(codec, 1);
         sent.append(NOW_MS - 101, Some(b"k"), None, &[]);
         let AppendError::BadRecords(bad) = run_from(KNOWN, &config, &sent).unwrap_err() else {
@@ -280,7 +281,7 @@ fn what_a_short_batch_expands_to_takes_no_time() {
     let work = LogConfig::default().record_work();
     let is_long = |codec, value_bytes: usize| {
         let mut sent = BatchBuilder::new().compression(codec);
-        // Without any repetition, so that no codec makes it smaller.
+        // Random bytes, so that no codec can compress them.
         let mut state = 1u32;
         let value = Vec::from_iter((0..value_bytes).map(|_| {
             state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -313,12 +314,12 @@ fn records_with_wrong_offset_deltas_are_written_anew_with_right_ones() {
     }
 }
 
-/// Kafka's consumers cannot read them.
+/// Kafka's consumers cannot read linked LZ4 blocks.
 #[test]
 fn lz4_blocks_that_refer_to_each_other_are_written_anew() {
     let sent = batch(Compression::Lz4, 3).build().unwrap();
     let mut bytes = sent.into_bytes_mut();
-    // Flags, the size of a block, and the checksum of both.
+    // The frame's flags, its block size, and their checksum.
     assert_eq!(bytes[65..68], [0x60, 0x40, 0x82]);
     bytes[65..68].copy_from_slice(&[0x40, 0x40, 0xc0]);
     let sent = RecordBatch::from_bytes(bytes).unwrap();
@@ -366,7 +367,7 @@ fn zstd_is_for_clients_that_know_it() {
     let sent = batch(Compression::Zstd, 1);
     let refused = run_from(old, &LogConfig::default(), &sent).unwrap_err();
     assert!(matches!(refused, AppendError::UnsupportedCompression));
-    // A topic may be stored in it whatever its producers know.
+    // A topic may be stored in zstd even if its producers do not support it.
     let stored = recompressing(Compression::Zstd);
     run_from(old, &stored, &batch(Compression::None, 1)).unwrap();
 }

@@ -1,5 +1,5 @@
-//! Ending a log at a violation: what is cut off, what of it is kept beside the log, and in which
-//! order, so that a crash on the way leaves no gap.
+//! Truncation of a log at a violation found by recovery. Valid batches after it are salvaged into
+//! separate files, and the steps are ordered so that a crash leaves no gap.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -16,8 +16,8 @@ use crate::log::segment::{Segment, path};
 const SALVAGED_SUFFIX: &str = ".salvaged";
 
 impl Log {
-    /// Ends the log at a violation: in the last segment of the list, or (when `path` is that of
-    /// the first later one) behind it.
+    /// Truncates the log at a violation. The violation is in the last segment of `self.segments`,
+    /// or after it if `path` names the first of the `later` segments.
     pub(super) fn cut(
         &mut self,
         walk: &mut Walk,
@@ -85,7 +85,7 @@ impl Log {
         }
     }
 
-    /// Copies the end of the last segment into a file of its own, synced.
+    /// Copies the end of the last segment into a separate file and syncs it.
     fn salvage_end(&self, position: u64) -> Result<Option<String>, LogError> {
         let last = &self.segments[self.segments.len() - 1];
         let path = format!("{}{SALVAGED_SUFFIX}", last.path(&self.dir));
@@ -108,7 +108,7 @@ impl Log {
         Ok(Some(path))
     }
 
-    /// Takes a segment out of the log, durably, before the next one is: a gap must not appear.
+    /// Removes a segment durably before the next is removed, so that a crash cannot leave a gap.
     fn drop_segment(&self, segment: &Segment, keep: bool) -> Result<Option<String>, LogError> {
         let path = segment.path(&self.dir);
         let salvaged = format!("{path}{SALVAGED_SUFFIX}");

@@ -1,5 +1,5 @@
-//! State that is derived from batch headers alone, found again when its own file is no help: the
-//! producers where a log is cut, the aborted transactions of a segment whose index is lost.
+//! Rebuilds state from batch headers when its own file cannot be used: the producer state at a
+//! truncation point, and the aborted transactions of a segment whose index is lost.
 
 use std::io;
 use std::ops::Range;
@@ -17,7 +17,8 @@ use crate::log::scan::{Found, ScanError, WALK_BYTES};
 use crate::log::segment::Segment;
 
 impl Log {
-    /// The producer state where a batch ends: the newest sound snapshot and the batches since.
+    /// Returns the producer state at a batch boundary, from the newest valid snapshot and the
+    /// batches after it.
     pub(in crate::log) fn producers_at(&mut self, end: Offset) -> Result<Producers, LogError> {
         let mut report = RecoveryReport::default();
         let written = self.newest_snapshot(end, &mut report)?;
@@ -46,7 +47,7 @@ impl Log {
         Ok(producers)
     }
 
-    /// The aborted transactions of a segment whose file of them is lost.
+    /// Rebuilds the aborted transactions of a segment whose transaction index is lost.
     pub(in crate::log) fn aborted_from_log(
         &self,
         at: usize,
@@ -66,7 +67,8 @@ impl Log {
     }
 }
 
-/// The aborted transactions of the last of these segments, which are all there are up to it.
+/// Returns the aborted transactions of the last segment. `segments` must include all earlier
+/// segments.
 pub(in crate::log) fn aborted_in_last(
     disk: &dyn Disk,
     dir: &str,
@@ -90,7 +92,7 @@ pub(in crate::log) fn aborted_in_last(
     Ok(aborted)
 }
 
-/// Every batch of some segments by its header, stepping over damage.
+/// Visits the header of every batch in the segments, skipping corrupt ranges.
 fn walk_headers<'a>(
     disk: &dyn Disk,
     dir: &str,

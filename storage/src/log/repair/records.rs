@@ -1,5 +1,5 @@
-//! Taking damaged bytes out of segments: what is planned for which finding, and the two ways to
-//! do it.
+//! Removal of corrupt bytes from segments: plans an edit for each finding, then truncates or
+//! rewrites the segment.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -15,7 +15,7 @@ use crate::log::inspect::{Finding, PartitionCheck, Severity, Subject};
 use crate::log::scan::WALK_BYTES;
 use crate::log::segment::{INDEX_FILES, path};
 
-/// Bytes to take out, and the offsets that an empty batch covers instead.
+/// A byte range to remove, and the offsets of the empty batch that replaces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Hole {
     bytes: (u64, u64),
@@ -24,7 +24,7 @@ pub(super) struct Hole {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Edit {
-    /// The log ends at this position; later segments go.
+    /// Truncate the log at this position and remove later segments.
     Cut {
         base: Offset,
         position: u64,
@@ -35,7 +35,7 @@ pub(super) enum Edit {
     },
 }
 
-/// What is to be done about the records, in the order of the log.
+/// Plans the edits to the segments, in log order.
 pub(super) fn plan(check: &PartitionCheck, choice: OnDamage) -> Result<Vec<Edit>, RepairError> {
     let mut holes: BTreeMap<Offset, Vec<Hole>> = BTreeMap::new();
     let mut cut: Option<(Offset, u64)> = None;
@@ -46,7 +46,8 @@ pub(super) fn plan(check: &PartitionCheck, choice: OnDamage) -> Result<Vec<Edit>
         if finding.severity == Severity::Damage && choice == OnDamage::Refuse {
             return Err(RepairError::Choice(Box::new(finding.clone())));
         }
-        // Without a file it speaks of an end that is not there: nothing can be taken out.
+        // A finding without a segment file reports a missing end of the log, so there is nothing to
+        // remove.
         let Some(base) = segment_base(&finding.path) else {
             continue;
         };
@@ -65,7 +66,8 @@ pub(super) fn plan(check: &PartitionCheck, choice: OnDamage) -> Result<Vec<Edit>
         .map(|(base, holes)| Edit::Replace { base, holes })
         .collect();
     if let Some((base, position)) = cut {
-        // A replaced segment that is cut as well is shorter or longer then: cut it first.
+        // Edits run in reverse order. Truncate first, because rewriting a segment shifts its
+        // positions.
         edits.push(Edit::Cut { base, position });
     }
     Ok(edits)
@@ -83,7 +85,7 @@ fn hole(
     let missing_before = bytes == (0, 0);
     let (base, bytes) = match missing_before {
         false => (base, bytes),
-        // The segment before takes the empty batch at its end.
+        // Append the empty batch to the previous segment.
         true => {
             let before = check.bases.iter().rev().find(|one| one.0 < base);
             let (before, size) = *before.ok_or_else(impossible)?;
@@ -99,7 +101,7 @@ fn hole(
 }
 
 impl Repair<'_> {
-    /// Ends the log at a position: segments behind it first, the last one first.
+    /// Truncates the log at a position, after removing later segments from newest to oldest.
     pub(super) fn cut(&mut self, base: Offset, position: u64) -> Result<(), LogError> {
         let entries = self.disk.list(self.dir);
         let entries = entries.map_err(|error| LogError::io(self.dir, error))?;
@@ -168,7 +170,7 @@ impl Repair<'_> {
         Ok(())
     }
 
-    /// Copies some bytes of a segment into the quarantine; answers where.
+    /// Copies a byte range of a segment into the quarantine and returns the path of the copy.
     fn keep(
         &mut self,
         file: &dyn DiskFile,
@@ -189,7 +191,7 @@ impl Repair<'_> {
         Ok(kept)
     }
 
-    /// Writes a segment without its holes, and replaces it.
+    /// Replaces a segment with a copy in which empty batches stand in for the holes.
     pub(super) fn replace(&mut self, base: Offset, holes: &[Hole]) -> Result<(), LogError> {
         let log = path(self.dir, base, SegmentFile::Log);
         let io = |error| LogError::io(path(self.dir, base, SegmentFile::Log), error);
@@ -211,7 +213,7 @@ impl Repair<'_> {
         if self.options.dry_run {
             return Ok(());
         }
-        // A start removes files of this name.
+        // Leftover files with this suffix are deleted at startup.
         let new = format!("{log}.cleaned");
         let mended = self.write_mended(&*file, &new, holes);
         let replaced = mended.and_then(|()| {
@@ -234,13 +236,13 @@ impl Repair<'_> {
             }
             read = hole.bytes.1;
         }
-        // The file may have been cut meanwhile.
+        // An earlier edit may have truncated the file.
         let end = from.len_bytes()?.max(read);
         copy_bytes(from, (read, end), &*to, written)?;
         to.sync_data()
     }
 
-    /// An empty batch, as compaction leaves one where a producer's last records were.
+    /// Builds an empty batch, like the one compaction leaves in place of a producer's last records.
     fn filler(&self, (from, to): (Offset, Offset)) -> io::Result<Vec<u8>> {
         let batch = BatchBuilder::new()
             .base_offset(from)
@@ -252,7 +254,7 @@ impl Repair<'_> {
     }
 }
 
-/// Answers where the copy ends.
+/// Returns the position in `to` at which the copy ends.
 pub(in crate::log) fn copy_bytes(
     from: &dyn DiskFile,
     (mut at, until): (u64, u64),

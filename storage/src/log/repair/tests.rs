@@ -1,5 +1,6 @@
-//! Repairs on the memory disk: what is left is a log that opens, checks sound and serves the rest;
-//! what is taken out is in the quarantine; a crash at any point can be repaired again.
+//! Tests of repair on the memory disk. The repaired log opens, passes a check and serves the
+//! remaining records; removed bytes are in the quarantine; a repair can be repeated after a crash
+//! at any point.
 
 use std::sync::Arc;
 
@@ -111,7 +112,7 @@ fn logs(disk: &MemoryDisk) -> Vec<String> {
     names.filter(|name| name.ends_with(".log")).collect()
 }
 
-/// Position, first offset and end of the batch at this place in a segment.
+/// The position, base offset and next offset of the batch with this index in a segment.
 fn batch_at(disk: &MemoryDisk, log: &str, at: usize) -> (u64, Offset, Offset) {
     let base = segment_base(log).unwrap();
     let mut all = Vec::new();
@@ -128,7 +129,7 @@ fn batch_at(disk: &MemoryDisk, log: &str, at: usize) -> (u64, Offset, Offset) {
     all[at]
 }
 
-/// Two damaged places: one in the first segment, one in the second.
+/// Corrupts one batch in the first segment and one in the second.
 fn damage(disk: &MemoryDisk) -> [(Offset, Offset); 2] {
     let logs = logs(disk);
     let mut places = [(Offset(0), Offset(0)); 2];
@@ -190,7 +191,7 @@ fn skipping_keeps_every_offset_and_everything_that_can_be_read() {
     assert_eq!(repaired.end_offset, end);
     assert_eq!(check(&disk, end).findings, []);
     let found = served(&disk, end, Offset::ZERO);
-    // Whole: the damaged offsets are there as empty batches.
+    // The log has no gaps: empty batches cover the corrupt offsets.
     let mut next = 0;
     for (from, last) in &found {
         assert_eq!(*from, next);

@@ -1,4 +1,4 @@
-//! The scrub on the memory disk: what it finds, what readers get then, and what it leaves alone.
+//! Tests of scrubbing on the memory disk: the corruption it finds, and the effect on reads.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ fn written() -> (MemoryDisk, Log) {
     (disk, log)
 }
 
-/// A whole pass; what is new of what it found.
+/// Runs a full pass, and returns the number of batches and the newly found corrupt ranges.
 fn scrub(log: &mut Log) -> (u64, Vec<DamagedPlace>) {
     let (mut at, mut batches, mut new) = (Offset::ZERO, 0, Vec::new());
     while let Some(work) = log.scrub_work(at).unwrap() {
@@ -72,7 +72,7 @@ fn every_sealed_batch_is_read_and_a_sound_log_is_left_as_it_is() {
 fn damage_has_a_place_is_told_once_and_readers_are_served_around_it() {
     let (disk, mut log) = written();
     let path = "t-0/00000000000000000000.log";
-    // The header of the fourth batch: its length, and with it where the next one starts, is lost.
+    // Corrupt the length of the fourth batch, so that the start of the next one is unknown.
     let size = batch(2, 0, 150).size_bytes() as u64;
     disk.corrupt(path, 3 * size + 8, &[0x7f; 4]).unwrap();
     let (_, new) = scrub(&mut log);
@@ -117,7 +117,7 @@ fn a_wrong_checksum_is_not_served_once_it_is_known() {
     assert!(error.is_some());
     assert_eq!(before.last().unwrap().1 + 1, lost.0.0);
     assert!(read_from(&log, lost.1).1.is_none());
-    // Truncation below it makes it void.
+    // Truncating below the corrupt range clears it.
     log.truncate_to(Offset(1)).unwrap();
     assert_eq!(log.damaged(), []);
 }

@@ -1,4 +1,4 @@
-//! What must hold of a compacted log, asked of all of it.
+//! The invariants of a compacted log, checked over the whole log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl World {
         self.verify(context);
     }
 
-    /// Where the transaction ends that wrote the batch at `offset`.
+    /// The offset of the marker that ends the transaction of the batch at `offset`.
     fn marker_of(&self, offset: i64) -> Option<i64> {
         let mut headers = self.batches().into_iter().map(|(header, _)| header);
         let producer = headers
@@ -48,7 +48,7 @@ impl World {
         Some(marker.base_offset.0)
     }
 
-    /// Below `to` of each key the last record is the only one left.
+    /// Checks that below `to` only the last record of each key is left.
     pub(super) fn check_compacted(&mut self, to: i64, context: &str) {
         let now_ms = self.now_ms;
         let start = self.with(|log| log.log_start_offset()).0;
@@ -64,7 +64,8 @@ impl World {
                 assert_eq!(earlier, None, "{context}: {offset} is not alone");
                 let gone = entry.value.is_none() && expired;
                 assert!(!gone, "{context}: tombstone {offset} should be gone");
-                // Of a batch that the table has in part, the next round is the first to know all.
+                // If the offset map covers only part of a batch, the next round is the first to
+                // cover all of it.
                 if entry.value.is_none() && header.last_offset().0 < to {
                     assert!(header.has_delete_horizon(), "{context}: {offset}");
                     self.marked.entry(offset).or_insert(now_ms);
@@ -74,7 +75,7 @@ impl World {
         }
     }
 
-    /// A batch without records is the last one of a producer that is still known, or of the round.
+    /// Checks that each empty batch is the last batch of a known producer, or of the round.
     fn check_empty(&self, map_full: bool, context: &str) {
         let producers = self.with(|log| log.producers().clone());
         let (batches, to) = (self.batches(), self.with(|log| log.compacted_to()));
@@ -86,7 +87,7 @@ impl World {
                 let last = entry.batches().last();
                 last.map(|batch| batch.last_offset)
             });
-            // A table that was full has left what later rounds are to look at.
+            // If the offset map was full, the rest is left to later rounds.
             let ends_round = map_full || header.last_offset().next() == to;
             assert!(
                 last == Some(header.last_offset()) || ends_round,
@@ -141,19 +142,20 @@ impl World {
                 self.history_of(&key)
             );
         }
-        // Open records stay, too.
+        // Records of open transactions are kept too.
         for (offset, written) in self.model.range(start..) {
             let open = written.fate == Fate::Open;
             assert!(!open || found.contains(offset), "{context}: {offset}");
         }
-        // What a batch began below the start may be read as well.
+        // A batch that straddles the log start offset also returns its records below it.
         self.alive
             .retain(|offset| found.contains(offset) || *offset < start);
         self.verify_read_committed(&batches, context);
         self.verify_rebuild(context);
     }
 
-    /// For a message: offsets, producers, fates and whether a value was written.
+    /// For failure messages: the offset, producer and transaction outcome of each record with this
+    /// key, and whether it has a value.
     pub(super) fn history_of(&self, key: &[u8]) -> Vec<(i64, i64, Fate, bool)> {
         let of_key = self
             .model
@@ -164,7 +166,7 @@ impl World {
             .collect()
     }
 
-    /// What read_committed consumers see is not aborted.
+    /// Checks that read_committed consumers see no aborted records.
     pub(super) fn verify_read_committed(
         &self,
         batches: &[(BatchHeader, Vec<(i64, Entry)>)],
@@ -194,7 +196,7 @@ impl World {
         }
     }
 
-    /// A log over nothing but the segments' bytes comes to the same producer state.
+    /// Checks that a log rebuilt from the segment files alone has the same producer state.
     pub(super) fn verify_rebuild(&self, context: &str) {
         if self.saved.log_start_offset > Offset(0) {
             return;
@@ -217,14 +219,14 @@ impl World {
                 assert!(self.lost, "{context}: {id:?} is forgotten");
                 continue;
             };
-            // Of older batches compaction keeps nothing.
+            // Compaction keeps only a producer's last batch.
             let last = |entry: &ProducerEntry| {
                 let last = entry.batches().last();
                 last.map(|one| (one.last_sequence, one.last_offset, one.offset_delta))
             };
             let (found, wanted) = (last(rebuilt), last(entry));
-            // A round keeps the last one of then; if that is lost later, an older one is the last
-            // again, and it is in snapshots only.
+            // A round keeps the batch that was last at the time. If that batch is lost later, an
+            // older one becomes the last again, and only snapshots have it.
             if !self.lost {
                 assert_eq!(found, wanted, "{context}: {id:?}");
             }

@@ -1,4 +1,4 @@
-//! A crash, or a disk that fails, at every point of a round.
+//! A crash or a disk failure at every point of a compaction round.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use ottla_storage::log::Log;
 use super::world::{DIR, World};
 use crate::log::world::read_all;
 
-/// A log with something to do for a round, all of it checkpointed.
+/// A fully checkpointed log with records to compact.
 pub(super) fn prepared(seed: u64) -> World {
     prepare(World::new(seed))
 }
@@ -59,7 +59,7 @@ fn a_crash_anywhere_in_a_round_leaves_every_group_as_it_was_or_compacted() {
                 assert!(done || world.disk.halted(), "{context}");
                 world.crash(crash);
                 world.reopen(&context);
-                // It goes on, and another round comes to the end.
+                // The log is still writable, and another round completes.
                 world.append();
                 assert!(world.checkpoint(), "{context}");
                 world.compact_and_check(&context);

@@ -1,4 +1,4 @@
-//! What is left where records were superseded, and what readers get there.
+//! The gaps and empty batches that compaction leaves, and how reads handle them.
 
 use ottla_protocol::batch::{BatchBuilder, BatchHeader, RecordBatch, RecordBatchView};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};
@@ -14,7 +14,7 @@ fn batch(key: &[u8], time: i64) -> RecordBatch {
     builder.build().unwrap()
 }
 
-/// A record that the world knows of.
+/// Writes a record and adds it to the model.
 fn write(world: &mut World, mut builder: BatchBuilder, key: &[u8], time: i64) {
     let entry = Entry {
         key: Some(key.to_vec()),
@@ -32,7 +32,7 @@ fn seal(world: &mut World) {
     assert!(world.checkpoint());
 }
 
-/// The headers of what a read found, and where it goes on.
+/// The batch headers of a read, and its next offset.
 fn headers(read: LogRead) -> (Vec<BatchHeader>, i64) {
     let pieces = read.data.iter().map(|data| match data {
         RecordData::Bytes(bytes) => bytes.clone(),
@@ -48,7 +48,7 @@ fn headers(read: LogRead) -> (Vec<BatchHeader>, i64) {
     (headers, read.next_offset.0)
 }
 
-/// What a client gets from an offset; the same whether or not it may wait for the disk.
+/// The result of a client read, which must be the same for blocking and non-blocking reads.
 fn answer(world: &World, from: i64, max_bytes: u32) -> (Vec<BatchHeader>, i64) {
     world.with(|log| {
         let (from, end) = (Offset(from), log.log_end_offset());
@@ -62,7 +62,8 @@ fn answer(world: &World, from: i64, max_bytes: u32) -> (Vec<BatchHeader>, i64) {
     })
 }
 
-/// All that a client reads from an offset on, answer by answer, in the way clients go on.
+/// The offsets of all records that a client reads from `from` on, advancing after each response as
+/// clients do.
 fn follow(world: &World, mut from: i64, max_bytes: u32) -> Vec<i64> {
     let (end, mut records) = (world.end, Vec::new());
     while from < end {
@@ -105,7 +106,7 @@ fn nothing_stays_of_segments_whose_records_are_all_superseded() {
     );
     assert_eq!(follow(&world, 0, 1 << 20), [179]);
     assert_eq!(follow(&world, 50, 1), [179], "from within a gap");
-    // Whatever the broker's checkpoints know of it.
+    // The result must not depend on the broker's checkpoint files.
     for crash in [Crash::Process, Crash::PowerLossOfAllUnsynced] {
         world.saved.recovery_point = Offset(0);
         world.saved_compacted_to = Offset(0);
@@ -113,7 +114,7 @@ fn nothing_stays_of_segments_whose_records_are_all_superseded() {
         world.reopen("after the round");
         assert_eq!(follow(&world, 0, 1 << 20), [179]);
     }
-    // Files that hold nothing are in nobody's way.
+    // Empty segments do not block retention.
     let retention = ottla_storage::log::Retention {
         max_bytes: Some(0),
         max_age_ms: None,
@@ -150,7 +151,8 @@ fn of_a_producer_the_last_batch_stays_and_of_one_that_is_forgotten_none() {
     assert_eq!(counts(&world), [(11, 1)]);
 }
 
-/// As earlier releases left them: one in each segment, and up to five for each producer.
+/// A log with empty batches as earlier releases left them: one per segment, and up to five per
+/// producer.
 fn with_old_batches(segments: usize) -> World {
     let mut world = World::new(2);
     world.config.compacted = true;
@@ -217,7 +219,7 @@ fn clients_get_no_two_batches_without_records_in_succession_and_none_alone() {
         "where others have looked"
     );
     assert_eq!(follow(&world, 125, 300), wanted[5..]);
-    // Who copies the log gets all of it.
+    // A replica gets all batches.
     let all = world.with(|log| {
         let end = log.log_end_offset();
         let (mut from, mut count) = (Offset(0), 0);
@@ -251,7 +253,7 @@ fn the_next_round_takes_old_batches_without_records_away() {
     assert!(files < before / 2, "{files}");
 }
 
-/// Where everything was superseded for long, and there were many producers.
+/// This happens when many producers wrote a long range that was entirely superseded.
 #[test]
 fn a_client_gets_a_record_behind_any_number_of_batches_without() {
     let mut world = World::new(2);
@@ -271,7 +273,8 @@ fn a_client_gets_a_record_behind_any_number_of_batches_without() {
     assert_eq!(follow(&world, 0, 1 << 20), [2_000]);
 }
 
-/// Clients that go on behind the last record they got, and not behind its batch, are in its middle.
+/// A client that continues after its last record, and not after that record's batch, fetches from
+/// the middle of the batch.
 #[test]
 fn a_client_that_asks_behind_the_last_record_of_a_batch_gets_the_next_one() {
     let mut world = World::new(2);
@@ -286,7 +289,7 @@ fn a_client_that_asks_behind_the_last_record_of_a_batch_gets_the_next_one() {
     assert_eq!((first(0), first(1), first(2)), (0, 2, 2));
 }
 
-/// Where it begins behind nothing but batches without records.
+/// The corruption is preceded only by empty batches.
 #[test]
 fn damage_is_not_passed_over() {
     let mut world = World::new(2);

@@ -8,7 +8,8 @@ use rand::Rng;
 use super::world::{DELETE_RETENTION_MS, World};
 use crate::log::seeds::{any_crash, seeds};
 
-/// Compaction removes a producer's batch because of a later one, which a power cut then takes.
+/// Compaction removes a producer's batch because of a later one, which is then lost in a power
+/// failure.
 const SEED_OF_A_LOST_SEQUENCE: u64 = 1_798_287_145_389;
 
 #[test]

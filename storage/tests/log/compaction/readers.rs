@@ -1,4 +1,4 @@
-//! Readers and a writer beside rounds, on a real disk.
+//! Readers and a writer that run concurrently with compaction, on a real disk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::checks::batches_of;
 use super::world::{DIR, Shared};
 use crate::log::world::{bytes_of, read_all};
 
-/// Readers and a writer on a real disk while rounds, deletions and checkpoints go on.
+/// Readers and a writer on a real disk, concurrent with compaction, deletions and checkpoints.
 #[test]
 fn readers_beside_rounds_never_see_torn_reordered_or_returning_records() {
     let root = tempfile::tempdir().unwrap();
@@ -102,7 +102,7 @@ fn write_until(log: &Shared, stop: &AtomicBool) {
     }
 }
 
-/// The value of a record is its offset, so a torn or misplaced one shows.
+/// Each record's value is its offset, which reveals torn or misplaced records.
 fn read_until(log: &Shared, stop: &AtomicBool, reader: u64) {
     let mut rng = StdRng::seed_from_u64(reader);
     let mut gone: BTreeSet<i64> = BTreeSet::new();

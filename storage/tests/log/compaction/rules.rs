@@ -1,4 +1,4 @@
-//! The rules one by one: damage, tombstones, lags, stops.
+//! Tests of individual compaction rules: corruption, tombstones, compaction lags and stopping.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ fn a_batch_whose_records_cannot_be_read_is_copied_and_supersedes_nothing() {
     let mut builder = BatchBuilder::new();
     builder.append(1, Some(b"a"), Some(b"first"), &[]);
     world.push(builder.build().unwrap(), Origin::Coordinator);
-    // Two records are announced where there is one.
+    // The header claims two records, but the batch has one.
     let mut bytes = builder.build().unwrap().bytes().to_vec();
     bytes[57..61].copy_from_slice(&2i32.to_be_bytes());
     bytes[23..27].copy_from_slice(&1i32.to_be_bytes());
@@ -63,22 +63,22 @@ fn a_batch_whose_records_cannot_be_read_is_copied_and_supersedes_nothing() {
     );
 }
 
-/// Four records in one batch, compressed as no other encoder would: a copy can be told from a
-/// batch that was written anew.
+/// A batch of four records with unusual compressed bytes, so that a copy can be distinguished from
+/// a rewritten batch.
 fn peculiar(keys: [&[u8]; 4]) -> RecordBatch {
     let mut builder = BatchBuilder::new().compression(Compression::Gzip);
     for key in keys {
         builder.append(1, Some(key), Some(&[7; 200]), &[]);
     }
     let mut bytes = builder.build().unwrap().bytes().to_vec();
-    // A time in gzip's header, which nobody reads.
+    // Set the modification time in the gzip header, which decoders ignore.
     bytes[61 + 4..61 + 8].copy_from_slice(&[1, 2, 3, 4]);
     let crc = crc32c::crc32c(&bytes[21..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     RecordBatch::from_bytes(bytes[..].into()).unwrap()
 }
 
-/// As it lies in the file.
+/// The first batch, as stored in the file.
 fn bytes_of_first_batch(world: &World) -> Vec<u8> {
     let bytes = world.with(|log| read_all(log));
     let first = RecordBatchView::parse(&bytes).unwrap();
@@ -96,7 +96,7 @@ fn a_batch_whose_records_all_survive_is_copied_byte_for_byte() {
     world.push(peculiar([b"a", b"b", b"c", b"d"]), Origin::Coordinator);
     seal(&mut world);
     let before = bytes_of_first_batch(&world);
-    // Something else in the log is superseded, so that its segment is written anew.
+    // Supersede another record, so that the segment is rewritten.
     let mut others = BatchBuilder::new();
     others.append(1, Some(b"x"), Some(b"old"), &[]);
     world.push(others.build().unwrap(), Origin::Coordinator);
@@ -105,7 +105,7 @@ fn a_batch_whose_records_all_survive_is_copied_byte_for_byte() {
     let stats = world.compact().unwrap();
     assert_eq!((stats.records_read, stats.records_kept), (6, 5));
     assert_eq!(bytes_of_first_batch(&world), before, "not encoded again");
-    // One of its records is superseded: now it is written anew, in its codec.
+    // Once one of its records is superseded, the batch is rewritten with the same codec.
     let mut newer = BatchBuilder::new();
     newer.append(1, Some(b"b"), Some(b"new"), &[]);
     world.push(newer.build().unwrap(), Origin::Coordinator);
@@ -196,8 +196,8 @@ fn tombstones_need_two_rounds_and_the_time_between() {
     assert_eq!(tombstones(&world), []);
 }
 
-/// The table is full between the two tombstones of a batch. The second one's older value is still
-/// there, so the time for which readers must see the tombstone has not begun.
+/// The offset map fills up between the two tombstones of a batch. The value that the second one
+/// deletes is still in the log, so that tombstone's retention period has not started.
 #[test]
 fn a_tombstone_past_a_full_table_outlives_its_older_value() {
     let mut world = World::new(4);

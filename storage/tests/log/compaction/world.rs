@@ -22,7 +22,7 @@ use crate::log::journaling::Journaling;
 pub(super) const DIR: &str = "t-0";
 pub(super) const DELETE_RETENTION_MS: i64 = 500;
 
-/// What becomes of a record's transaction.
+/// The outcome of a record's transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Open,
@@ -44,7 +44,7 @@ pub(super) struct Written {
     pub(super) fate: Fate,
 }
 
-/// A log behind a lock, as a broker has it.
+/// A log behind a lock, as in a broker.
 pub(super) struct Shared(pub(super) Mutex<Option<Log>>);
 
 impl LogAccess for Shared {
@@ -56,16 +56,17 @@ impl LogAccess for Shared {
 pub(super) struct World {
     pub(super) disk: MemoryDisk,
     pub(super) log: Shared,
-    /// With one, each append is flushed through it.
+    /// If set, each append is flushed through the journal.
     pub(super) journaling: Option<Journaling>,
     pub(super) config: LogConfig,
     pub(super) rng: StdRng,
     pub(super) now_ms: i64,
     /// Every record of the log by its offset; control records are not in it.
     pub(super) model: BTreeMap<i64, Written>,
-    /// What a reader may still find.
+    /// The offsets that a reader may still find.
     pub(super) alive: BTreeSet<i64>,
-    /// Tombstones that may be gone: when a round first saw them as the last of their key.
+    /// Tombstones that may have been removed, each with the time at which a round first saw it as
+    /// the last record of its key.
     pub(super) marked: BTreeMap<i64, i64>,
     pub(super) end: i64,
     pub(super) flushed: i64,
@@ -73,9 +74,9 @@ pub(super) struct World {
     pub(super) saved_compacted_to: Offset,
     pub(super) sequences: BTreeMap<i64, i32>,
     pub(super) rounds: u64,
-    /// Some rounds get a table that is too small.
+    /// Some rounds get an offset map that is too small.
     pub(super) small_maps: bool,
-    /// Batches were lost or cut off after a round.
+    /// Batches were lost or truncated after a round.
     pub(super) lost: bool,
 }
 
@@ -277,7 +278,7 @@ impl World {
         succeeded
     }
 
-    /// The broker's checkpoint files.
+    /// Simulates writing the broker's checkpoint files.
     pub(super) fn save(&mut self) {
         let (checkpointed, start, compacted) = self.with(|log| {
             let start = log.log_start_offset();
@@ -330,7 +331,7 @@ impl World {
         self.disk.crash(crash);
     }
 
-    /// Opens what is on the disk; what was not flushed may be gone.
+    /// Reopens the log from the disk. Unflushed data may be lost.
     pub(super) fn reopen(&mut self, context: &str) {
         let saved = self.saved;
         self.saved.clean = false;
@@ -375,7 +376,7 @@ impl World {
         self.verify(context);
     }
 
-    /// The log was cut: what it held above never was.
+    /// Removes from the model everything at or above `end`, after a truncation.
     pub(super) fn forget_above(&mut self, end: i64) {
         if end >= self.end {
             return;
@@ -385,7 +386,8 @@ impl World {
         self.model.split_off(&end);
         self.alive.split_off(&end);
         self.marked.split_off(&end);
-        // The fates of transactions whose marker is gone, and the sequences: as the log knows them.
+        // Take the sequences, and the state of transactions whose marker was truncated, from the
+        // log.
         let producers = self.with(|log| log.producers().clone());
         let open: BTreeMap<i64, i64> = producers
             .iter()
@@ -411,7 +413,7 @@ impl World {
     }
 
     pub(super) fn truncate(&mut self, back: i64) -> Result<(), LogError> {
-        // Never below what is committed, which compaction stays below.
+        // Never truncate committed data, which is the only data that compaction touches.
         let offset = (self.end - back).max(self.flushed);
         self.with(|log| log.truncate_to(Offset(offset)))?;
         let end = self.with(|log| log.log_end_offset()).0;

@@ -1,4 +1,5 @@
-//! Gathered commits: one batch, in order, told when it is durable, and no commit lost on the way.
+//! Tests of offset commit batching: commits share one batch, stay in order, are acknowledged once
+//! durable and are never lost.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -44,7 +45,7 @@ fn request(group: &str, partition: i32, offset: i64, metadata: &str) -> OffsetCo
         .with_topics(vec![topic])
 }
 
-/// A commit that waits.
+/// Starts an offset commit that is expected to park.
 fn begin(broker: &TestBroker, request: &OffsetCommitRequest) -> Box<dyn Parked<Answer>> {
     match broker.begin(VERSION, request) {
         Reply::Parked(parked) => parked,
@@ -68,7 +69,7 @@ fn fetched(broker: &TestBroker, group: &str, partition: i32) -> i64 {
     response.topics[0].partitions[0].committed_offset
 }
 
-/// The number of records in each batch of the log.
+/// Returns the number of records in each batch of the log.
 fn batches(broker: &TestBroker) -> Vec<i32> {
     let log = broker
         .broker
@@ -124,7 +125,7 @@ fn commits_that_come_while_the_disk_works_share_the_next_batch() {
     assert_eq!(batches(&broker), [1, 3]);
     assert_eq!(fetched(&broker, "a", 0), 4);
     assert_eq!((fetched(&broker, "b", 0), fetched(&broker, "a", 1)), (2, 3));
-    // Nothing is left behind: the next one is alone again.
+    // No batching state remains, so the next commit is written on its own.
     let mut last = begin(&broker, &request("a", 0, 5, ""));
     flush(&broker);
     assert_eq!(code(&broker, &mut *last), Some(0));

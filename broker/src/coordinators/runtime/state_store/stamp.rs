@@ -1,9 +1,10 @@
-//! What an image says about the log that it was made of, and whether the log agrees.
+//! The stamp that identifies the log from which an image was built, and its validation against the
+//! current log.
 //!
-//! The stamp is written with every change of an image. An image is made again when it is of another
-//! topic, when it is ahead of the log, when the log no longer has what comes next, when another
-//! leadership wrote the record before its offset (the log lost a tail and grew again), and when it
-//! is so old that compaction may have removed deletions that it has not seen.
+//! The stamp is written with every update of an image. An image is rebuilt if it belongs to another
+//! topic, if it is ahead of the log, if the records it needs next have been deleted, if the record
+//! before its offset has a different leader epoch (the log was truncated and grew again), or if it
+//! is so old that compaction may have removed tombstones that it has not applied.
 
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::image::{Change, Image, ImageError};
@@ -11,7 +12,7 @@ use uuid::Uuid;
 
 use ottla_replica::partition::{Partition, PartitionError};
 
-/// No record's key is here; see `images.rs`.
+/// The stamp's key. It cannot collide with a record key; see `images.rs`.
 const STAMP: &[u8] = &[0];
 const VERSION: u8 = 1;
 const STAMP_BYTES: usize = 1 + 16 + 4 + 8;
@@ -19,17 +20,17 @@ const STAMP_BYTES: usize = 1 + 16 + 4 + 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamp {
     topic_id: TopicId,
-    /// Of the leadership that wrote the last record that is applied.
+    /// The leader epoch of the last applied record.
     leader_epoch: LeaderEpoch,
     written_ms: i64,
 }
 
-/// Why an image is not used.
+/// The reason why an image cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Distrust {
-    #[error("it does not say what it is an image of")]
+    #[error("its stamp is missing or invalid")]
     Stamp,
-    #[error("it is of another topic of the name")]
+    #[error("it belongs to a different topic with the same name")]
     OtherTopic,
     #[error("it is at offset {applied_to}, ahead of the log's end, {log_end_offset}")]
     Ahead {
@@ -41,17 +42,19 @@ pub(super) enum Distrust {
         applied_to: Offset,
         log_start_offset: Offset,
     },
-    #[error("it was made of a tail of leader epoch {image} where the log has one of {log}")]
+    #[error("its last record has leader epoch {image}, but the log has leader epoch {log} at that \
+         offset")]
     OtherTail {
         image: LeaderEpoch,
         log: LeaderEpoch,
     },
-    #[error("it was last written {age_ms} ms ago: deletions may be gone from the log since")]
+    #[error("it was last written {age_ms} ms ago, so tombstones may since have been removed from \
+         the log")]
     Old { age_ms: i64 },
 }
 
 impl Stamp {
-    /// Of an image that has applied everything before `applied_to`.
+    /// Builds the stamp for an image that has applied all records before `applied_to`.
     pub(super) fn of(
         partition: &Partition,
         applied_to: Offset,
@@ -86,19 +89,20 @@ impl Stamp {
     }
 }
 
-/// What the log says, to be held against an image.
+/// The log's current state, against which a stamp is validated.
 #[derive(Clone, Copy, Debug)]
 struct Log {
     topic_id: TopicId,
     log_start_offset: Offset,
     log_end_offset: Offset,
-    /// Of the leadership that wrote the record before the image's offset.
+    /// The leader epoch of the record before the image's applied offset.
     leader_epoch: LeaderEpoch,
     now_ms: i64,
     delete_retention_ms: i64,
 }
 
-/// Why the image does not fit the partition's log; `None` when it does, or is new.
+/// Returns the reason why the image does not match the partition's log, or `None` if it matches or
+/// is new.
 pub(super) fn distrust(
     image: &dyn Image,
     partition: &Partition,
@@ -112,7 +116,7 @@ pub(super) fn distrust(
         return Ok(Some(Distrust::Stamp));
     };
     let epoch = partition.epoch_at(Offset(applied_to.0 - 1));
-    // A log that cannot be asked is not replayed either.
+    // If the log is unavailable, it will not be replayed either, so the image can stay.
     let (Ok(marks), Ok(leader_epoch)) = (partition.marks(), epoch) else {
         return Ok(None);
     };
@@ -130,8 +134,8 @@ pub(super) fn distrust(
 impl Stamp {
     fn disagrees(&self, applied_to: Offset, log: &Log) -> Option<Distrust> {
         let age_ms = log.now_ms.saturating_sub(self.written_ms);
-        // Deletions stay in the log for at least this long; half of it leaves room for a clock that
-        // is set, and for a rebuild that takes long.
+        // Tombstones stay in the log for at least `delete.retention.ms`. Using half of that leaves
+        // a margin for clock adjustments and for a slow rebuild.
         let fresh_ms = 0..=log.delete_retention_ms / 2;
         if self.topic_id != log.topic_id {
             return Some(Distrust::OtherTopic);
@@ -265,7 +269,7 @@ mod tests {
             };
             let told = old.disagrees(Offset(40), &log());
             assert_eq!(told.is_none(), trusted, "{age_ms}: {told:?}");
-            // It has seen everything there is, so nothing was removed that it does not know.
+            // The image has applied the whole log, so it cannot have missed a tombstone.
             assert_eq!(old.disagrees(Offset(50), &log()), None, "{age_ms}");
         }
         let never = Log {

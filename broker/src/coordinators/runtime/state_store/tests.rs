@@ -1,5 +1,5 @@
-//! Images against the logs they are made of: the same groups either way, whatever became of the
-//! image.
+//! Tests that loading from an image yields the same groups as replaying the log, whatever state the
+//! image is in.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::atomic::AtomicUsize;
@@ -61,7 +61,7 @@ fn commit_some(broker: &TestBroker, from: i64) {
     }
 }
 
-/// Time passes until the images have done what they can.
+/// Advances time until the images have no work left.
 fn settle(broker: &Broker) {
     let mut now = broker.clock.now();
     for _ in 0..100 {
@@ -77,7 +77,7 @@ fn logs(broker: &Broker) -> Vec<Arc<Partition>> {
     broker.coordinators.groups.led_partitions()
 }
 
-/// What a coordinator knows that was loaded from images or, without them, from the log alone.
+/// Loads the coordinators, from `images` or from the logs alone, and returns their state.
 fn loaded(broker: &Broker, images: &StateStore) -> Vec<Vec<GroupRecord>> {
     let load = |partition: &Arc<Partition>| {
         broker
@@ -91,10 +91,10 @@ fn loaded(broker: &Broker, images: &StateStore) -> Vec<Vec<GroupRecord>> {
     logs(broker).iter().map(load).collect()
 }
 
-/// The same broker begins anew with what `home` has; what its coordinators know then, which must be
-/// what the logs say.
+/// Simulates a broker restart with the state stores in `home`, and asserts that the loaded
+/// coordinators match a full log replay.
 fn restarted(broker: &TestBroker, home: Arc<dyn ImageHome>) -> StateStore {
-    // The old process has ended: nobody holds an image.
+    // The old process has exited, so no image is open.
     broker
         .broker
         .coordinators
@@ -113,7 +113,7 @@ fn times(broker: &TestBroker) -> (Instant, i64) {
     (broker.broker.clock.now(), broker.broker.clock.wall_ms())
 }
 
-/// Where the image of each partition ends, as it lies in the store.
+/// Returns the applied offset of each partition's image, read directly from the store.
 fn applied(store: &MemoryStore) -> Vec<Option<Offset>> {
     let names = [0, 1].map(|index| format!("{OFFSETS_TOPIC}-{index}"));
     names
@@ -153,7 +153,7 @@ fn an_image_and_the_tail_after_it_give_the_coordinator_of_the_whole_log() {
     );
     images.finish(&logs(&broker.broker), times(&broker));
     assert_eq!(applied(&broker.images), ends(&broker));
-    // A deletion is applied as one: nothing of the group is left in the image.
+    // The deletion was applied as a tombstone, so nothing of the group remains in the image.
     restarted(&broker, Arc::new(broker.images.clone()));
 }
 
@@ -214,7 +214,7 @@ fn what_is_not_committed_is_not_in_the_image() {
     let broker = broker();
     commit_some(&broker, 1);
     settle(&broker.broker);
-    // The disk is slow: the machine has written and nobody has synced.
+    // Simulate a slow disk: the coordinator has written records that are not synced yet.
     let shard = broker.broker.coordinators.groups.shard_for("a").unwrap();
     let now = broker.broker.clock.now();
     let deletes = vec![("orders".to_owned(), 0)];
@@ -243,7 +243,8 @@ fn what_is_not_committed_is_not_in_the_image() {
     assert_eq!(applied(&broker.images), ends(&broker));
 }
 
-/// An image with an offset that nobody committed, at `applied_to` and with that stamp.
+/// Forges an image that contains an offset commit that never happened. It gets the given stamp, and
+/// its applied offset is shifted by `moved`.
 fn forge(broker: &TestBroker, stamp: Option<Stamp>, moved: i64) {
     broker
         .broker
@@ -312,7 +313,7 @@ fn an_image_that_does_not_fit_its_log_is_made_again() {
             .lock()
             .close();
     }
-    // The test can tell: this one is believed.
+    // Control case: a forged image with a valid stamp is trusted.
     forge(&broker, Some(good), 0);
     broker
         .broker
@@ -464,13 +465,13 @@ fn a_store_that_fails_is_tried_again_later_and_costs_no_commit() {
             let (mut now, now_ms) = times(&broker);
             let mut runs = 0;
             while let Some(next) = images.run(&logs(&broker.broker), (now, now_ms)) {
-                // Groups go on as if nothing were.
+                // Groups keep working despite the failure.
                 commit(&broker, "a", 0, runs);
                 runs += 1;
                 assert!(runs < 100, "it never recovers from {failures} failures");
                 now = next;
             }
-            // A damaged store that is found at the opening is replaced on the spot.
+            // A store that is found corrupt when it is opened is replaced immediately.
             assert!(images.failures.load(Ordering::Relaxed) > 0 || damaged);
             assert_eq!(home.failures.load(Ordering::Relaxed), 0);
             assert_eq!(home.destroyed.load(Ordering::Relaxed) > 0, damaged);

@@ -1,4 +1,4 @@
-//! The cluster as admin clients see it.
+//! Tests of DescribeCluster as admin clients use it.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::DescribeClusterRequest;

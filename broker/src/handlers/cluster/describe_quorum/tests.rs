@@ -1,4 +1,4 @@
-//! The quorum as `kafka-metadata-quorum` asks for it.
+//! Tests of DescribeQuorum as `kafka-metadata-quorum` uses it.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::describe_quorum_request::{PartitionData, TopicData};

@@ -1,4 +1,4 @@
-//! Elections that nobody needs.
+//! Tests of ElectLeaders for partitions that need no leader election.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::elect_leaders_request::TopicPartitions;

@@ -1,4 +1,5 @@
-//! What is wrong with an assignment is said; how partitions move is tested with the controller.
+//! Tests of the errors for invalid assignments. The reassignment process itself is tested with the
+//! controller.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::alter_partition_reassignments_request::{

@@ -1,4 +1,4 @@
-//! Changing configuration: every operation, every resource, every refusal.
+//! Tests of configuration changes, covering every operation, resource type and error.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Configuration as tools read it.
+//! Tests of DescribeConfigs as tools use it.
 #![allow(clippy::unwrap_used)]
 
 use ottla_config::{GROUP_KEYS, TOPIC_KEYS};
@@ -51,7 +51,7 @@ fn row<'a>(result: &'a DescribeConfigsResult, key: &str) -> &'a DescribeConfigsR
         .unwrap()
 }
 
-/// Value, source, synonyms as (name, source).
+/// Returns a row's value, its source, and its synonyms as (name, source).
 fn told(row: &DescribeConfigsResourceResult) -> (Option<&str>, i8, Vec<(&str, i8)>) {
     let synonyms = row
         .synonyms

@@ -1,4 +1,4 @@
-//! What can be configured, by type.
+//! Tests of listing config resources by type.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::ListConfigResourcesRequest;

@@ -1,5 +1,5 @@
-//! Groups and transactional ids have a coordinator from the first question on; nothing else has
-//! one.
+//! Tests that groups and transactional ids have a coordinator from the first lookup on, and that
+//! other key types have none.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::{FindCoordinatorRequest, StrBytes};

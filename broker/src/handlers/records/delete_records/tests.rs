@@ -1,4 +1,5 @@
-//! What is deleted is gone for readers at once and after a crash, and nothing else is.
+//! Tests that deleted records are unreadable both immediately and after a crash, and that no other
+//! records are affected.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -35,7 +36,7 @@ fn request(topic: &str, offsets: &[(i32, i64)]) -> DeleteRecordsRequest {
         .with_timeout_ms(1_000)
 }
 
-/// Error code and low watermark of each partition.
+/// Returns the error code and low watermark of each partition.
 fn told(broker: &TestBroker, version: i16, topic: &str, offsets: &[(i32, i64)]) -> Vec<(i16, i64)> {
     let response = broker.call(version, request(topic, offsets));
     let results = response.topics.iter().flat_map(|topic| &topic.partitions);

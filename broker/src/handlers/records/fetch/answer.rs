@@ -1,5 +1,5 @@
-//! From what a fetch found to the pieces of its answer. With a session only news are written, and
-//! the session remembers what was said.
+//! Builds the Fetch response from the read results. An incremental fetch includes only the
+//! partitions that changed, and the session records the state that was sent.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use crate::handlers::records::hosted;
 use crate::reply::{Answer, CloseReason};
 use crate::traces::trace::Trace;
 
-/// The first version with an error code for the whole answer.
+/// The first version with a top-level error code.
 const TOP_LEVEL_ERROR_FROM: i16 = 7;
 
-/// Everything about a request that its answer needs, kept while it waits.
+/// The request data needed to build the response, kept while the fetch is parked.
 pub(super) struct Writer {
     broker: Arc<Broker>,
     listener: ListenerName,
@@ -59,7 +59,7 @@ impl Writer {
         &self.broker
     }
 
-    /// An answer that is one error and no partitions.
+    /// Builds a response with a top-level error and no partitions.
     pub(super) fn refuse(&self, error: ErrorCode) -> Answer {
         if self.version < TOP_LEVEL_ERROR_FROM {
             return Answer::Close(CloseReason::BadRequest);
@@ -72,7 +72,7 @@ impl Writer {
         Answer::Pieces(writer.finish(&[]))
     }
 
-    /// The answer; consumes what was found.
+    /// Builds the response, consuming the read results.
     pub(super) fn write(&self, pass: Pass) -> Answer {
         let Pass { plan, found, .. } = pass;
         let told: Vec<(usize, Found)> = found

@@ -1,6 +1,7 @@
-//! A fetch that waits for bytes. It is registered at every partition it reads; each tells it how
-//! many bytes became readable, and the sum decides when it is worth another look. While one of its
-//! reads waits for the disk it waits for that, however long: as a read on its own thread would.
+//! A delayed fetch that waits for `min_bytes`. It registers with every partition it reads. Each
+//! partition reports how many bytes became readable, and the sum determines when the fetch is
+//! retried. While one of its reads is waiting for the disk, the fetch has no timeout, just like a
+//! blocking read.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -47,14 +48,14 @@ fn missing(pass: &Pass, min_bytes: u64) -> i64 {
 }
 
 struct LongPoll {
-    /// Taken by the answer.
+    /// `None` once the response has been built.
     pass: Option<Pass>,
     writer: Writer,
     wait: Arc<FetchWait>,
-    /// Empty until everything was read once.
+    /// The registrations with the partitions. Empty until every partition has been read once.
     watches: Vec<(Arc<Partition>, WatchKey)>,
     is_follower: bool,
-    /// The read that waits for the disk.
+    /// The read that is waiting for the disk, if any.
     cold: Option<Arc<Warming>>,
     min_bytes: u64,
     deadline: Instant,
@@ -111,8 +112,9 @@ impl Parked<Answer> for LongPoll {
             }
             None => pass.take_back_changed(),
         };
-        // What becomes readable between a reading and `expect` would be credited to the old sum:
-        // only a reading that finds nothing changed since the last one may wait again.
+        // Bytes that become readable between a read and `expect` would be counted towards the old
+        // total. The fetch may therefore wait again only after a check finds that nothing changed
+        // since the last read.
         loop {
             if let Some(cold) = pass.read_unread(&logs) {
                 self.warm(cold);

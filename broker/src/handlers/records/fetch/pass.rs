@@ -1,7 +1,7 @@
-//! One reading of the partitions of a fetch, and the readings again after something changed. It
-//! keeps what it found and re-reads only partitions whose change counter moved. It stops at the
-//! first read that would have to wait for the disk, and goes on there: what one partition gives
-//! bounds what the next may.
+//! The state of a fetch across its read attempts. It keeps the read results and re-reads only the
+//! partitions whose change counter has moved. Reading stops at the first partition that would block
+//! on the disk and later resumes there, because the bytes returned by one partition limit those of
+//! the next.
 
 pub(super) mod of_view;
 
@@ -23,30 +23,32 @@ use crate::views::{Page, View};
 use super::warming::{ColdTarget, Offer, Outcome, Part};
 use of_view::{Awaited, Look};
 
-/// The records of views are copied into memory, so an answer takes no more of them from here on.
+/// The limit on view records in one response. They need a limit of their own because they are
+/// copied into memory.
 const VIEWED_BYTES_MAX: u32 = 8 << 20;
 
-/// What was found at one target.
+/// The read result for one fetch target.
 pub(super) enum Found {
     NotRead,
     Read(PartitionRead),
     Failed(ErrorCode, Option<CurrentLeader>),
 }
 
-/// A fetch's targets and what was found at each.
+/// A fetch's targets and the read result for each.
 pub(super) struct Pass {
     pub(super) plan: Plan,
     pub(super) found: Vec<Found>,
-    /// The change counter of each hosted partition from before its reading.
+    /// The change counter of each local partition, taken before it was read.
     seen: Vec<u64>,
     max_bytes: u32,
     isolation: Isolation,
     size_bytes: u64,
-    /// Of views, what only takes a reader to their end: it ends no wait and takes nobody's turn.
+    /// The bytes of view reads that only take a consumer to the end of the view. They count neither
+    /// towards `min_bytes` nor against the limits of other partitions.
     ending_bytes: u64,
-    /// It is of no use to wait, whatever the number of bytes.
+    /// Whether the response must be sent immediately, regardless of its size.
     urgent: bool,
-    /// What the read that had to wait has found.
+    /// The result of the completed cold read.
     offer: Option<Offer>,
     pub(super) awaited: Vec<Awaited>,
 }
@@ -70,17 +72,18 @@ impl Pass {
         }
     }
 
-    /// The targets at these places are never read.
+    /// Fails the targets at the given indexes, so that they are never read.
     pub(super) fn refuse(&mut self, refused: Vec<(usize, ErrorCode)>) {
         for (index, error) in refused {
-            // A partition that the session remembers would be read again when it changes.
+            // Clear the partition cached by the session; otherwise it would be read again when it
+            // changes.
             self.plan.targets[index].hosted = None;
             self.keep(index, Found::Failed(error, None));
         }
     }
 
-    /// Reads every target that is not read yet, up to one that has to wait for the disk; the first
-    /// one with data gives at least one batch.
+    /// Reads the unread targets, stopping at and returning the first one that needs a cold read.
+    /// The first target with data returns at least one batch.
     pub(super) fn read_unread(&mut self, logs: &Logs<'_>) -> Option<ColdTarget> {
         for index in 0..self.plan.targets.len() {
             if matches!(self.found[index], Found::NotRead)
@@ -92,14 +95,14 @@ impl Pass {
         None
     }
 
-    /// What a read that had to wait has found; for the next reading.
+    /// Stores the result of a cold read for the next read attempt.
     pub(super) fn offer(&mut self, offer: Offer) {
         self.offer = Some(offer);
     }
 
-    /// Tells anew where readers stand at the targets whose partitions changed while another one
-    /// waited for the disk: an answer must not say less than an earlier one to somebody else.
-    /// True when some of them cannot say, and are to be read again.
+    /// Refreshes the watermarks of targets whose partitions changed while another target waited for
+    /// the disk, so that this response does not report lower offsets than one already sent to
+    /// another client. Returns true if some targets could not be refreshed and must be read again.
     pub(super) fn refresh_marks(&mut self) -> bool {
         let mut any = false;
         for index in 0..self.plan.targets.len() {
@@ -121,7 +124,7 @@ impl Pass {
         any
     }
 
-    /// Forgets what was read of targets whose partitions changed; false when none did.
+    /// Discards the results of targets whose partitions have changed. Returns false if none has.
     pub(super) fn take_back_changed(&mut self) -> bool {
         let mut any = false;
         for awaited in self.awaited.extract_if(.., |awaited| awaited.has_changed()) {
@@ -250,7 +253,8 @@ impl Pass {
         }
     }
 
-    /// What was found by waiting for the disk says nothing of what changed since that began.
+    /// Returns the change counter to associate with a read. A cold read uses the counter from when
+    /// it began, because its result does not reflect later changes.
     fn seen_before(&self, index: usize, partition: &Partition) -> u64 {
         match &self.offer {
             Some(offer) if offer.index == index => offer.seen,
@@ -262,7 +266,7 @@ impl Pass {
         changes(self.isolation, partition)
     }
 
-    /// The follower that reads, if it is one.
+    /// Returns the follower's broker id if this is a replica fetch.
     pub(super) fn follower(&self) -> Option<BrokerId> {
         match self.isolation {
             Isolation::Follower(follower) => Some(follower.id),
@@ -270,7 +274,7 @@ impl Pass {
         }
     }
 
-    /// The hosted partition of a target, from the session's memory or looked up.
+    /// Returns a target's local partition, from the session's cache or by lookup.
     fn partition(
         &mut self,
         index: usize,
@@ -319,8 +323,8 @@ impl Pass {
         }
     }
 
-    /// True when the answer need not wait: enough bytes, more there already, nothing to wait for,
-    /// or bad news.
+    /// Whether the response can be sent now: there are enough bytes, more data is already
+    /// available, there is nothing to wait for, or a partition has an error or a diverging epoch.
     pub(super) fn is_complete(&self, min_bytes: u64) -> bool {
         self.urgent || self.plan.targets.is_empty() || self.size_bytes >= min_bytes
     }
@@ -329,14 +333,14 @@ impl Pass {
         self.size_bytes
     }
 
-    /// Each hosted partition with its change counter from before its reading.
+    /// Returns each local partition with its change counter from before it was read.
     pub(super) fn watched(&self) -> impl Iterator<Item = (&Arc<Partition>, u64)> {
         let hosted = self.plan.targets.iter().zip(&self.seen);
         hosted.filter_map(|(target, seen)| Some((target.hosted.as_ref()?, *seen)))
     }
 }
 
-/// What a reader of that isolation could care about.
+/// Returns the partition's counter of changes that are visible at this isolation level.
 fn changes(isolation: Isolation, partition: &Partition) -> u64 {
     match isolation {
         Isolation::Follower(_) => partition.changes_for_followers(),
@@ -348,7 +352,7 @@ fn changes(isolation: Isolation, partition: &Partition) -> u64 {
 enum ReadRefused {
     #[error("the records are not in memory")]
     Cold(Box<ColdTarget>),
-    #[error("the read of the records ended by a defect")]
+    #[error("internal error: reading the records panicked")]
     Lost,
     #[error(transparent)]
     Partition(#[from] PartitionError),
@@ -364,7 +368,7 @@ impl ReadRefused {
 }
 
 impl Found {
-    /// What the answer says, as far as the session cares.
+    /// Returns the parts of the result that the fetch session tracks.
     pub(super) fn said(&self) -> Said {
         match self {
             Found::Read(read) => Said {

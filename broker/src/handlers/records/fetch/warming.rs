@@ -1,5 +1,5 @@
-//! A fetch whose records are not in memory: the read is carried out on a thread that may wait for
-//! the disk, and fires the fetch. Whether the answer is still right is the reader's business.
+//! Cold reads for fetches whose records are not in memory. The read runs on a thread that may block
+//! on the disk and then wakes the fetch. The fetch itself checks whether the result is still valid.
 
 use std::sync::{Arc, Weak};
 
@@ -13,15 +13,16 @@ use ottla_replica::sync::Mutex;
 use crate::broker::Broker;
 use crate::views::Page;
 
-/// The log may change under a read without its lock; after so many attempts it takes the lock.
+/// The log may change during a read that does not hold the partition's lock. After this many
+/// attempts the read takes the lock.
 const ATTEMPTS_MAX: u32 = 8;
 
-/// A read of one of a fetch's targets that has to wait.
+/// A fetch target whose read has to wait for the disk.
 #[derive(Debug)]
 pub(super) struct ColdTarget {
     pub(super) index: usize,
     pub(super) attempts: u32,
-    /// The partition's change counter from before it was found cold.
+    /// The partition's change counter from before its data was found not to be in memory.
     pub(super) seen: u64,
     pub(super) partition: Arc<Partition>,
     pub(super) from: ReadFrom,
@@ -34,17 +35,17 @@ pub(super) enum Part {
     OfView(Page),
 }
 
-/// What became of it.
+/// The outcome of a cold read.
 pub(super) enum Outcome {
     Warmed(Warmed),
-    /// It was read to the end.
+    /// The whole read was performed under the partition's lock.
     Read(Result<PartitionRead, PartitionError>),
     Viewed(Result<PartitionRead, ErrorCode>),
-    /// The work ended by a defect.
+    /// The read panicked.
     Lost,
 }
 
-/// An outcome, of which target and after how many attempts.
+/// The outcome of a cold read, with the target's index and the number of attempts so far.
 pub(super) struct Offer {
     pub(super) index: usize,
     pub(super) attempts: u32,
@@ -52,7 +53,7 @@ pub(super) struct Offer {
     pub(super) outcome: Outcome,
 }
 
-/// A read that is being carried out. When it is dropped before, nobody reads.
+/// A cold read in progress. If it is dropped before the read starts, the read is skipped.
 pub(super) struct Warming {
     waiter: Arc<Waiter>,
     offer: Mutex<Option<Offer>>,
@@ -104,13 +105,14 @@ impl Warming {
         warming
     }
 
-    /// What was found; `None` while it is being read.
+    /// Takes the result, or returns `None` while the read is in progress.
     pub(super) fn take(&self) -> Option<Offer> {
         self.offer.lock().take()
     }
 }
 
-/// Answers how many bytes were found; `None`: the connection went away.
+/// Performs the read and returns the number of bytes found, or `None` if the connection was closed
+/// first.
 fn carry_out(broker: &Broker, wanted: &Weak<Warming>, cold: ColdTarget) -> Option<u64> {
     let warming = wanted.upgrade()?;
     let mut tell = Tell {
@@ -130,7 +132,8 @@ fn carry_out(broker: &Broker, wanted: &Weak<Warming>, cold: ColdTarget) -> Optio
     Some(found_bytes)
 }
 
-/// Tells the fetch when it is dropped: also when the work ended by a defect.
+/// Stores the result and wakes the fetch when dropped, so that the fetch also completes if the read
+/// panics.
 struct Tell {
     warming: Arc<Warming>,
     offer: Option<Offer>,

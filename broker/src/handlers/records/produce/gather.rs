@@ -1,10 +1,11 @@
-//! Produce requests that came together, of one batch each and for the same partition, appended
-//! together: a producer with several requests on the way then costs one write, not one for each.
+//! Produce coalescing. Single-batch requests for the same partition that arrive together are
+//! appended together, so a producer with several requests in flight causes one write instead of one
+//! per request.
 //!
-//! Whatever is not that simple (several partitions, acks=0, records that take long to look at)
-//! takes the usual way, after everything gathered before it was appended. Answers stay in the order
-//! of the requests; that is the connection's business. When the disk's budget is spent amid a run,
-//! the run still gets to its end; the request behind it waits.
+//! Any other request (several partitions, acks=0, slow validation) takes the normal path, after the
+//! requests coalesced before it have been appended. The connection keeps the responses in request
+//! order. If the disk's dirty-bytes budget runs out in the middle of a run, the run is still
+//! completed and the next request waits.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,14 +24,14 @@ use crate::handlers::records::hosted;
 use crate::handlers::wire::is_internal;
 use crate::reply::{Answer, Reply};
 
-/// Requests that are begun and not appended yet, and the answers of those that are.
+/// The requests that are queued for a coalesced append, and the replies of those already appended.
 #[derive(Default)]
 pub struct Gather {
     run: Vec<Single>,
     done: Vec<Reply<Answer>>,
 }
 
-/// A request of one batch.
+/// A Produce request with a single batch.
 struct Single {
     produce: Produce,
     partition: Arc<Partition>,
@@ -41,7 +42,7 @@ struct Single {
 }
 
 impl Gather {
-    /// Takes a request, or gives its body back because it must be handled in the usual way.
+    /// Queues a request for coalescing, or returns its body if it must take the normal path.
     pub fn take(&mut self, ctx: &RequestContext<'_>, body: BytesMut) -> Result<(), BytesMut> {
         let Some((view, key, partition)) = simple(ctx, &body) else {
             return Err(body);
@@ -89,7 +90,7 @@ impl Gather {
         self.run.push(single);
     }
 
-    /// Appends what was taken.
+    /// Appends the queued requests.
     pub fn append(&mut self, signal: &Arc<ConnectionSignal>) {
         let run = std::mem::take(&mut self.run);
         let Some(first) = run.first() else { return };
@@ -108,7 +109,7 @@ impl Gather {
         }
     }
 
-    /// The answers of what was appended since the last call, in the order of the requests.
+    /// Returns the replies of the requests appended since the last call, in request order.
     pub fn take_done(&mut self) -> Vec<Reply<Answer>> {
         std::mem::take(&mut self.done)
     }
@@ -118,7 +119,8 @@ impl Gather {
     }
 }
 
-/// What a request asks for, if it is about one partition that would take its batch as it is.
+/// Parses a request and returns its partition if it can be coalesced: it has one partition, and its
+/// batch needs no special handling.
 fn simple(
     ctx: &RequestContext<'_>,
     body: &BytesMut,
@@ -137,10 +139,10 @@ fn simple(
         return None;
     }
     let partition = hosted::partition(&logs, &key, Some(&hosted), asked.index).ok()?;
-    // What is no batch is refused as quickly.
+    // A batch with an unparsable header also qualifies, because rejecting it is just as fast.
     let header = BatchHeader::parse(body.get(asked.records()?)?);
     let work = partition.record_work();
-    // The coordinator of a transaction may have to be asked.
+    // A transactional batch may require a call to the transaction coordinator.
     let is_special = partition.validates_schemas()
         || header
             .is_ok_and(|header| header.is_transactional() || work.is_long(&header, sender(ctx)));
@@ -149,7 +151,7 @@ fn simple(
 }
 
 impl Single {
-    /// Whether both can be appended in one run.
+    /// Whether both requests can be appended in the same run.
     fn goes_with(&self, next: &Single) -> bool {
         Arc::ptr_eq(&self.partition, &next.partition)
     }

@@ -1,5 +1,6 @@
-//! A Produce with [orders](Order) for mirrors. It may hold many megabytes, so one of the openers
-//! checks and appends it; then it waits for its commit like any other.
+//! Handles a Produce request that carries [orders](Order) for mirror topics. It may be many
+//! megabytes long, so a validation pool thread validates and appends it. It then waits for its
+//! commit like any other Produce request.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,7 +24,7 @@ use crate::context::RequestContext;
 use crate::handlers::records::hosted;
 use crate::reply::{Answer, CloseReason, Parked, Reply};
 
-/// What is to be done for the partition at `place` of the request.
+/// The order to execute for the partition at index `place` of the request.
 struct Task {
     place: usize,
     partition: Arc<Partition>,
@@ -63,7 +64,8 @@ pub(super) fn handle(
     }
 }
 
-/// `None` when there is not one order for each partition.
+/// Builds a task for each local partition. Returns `None` unless the request has exactly one order
+/// per partition.
 fn tasks(
     ctx: &RequestContext<'_>,
     view: &ProduceView,
@@ -111,7 +113,8 @@ fn tasks(
 }
 
 impl Produce {
-    /// Answers the writing of the log starts that rose.
+    /// Executes the tasks. Returns a handle to the pending write of the log start offsets that
+    /// advanced.
     fn carry_out(&mut self, tasks: Vec<Task>, waiter: &Arc<Waiter>) -> Arc<Writing> {
         let (mut wait, mut dirs) = (LazyWait::on(waiter), Vec::<Arc<LogDir>>::new());
         for task in tasks {
@@ -170,7 +173,7 @@ impl Parked<Answer> for ParkedOrders {
         if self.committing.is_none() {
             self.waiter().rearm();
             let mut done = self.work.is_complete().then(|| self.done.lock())?;
-            // The work has ended by a defect.
+            // The job panicked.
             let Some((_, starts)) = &*done else {
                 return Some(Answer::Close(CloseReason::BadRequest));
             };

@@ -1,14 +1,15 @@
-//! A produce that waits: first until the records of its batches are opened, where that takes long,
-//! and until the coordinator of a transaction that begins with them has answered; then until what
-//! was appended is committed, and until it is on the disk when that disk's budget is spent.
+//! The delayed Produce request. It first waits for log validation of its batches, if that is slow,
+//! and for the transaction coordinator, if a batch starts a transaction. It then waits for the
+//! appended batches to be committed, and for them to be flushed if the disk's dirty-bytes budget is
+//! exhausted.
 //!
-//! What is in the log stays there, so a client that was told otherwise would send it twice: the
-//! wait for the commit ends when the disk has answered, however long the client meant to wait.
+//! An appended batch stays in the log, so a client that received a timeout would send a duplicate.
+//! The wait for the local disk therefore ignores the client's timeout.
 //!
-//! The records are opened on other threads ([`crate::openers`]). Until all of a request's batches
-//! are appended, its connection begins no other request: a producer counts on the order of its
-//! batches, and this request's are not in their logs yet. Neither does one that is slowed for its
-//! disk ([`ottla_replica::dirty`]), or it would only queue more.
+//! Validation runs on other threads ([`crate::validation_pool`]). Until all batches of a request
+//! are appended, its connection starts no other request, because producers rely on the order of
+//! their batches. A request that is throttled for its disk ([`ottla_replica::dirty`]) also blocks
+//! the connection, which would otherwise only queue more data.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -28,14 +29,14 @@ use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
 use crate::reply::{Answer, CloseReason, Parked, Reply};
 
-/// One batch whose records are being opened.
+/// One batch that is being validated.
 pub(super) struct Opening {
     partition: Arc<Partition>,
     beginning: Option<Beginning>,
     opened: Mutex<Option<Result<RecordBatch, Refused>>>,
 }
 
-/// Tells the request when it is dropped: also when the work ended by a defect.
+/// Notifies the request when dropped, so that the request also completes if the job panics.
 pub(super) struct Tell(pub(super) Arc<ProduceWait>);
 
 impl Drop for Tell {
@@ -87,7 +88,8 @@ impl Opening {
         });
     }
 
-    /// One that waits for the coordinator alone.
+    /// Creates an entry for a batch that is already validated and waits only for the transaction
+    /// coordinator.
     pub(super) fn done(
         (partition, beginning): (&Arc<Partition>, Option<Beginning>),
         opened: Result<RecordBatch, Refused>,
@@ -100,7 +102,7 @@ impl Opening {
     }
 }
 
-/// Whether followers have to do something before it can be answered.
+/// Whether the response depends on followers replicating a batch.
 fn awaits_others(produce: &Produce) -> bool {
     let awaited = produce
         .partitions
@@ -112,26 +114,29 @@ fn awaits_others(produce: &Produce) -> bool {
             .any(|(partition, _)| partition.is_replicated())
 }
 
-/// Whether the batches may become part of their transaction.
+/// The state of adding the request's partitions to its transaction, or of verifying that they were
+/// added.
 enum Joining {
     NotAsked,
     Asked(Box<dyn Parked<Result<(), ErrorCode>>>),
     Over(Result<(), ErrorCode>),
 }
 
-/// A produce that cannot be answered yet.
+/// A Produce request that cannot be answered yet.
 pub(super) struct ParkedProduce {
     produce: Produce,
     waiter: Arc<Waiter>,
     timeout_ms: i32,
-    /// The records of these batches are being opened; `None`: everything is appended.
+    /// Waits for the batches that are being validated. `None` once everything is appended.
     opens: Option<Arc<ProduceWait>>,
     joining: Joining,
-    /// Some partition's answer waits for the disk though its class does not: until then.
+    /// The deadline for partitions that wait for a flush only because of the dirty-bytes budget,
+    /// not because of their durability class.
     slowed_until: Option<Instant>,
-    /// When followers have had time enough; without any, the disk is waited for however long.
+    /// The deadline for replication to the followers. `None` without followers, because the wait
+    /// for the local disk has no timeout.
     give_up_at: Option<Instant>,
-    /// A partition may not know that it is waited for.
+    /// The time to poll again, because registering the waiter with a partition may have failed.
     look_again: Option<Instant>,
 }
 
@@ -180,7 +185,8 @@ impl ParkedProduce {
         }
     }
 
-    /// What the coordinator of a transaction says, which begins with some of the batches.
+    /// Asks the transaction coordinator about the batches that start a transaction. Returns `None`
+    /// while the reply is pending.
     fn join(&mut self, now: Instant) -> Option<Result<(), ErrorCode>> {
         if matches!(self.joining, Joining::NotAsked) {
             let openings = self.produce.partitions.iter();
@@ -205,7 +211,7 @@ impl ParkedProduce {
         }
     }
 
-    /// Appends what was opened, in the order of the request.
+    /// Appends the validated batches in request order.
     fn append(&mut self, now: Instant, joined: Result<(), ErrorCode>) {
         let now_ms = self.produce.broker.clock.wall_ms();
         let waiter = Arc::clone(&self.waiter);
@@ -213,7 +219,7 @@ impl ParkedProduce {
         let mut commits = LazyWait::on(&waiter).for_leader_only(leader_only);
         for at in 0..self.produce.partitions.len() {
             let outcome = &mut self.produce.partitions[at];
-            // Those that were appended at once: from now on this bell tells about them, too.
+            // Register this waiter also for the batches that were appended immediately.
             if let Some((partition, promise)) = &outcome.awaits {
                 let wait = commits.add_one();
                 if !partition.watch_promise(*promise, &wait) {
@@ -253,7 +259,7 @@ impl ParkedProduce {
         self.slowed_until = Some(until);
     }
 
-    /// Looks again at what is waited for; true when something still is.
+    /// Checks the outstanding commits and flushes. Returns true if any are still pending.
     fn is_pending(&mut self, now: Instant) -> bool {
         let (mut slowed, mut pending) = (false, false);
         let in_time = self.slowed_until.is_some_and(|until| now < until);
@@ -262,7 +268,8 @@ impl ParkedProduce {
             if let Some((partition, end_offset)) = &outcome.slowed {
                 match partition.is_flushed(*end_offset) {
                     Ok(false) | Err(PartitionError::Hangs) if in_time => slowed = true,
-                    // Slowed long enough: what its class promises is there.
+                    // Flushed, or throttled long enough: the guarantee of the durability class is
+                    // already met.
                     Ok(_) | Err(PartitionError::Hangs) => outcome.slowed = None,
                     Err(error) => outcome.not_committed(error.error_code(), None),
                 }
@@ -272,7 +279,8 @@ impl ParkedProduce {
             };
             match partition.is_kept(*promise) {
                 Ok(true) => outcome.awaits = None,
-                // One disk is waited for however long it takes; other brokers may be gone.
+                // Only replicated partitions time out, because followers may have failed. The local
+                // disk is waited for indefinitely.
                 Ok(false) if is_over && partition.is_replicated() => {
                     outcome.not_committed(ErrorCode::REQUEST_TIMED_OUT, None);
                 }

@@ -1,5 +1,5 @@
-//! Batches that begin a transaction in their partition: its coordinator is asked first, once for
-//! all partitions of a request.
+//! Handles batches that start a transaction in their partition. Before they are appended, the
+//! transaction coordinator adds or verifies the partitions, in one call for the whole request.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,21 +15,22 @@ use super::{Outcome, Produce, Refused};
 use crate::coordinators::transactions::participants::{Joining, told_to_producer};
 use crate::reply::Reply;
 
-/// From here partitions become part of a transaction as they are written to.
+/// The first Produce version that implicitly adds partitions to the transaction.
 const IMPLICIT_FROM: i16 = 12;
-/// From here clients know TRANSACTION_ABORTABLE.
+/// The first version whose clients understand TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 11;
 
-/// A batch that begins a transaction in its partition.
+/// A batch that starts a transaction in its partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Beginning {
     header: BatchHeader,
-    /// Of the producer, when the coordinator was asked.
+    /// The offset of the producer's last transaction marker at the time of the call to the
+    /// coordinator.
     last_marker: Option<Offset>,
 }
 
 impl Beginning {
-    /// `None`: an ordinary batch, or one that is refused anyway.
+    /// Returns `None` for a batch that starts no transaction or that will be rejected anyway.
     pub(super) fn of(partition: &Partition, header: &BatchHeader) -> Option<Beginning> {
         if !header.is_transactional() {
             return None;
@@ -59,7 +60,7 @@ impl Produce {
         }
     }
 
-    /// Asks for all `beginnings`, the partitions and how each begins.
+    /// Asks the coordinator to add or verify all partitions in `beginnings`.
     pub(super) fn join(
         &self,
         waiter: &Arc<Waiter>,
@@ -74,7 +75,7 @@ impl Produce {
         if generation == Generation::Explicit && !verifies {
             return Reply::Now(Ok(()));
         }
-        // A client has one producer.
+        // All batches of a request must come from the same producer.
         if beginnings
             .iter()
             .any(|(_, one)| one.producer() != first.producer())
@@ -95,7 +96,8 @@ impl Produce {
         transactions.add_or_verify(waiter, now, joining)
     }
 
-    /// Appends the first batch of a transaction, as its coordinator said.
+    /// Appends the first batch of a transaction, or rejects it, depending on the coordinator's
+    /// reply.
     pub(super) fn append_first(
         &self,
         (partition, index): (&Arc<Partition>, i32),

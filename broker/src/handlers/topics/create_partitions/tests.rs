@@ -1,4 +1,4 @@
-//! More partitions, and why not.
+//! Tests of CreatePartitions and its errors.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::create_partitions_request::{
@@ -58,7 +58,7 @@ fn every_topic_has_its_own_answer() {
     type Assignments = Option<&'static [&'static [i32]]>;
     let table: &[(i32, Assignments, i16)] = &[
         (3, None, 0),
-        // An empty list is what some clients send for "place them yourself".
+        // Some clients send an empty list to request automatic replica placement.
         (3, Some(&[]), 0),
         (3, Some(&[&[1]]), 0),
         (2, None, 37),

@@ -1,4 +1,4 @@
-//! Creating topics: what is answered for each, and what is really there afterwards.
+//! Tests of CreateTopics: the result for each topic, and the metadata afterwards.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::create_topics_request::{
@@ -227,6 +227,6 @@ fn a_slow_controller_is_answered_with_a_timeout() {
     broker.silence_controller();
     let asked = request(vec![topic("a", 1, 1), topic("bad name", 1, 1)]);
     let response = broker.call_until_timeout(7, asked);
-    // The name of the second would have been refused by the controller.
+    // The second name is invalid, but only the controller would have rejected it.
     assert_eq!(codes(&response), told(&[("a", 7), ("bad name", 7)]));
 }

@@ -1,4 +1,4 @@
-//! Deleting by name and by id, and what is not deleted.
+//! Tests of deleting topics by name and by id, and of rejected deletions.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::delete_topics_request::DeleteTopicState;

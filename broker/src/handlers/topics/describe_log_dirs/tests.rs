@@ -1,4 +1,4 @@
-//! Directories, partitions and their sizes.
+//! Tests of the reported log directories, partitions and sizes.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
@@ -19,7 +19,7 @@ fn name(text: &str) -> TopicName {
 
 type Asked<'a> = Option<&'a [(&'a str, &'a [i32])]>;
 
-/// Topic, partition and size of everything that is told.
+/// Returns the topic, partition and size of every replica in the response.
 fn told(broker: &TestBroker, version: i16, asked: Asked<'_>) -> Vec<(String, i32, i64)> {
     let topics = asked.map(|topics| {
         let topics = topics.iter().map(|(topic, partitions)| {

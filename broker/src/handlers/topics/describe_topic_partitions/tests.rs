@@ -1,4 +1,4 @@
-//! Pages of partitions: limits, cursors, unknown topics.
+//! Tests of pagination: limits, cursors and unknown topics.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
@@ -33,7 +33,7 @@ fn ask(
     broker.call(0, request)
 }
 
-/// Topic, error code, partitions told; and the cursor.
+/// Each topic with its error code and returned partitions, and the next cursor.
 type Told = (Vec<(String, i16, Vec<i32>)>, Option<(String, i32)>);
 
 fn told(response: &DescribeTopicPartitionsResponse) -> Told {
@@ -162,13 +162,14 @@ fn a_cursor_that_fits_nothing_is_refused() {
         );
         assert_eq!((topics.len(), next), (1, None));
     }
-    // One that points behind the topic's last partition finds nothing there and goes on.
+    // A cursor beyond the topic's last partition yields no partitions for it and continues with the
+    // next topic.
     let (topics, _) = told(&ask(&broker, &["a", "b"], 10, Some(("a", 99))));
     assert_eq!(
         topics,
         [("a".to_owned(), 0, vec![]), ("b".to_owned(), 0, vec![0, 1])]
     );
-    // The topic of the cursor may be gone by now.
+    // The cursor's topic may have been deleted in the meantime.
     let (topics, _) = told(&ask(&broker, &[], 10, Some(("bb", 1))));
     assert_eq!(topics, [("c".to_owned(), 0, vec![0])]);
 }

@@ -1,4 +1,4 @@
-//! Metadata as clients ask for it, at every version.
+//! Tests of Metadata requests in every version.
 #![allow(clippy::unwrap_used)]
 
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -193,7 +193,7 @@ fn asking_for_a_topic_creates_it_when_client_and_broker_allow_it() {
         (true, true, 4, true),
         (true, false, 13, false),
         (true, false, 4, false),
-        // Before version 4 the client has no say.
+        // Before version 4 the client cannot disable auto-creation.
         (true, true, 3, true),
         (true, true, 0, true),
         (false, true, 13, false),

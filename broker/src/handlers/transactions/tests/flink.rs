@@ -1,15 +1,16 @@
-//! The requests of Flink's exactly-once sink; `scripts/flink` runs Flink itself.
+//! Tests that replay the requests of Flink's exactly-once sink. `scripts/flink` runs Flink itself.
 //!
-//! Its writer takes a transactional id for each checkpoint, on a producer from a pool. Its
-//! committer knows only id and epoch, and commits in the older protocol on a connection of its own.
+//! The sink's writer uses one transactional id per checkpoint, with a producer from a pool. Its
+//! committer knows only the producer id and epoch, and commits with the older protocol on its own
+//! connection.
 
 use super::*;
 
-/// Of the committer's EndTxn.
+/// The EndTxn version that the committer uses.
 const RESUMED: i16 = 4;
 
 impl Client {
-    /// One checkpoint of the writer, up to the commit.
+    /// Performs the writer's requests for one checkpoint, excluding the commit.
     fn write_checkpoint(&self, version: i16) -> Producer {
         let producer = self.init();
         if version == OLD {

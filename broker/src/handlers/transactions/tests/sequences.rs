@@ -1,4 +1,4 @@
-//! Sequence numbers in transactions: batches that overtake each other, and reused sequences.
+//! Tests of sequence numbers in transactions: reordered batches and reused sequence numbers.
 
 use super::*;
 

@@ -25,11 +25,11 @@ pub(super) const SUMMARY: &str = "summary";
 pub(super) const CONTENTS: &str = "contents";
 pub(super) const KEYS: &str = "keys";
 pub(super) const KEY_BYTES: usize = 24;
-/// A snapshot of another format is removed like a damaged one.
+/// The format version. A snapshot with another version is removed like a damaged one.
 const FORMAT: u8 = 1;
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
-/// Enough to list a snapshot and to choose one.
+/// The metadata that is needed to list snapshots and to select one.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Summary {
     pub(super) of: (TopicId, i32),
@@ -61,7 +61,7 @@ pub(super) struct Contents {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Segment {
     pub(super) base_offset: i64,
-    /// Of each batch its last offset, and where it ends in the file.
+    /// For each batch, its last offset and its end position in the file.
     pub(super) batches: Vec<(i64, u64)>,
 }
 
@@ -71,7 +71,7 @@ impl Segment {
     }
 }
 
-/// A stretch of `keys` that is read and checked as one.
+/// A range of the `keys` file that is read and checksummed as a unit.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Block {
     pub(super) last_hash: (u64, u64),
@@ -85,7 +85,7 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Where all its snapshots are.
+    /// Returns the directory that holds all snapshots of a replica.
     pub(super) fn of(replica: &dyn Replica) -> Folder {
         let (disk, path) = replica.directory();
         Folder { disk, path }.below("state-snapshots")
@@ -121,7 +121,8 @@ impl Folder {
         rename().map_err(|error| self.failed(&error))
     }
 
-    /// The summary first: without it the rest is no snapshot.
+    /// Removes the directory, starting with the summary: without it, the remaining files are not a
+    /// valid snapshot.
     pub(super) fn remove(&self) -> Result<(), Refusal> {
         let _ = self.disk.remove(&self.below(SUMMARY).path);
         match self.disk.remove_dir_all(&self.path) {
@@ -136,7 +137,7 @@ impl Folder {
             .map_err(|error| bad(name, error))
     }
 
-    /// Answers the size of the file.
+    /// Writes and syncs a file, and returns its size.
     pub(super) fn store(&self, name: &str, value: &impl Serialize) -> Result<u64, Refusal> {
         let mut bytes = [&[FORMAT], &encode(value, 0)[..]].concat();
         bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
@@ -149,7 +150,7 @@ impl Folder {
         Ok(bytes.len() as u64)
     }
 
-    /// With the size of the file.
+    /// Reads and verifies a file. Returns the value and the file's size.
     pub(super) fn load<T: DeserializeOwned>(&self, name: &str) -> Result<(T, usize), Refusal> {
         let bytes = read_file(&*self.disk, &self.below(name).path, FILE_BYTES_MAX);
         let bytes = bytes.map_err(|error| bad(name, error))?;

@@ -1,4 +1,4 @@
-//! A snapshot that is open for one question.
+//! Reads a snapshot for the duration of one query.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(in crate::partition) struct Snapshot<'a> {
     folder: &'a Folder,
     summary: &'a Summary,
     contents: &'a Contents,
-    /// The segment that was read last, by its base offset.
+    /// The most recently read segment file, with its base offset.
     segment: RefCell<Option<(i64, Arc<dyn DiskFile>)>>,
 }
 
@@ -56,7 +56,8 @@ impl<'a> Snapshot<'a> {
         &self.contents.survey
     }
 
-    /// Reads the other files whole; `of_records`: the digest of what its segments hold.
+    /// Verifies the snapshot by reading its other files completely. `of_records` is the digest of
+    /// the records in its segments.
     pub(crate) fn check(&self, of_records: Digest) -> Result<(), Refusal> {
         self.folder.load::<Contents>(CONTENTS)?;
         let blocks = self.contents.blocks.iter();
@@ -67,7 +68,8 @@ impl<'a> Snapshot<'a> {
         }
     }
 
-    /// The last offsets of those keys that it has, by ascending hashes.
+    /// Returns the last offsets of the given keys that the snapshot contains. `hashes` must be in
+    /// ascending order.
     pub(in crate::partition) fn offsets_of(
         &self,
         hashes: impl IntoIterator<Item = KeyHash>,
@@ -94,7 +96,7 @@ impl<'a> Snapshot<'a> {
         Ok(found)
     }
 
-    /// All of them must be among its values.
+    /// Visits the records at `offsets`, all of which must be among the snapshot's values.
     pub(crate) fn records_at(
         &self,
         offsets: impl Iterator<Item = i64>,
@@ -124,11 +126,11 @@ impl Source for Snapshot<'_> {
             Some((base, file)) if base == segment.base_offset => file,
             _ => self.folder.open(&segment.name())?,
         };
-        // Not mapped: anybody may cut or delete these files.
+        // The file is read, not memory-mapped, because it may be truncated or deleted at any time.
         let bytes =
             read_exact_at(&*file, start..end).map_err(|error| bad(&segment.name(), error))?;
         self.segment.replace(Some((segment.base_offset, file)));
-        // A base offset lies outside its batch's checksum.
+        // Verify the offsets separately, because a batch's checksum does not cover its base offset.
         let mut position = start;
         for &(last, next) in batches[first..].iter().take_while(|(_, next)| *next <= end) {
             let header = BatchHeader::parse(&bytes[(position - start) as usize..]);

@@ -1,4 +1,5 @@
-//! Writes a snapshot. Always from the log alone, so that no mistake passes from one to the next.
+//! Writes a snapshot. It is always built from the log alone, so that an error in one snapshot
+//! cannot propagate to the next.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use crate::partition::{Desk, Replica};
 const BLOCK_KEYS: usize = if cfg!(test) { 3 } else { 1024 };
 const WRITE_BYTES: usize = if cfg!(test) { 200 } else { 1 << 20 };
 const SEGMENT_BYTES: u64 = if cfg!(test) { 500 } else { 1 << 30 };
-/// Producers' syncs wait behind what is unsynced on the same disk.
+/// The file is synced after this many bytes, because producers' syncs wait behind unsynced data on
+/// the same disk.
 const SYNC_BYTES: u64 = 4 << 20;
 
 pub(super) fn snapshot(

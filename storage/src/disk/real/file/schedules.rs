@@ -1,14 +1,15 @@
-//! One file under every order of what threads do to it, as far as shuttle gets: real files in a
-//! directory, with locks and atomics whose turns are shuttle's (`sync/explored.rs`).
+//! Tests one file under the thread interleavings that shuttle explores, using real files and
+//! shuttle's locks and atomics (`sync/explored.rs`).
 //!
-//! Defects that were planted one at a time, and that these tests caught:
-//! - a view handed out without a second look at the length of its file;
-//! - a file cut in place under the map of somebody who holds it;
-//! - a file opened again without the registry; one that was removed opened again by its name;
-//! - the last handle of a file that takes a newer one out of the registry;
-//! - a descriptor closed while it is used;
-//! - a sync that does not wait for another one to say what it was told (as it was until this test);
-//! - one flag for what is unsynced through either of two descriptors (as it was until this test).
+//! These tests catch each of the following injected bugs:
+//!
+//! - returning a view without checking the file's length again;
+//! - truncating a file in place under a live map;
+//! - reopening a file without the registry's lock, or reopening a removed file by name;
+//! - the last handle of a file removing a newer file from the registry;
+//! - closing a descriptor that is in use;
+//! - a sync that does not wait for the result of a concurrent one;
+//! - sharing one dirty flag between two descriptors.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::disk::Disk;
 use crate::sync::explored::explore;
 
 const PAGE: usize = 4096;
-/// Enough to be mapped.
+/// Enough pages for a view to be mapped.
 const PAGES: usize = VIEW_BYTES_MIN as usize / PAGE;
 const LEN: u64 = (PAGES * PAGE) as u64;
 
@@ -43,7 +44,7 @@ fn explore_files(test: impl Fn(Arc<RealDisk>) + Send + Sync + Clone + 'static) {
     });
 }
 
-/// The file itself, which a disk only shows as a trait.
+/// Returns the concrete file, which the disk exposes only as a trait object.
 fn file_of(disk: &RealDisk, path: &str) -> Arc<RealFile> {
     let known = disk.shared.registry.lock().get(path).unwrap().upgrade();
     known.unwrap()
@@ -60,17 +61,17 @@ fn created(disk: &RealDisk, path: &str, byte: u8) -> Arc<dyn DiskFile> {
     file
 }
 
-/// Takes the only descriptor and the only map.
+/// Uses another file, which takes the only descriptor and the only map.
 fn use_another(disk: &RealDisk) {
     let other = disk.open("other").unwrap();
     assert_eq!(other.view(0..LEN).unwrap()[0], b'o');
     assert_eq!(other.read_at(0, &mut [0]).unwrap(), 1);
 }
 
-/// Holds what it gets for a while.
+/// Takes views of the file, and checks that they do not change while held.
 fn look(file: &dyn DiskFile) {
     for _ in 0..2 {
-        // It may be cut: then there is nothing to see.
+        // The file may be truncated, in which case there is no view.
         let Ok(bytes) = file.view(0..LEN) else {
             continue;
         };
@@ -91,7 +92,7 @@ fn what_is_seen_of_a_file_stays_while_it_is_cut_grows_again_and_is_closed() {
         let reader = Arc::clone(&file);
         let reader = thread::spawn(move || look(&*reader));
         let others = thread::spawn(move || use_another(&disk));
-        // Within a page of the view, so that what is written next lies in that page, too.
+        // Truncate within a page of the view, so that the next write goes to that page too.
         let half = (PAGE / 2) as u64;
         for (byte, cut) in [(b'2', LEN - half), (b'3', LEN - 3 * half)] {
             file.truncate(cut).unwrap();
@@ -216,7 +217,7 @@ fn what_is_written_to_the_file_after_a_cut_stays_unsynced_when_the_one_before_it
     });
 }
 
-/// The kernel as far as it tells of lost writes: the first who asks is told, and nobody else.
+/// Simulates the kernel's reporting of a lost write: only the first caller gets the error.
 #[test]
 fn a_lost_write_is_told_to_all_who_ask_at_the_same_time() {
     explore_files(|disk| {

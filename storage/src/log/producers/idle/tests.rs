@@ -1,4 +1,5 @@
-//! Logs with room for a few producers: whatever happens to them, a retry is known as one.
+//! Tests with logs that keep only a few producers in memory: a retry must always be detected as a
+//! duplicate.
 
 use std::cell::RefCell;
 
@@ -274,7 +275,8 @@ fn a_damaged_byte_costs_the_idle_producers_of_its_file_and_no_others() {
     let path = sound.files().remove(0);
     for (at, byte) in (0..).zip(read_file(&sound.disk, &path, 1 << 20).unwrap()) {
         let mut world = World::with(12);
-        // With its indexes written a start replays nothing, which would find them again.
+        // Close the log to write its indexes, so that the restart replays no batch that would
+        // restore the producers.
         world.log.close().unwrap();
         world.disk.corrupt(&path, at, &[byte ^ 0x41]).unwrap();
         world.restart(Crash::Process, Offset(12));

@@ -1,5 +1,5 @@
-//! The targets of a fetch that are partitions of views. A target gets here only after no topic was
-//! found for it. Its records are always read by a thread that may wait for the disk.
+//! Fetching from the partitions of views. A fetch target is looked up as a view only if no topic
+//! matches it. A view's records are always read on a thread that may block on the disk.
 
 use std::sync::Arc;
 
@@ -14,18 +14,20 @@ use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
 use crate::views::{NOT_YET, Page, View};
 
-/// For less, each further partition of a nearly full answer would be read in vain.
+/// The minimum space left in a response for reading another view partition. Without it, every
+/// remaining partition of a nearly full response would be read for nothing.
 const PAGE_BYTES_MIN: u32 = 64 << 10;
 
-/// What a look at a view finds without waiting.
+/// The result of a non-blocking lookup in a view.
 pub(in crate::handlers::records::fetch) enum Look {
     Found(Found),
-    /// The answer if the view does not change in time.
+    /// The result to return if the view does not change before the fetch times out.
     Meanwhile(Found),
     ToRead(Arc<Partition>, Page),
 }
 
-/// `room_bytes`: what the whole answer may still take.
+/// Looks up a view partition without blocking. `room_bytes` is the space left in the whole
+/// response.
 pub(in crate::handlers::records::fetch) fn look(
     logs: &Logs<'_>,
     view: &Arc<View>,
@@ -86,11 +88,11 @@ fn led_here(
     Ok((partition, marks))
 }
 
-/// A target that waits for the cut or the state of its view.
+/// A fetch target that is waiting for its view's cut or state.
 pub(in crate::handlers::records::fetch) struct Awaited {
     pub(in crate::handlers::records::fetch) index: usize,
     pub(in crate::handlers::records::fetch) view: Arc<View>,
-    /// The view's change counter from before the look.
+    /// The view's change counter before the lookup.
     pub(in crate::handlers::records::fetch) seen: u64,
 }
 
